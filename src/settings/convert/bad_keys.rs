@@ -9,24 +9,28 @@ use crate::base::node::Node;
 use crate::engine::Refusal;
 use crate::settings::live::reader::Reader;
 
-/// Maximum number of replacements. After each, the whole directory is read again, while a write waits for its guard.
+/// Maximum number of bad keys that one search replaces in order to find further ones. It is limited because
+/// each replacement deserializes the whole directory again, while a write is waiting to be validated.
 const REPLACEMENTS_MAX: usize = 32;
 
-/// The result of a search for bad keys.
+/// The result of searching a directory for all the keys that cannot be deserialized.
 pub(crate) struct BadKeys {
     /// The bad keys with their reasons, in the order in which the type reads them.
     pub(crate) found: Vec<Refusal>,
-    /// Errors at, above or below a key that was replaced. The replacement may have caused them: deleting a bad value leads
-    /// to "the key is missing".
+    /// Errors that the search itself may have caused, because they are at, above or below a key that it
+    /// replaced. For example, deleting a bad value leads to "the key is missing".
     pub(crate) doubtful: Vec<Refusal>,
-    /// The keys and directories that were replaced. Further bad keys can be hidden below these.
+    /// The keys and directories that the search replaced to get past an error. They may have contained
+    /// further bad keys that were never examined.
     replaced: Vec<Key>,
-    /// The scratch copy, if the type could read it in the end. Otherwise there may be more bad keys anywhere.
+    /// A copy of the directory with all bad keys replaced, which deserializes successfully. It is `None` if
+    /// the search gave up, in which case more bad keys may exist anywhere.
     pub(crate) repaired: Option<Node>,
 }
 
 impl BadKeys {
-    /// Lists the bad keys of `content`. Each is replaced by its value in `good`, or deleted if `good` has none.
+    /// Lists the keys of `content` that `reader` cannot deserialize. To get past each error, a scratch copy
+    /// takes the key's value from `good`, or drops the key if `good` does not contain it.
     pub(crate) fn find<T>(reader: &Reader<T>, content: &Node, good: &Node) -> Self {
         let mut bad_keys =
             Self { found: Vec::new(), doubtful: Vec::new(), replaced: Vec::new(), repaired: None };
@@ -74,7 +78,8 @@ fn key_to_replace(bad_key: &Key, scratch: &Node, good: &Node) -> Option<Key> {
     keys.find(|key| content_at(scratch, key) != content_at(good, key))
 }
 
-/// Returns `scratch` with the content that `good` has at `key`.
+/// Returns a copy of `scratch` in which `key` is replaced by its content in `good`, or removed if `good`
+/// lacks it.
 fn replace(scratch: &Node, key: &Key, good: &Node) -> Node {
     if key == scratch.key() {
         return good.clone();

@@ -10,18 +10,23 @@ use crate::error::Error;
 use crate::settings::live::directory;
 use crate::state::tree::Value;
 
-/// Content of a directory by name.
+/// The children of a directory, indexed by name.
 pub(crate) type Children = BTreeMap<String, Content>;
 
-/// Content of a node. It keeps what the store would lose, so that two values of a type can be compared.
+/// A Rust value or a stored node, represented as a tree of files and directories.
+///
+/// It also keeps details that the store cannot represent, such as the type of each value, so that two
+/// serialized Rust values can be compared exactly.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Content {
-    /// `None`, which has no node, with the number of `Some` around it.
+    /// A `None`, which is stored by leaving the key out. The number counts the enclosing `Some`s: 0 is
+    /// `None`, and 1 is `Some(None)`.
     Missing(usize),
     Value(Leaf),
     Directory(Children),
     List(Vec<Self>),
-    /// Stored directory that is deeper than any type reads. It stays as it is, and does not fill the stack.
+    /// A placeholder for a stored directory that is nested too deeply to be deserialized. Its children are
+    /// not loaded, to avoid a stack overflow, and writes leave it untouched.
     TooDeep,
 }
 
@@ -29,7 +34,8 @@ pub(crate) enum Content {
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Leaf {
     pub(crate) bytes: Vec<u8>,
-    /// Name of the type, which tells the number 80 from the text `80`. Empty if it is not known.
+    /// The name of the serialized type, which distinguishes the number 80 from the string `"80"`. It is empty
+    /// if the type is not known.
     pub(crate) kind: &'static str,
     /// Whether the value is in a [`Secret`](crate::settings::Secret).
     pub(crate) is_secret: bool,
@@ -55,14 +61,15 @@ impl Content {
         }
     }
 
-    /// Returns a directory whose children have the names of a list.
+    /// Returns a directory that stores `items` under the names `0`, `1`, `2` and so on.
     pub(crate) fn numbered(items: impl IntoIterator<Item = Self>) -> Self {
         Self::Directory(items.into_iter().enumerate().map(|(n, item)| (n.to_string(), item)).collect())
     }
 
-    /// Returns the node `dir` with this content.
+    /// Builds an in-memory node with the key `dir` and this content.
     pub(crate) fn to_node(&self, dir: &Key) -> Node {
-        let (mut entries, mut open) = (Vec::new(), vec![(dir.clone(), self)]);
+        let mut entries = Vec::new();
+        let mut open = vec![(dir.clone(), self)];
         while let Some((key, content)) = open.pop() {
             let children = content.children().into_iter().flatten();
             open.extend(children.filter_map(|(name, child)| Some((key.join(&name).ok()?, child))));
@@ -75,9 +82,12 @@ impl Content {
         directory::build(dir, entries, Index::default())
     }
 
-    /// Returns the content if it has a node.
+    /// Returns `None` for [`Content::Missing`], and the content itself otherwise.
     pub(crate) fn existing(&self) -> Option<&Self> {
-        (!matches!(self, Self::Missing(_))).then_some(self)
+        match self {
+            Self::Missing(_) => None,
+            _ => Some(self),
+        }
     }
 
     /// Whether there is a node at `path`.
@@ -94,7 +104,8 @@ impl Content {
         if let Self::Directory(children) = self { Some(children) } else { None }
     }
 
-    /// Returns the children of a directory or list that have a node, by name. `None` for other content.
+    /// Returns the children of a directory or list by name, leaving out a directory's missing values. List
+    /// items are named by their position. Returns `None` if this is neither a directory nor a list.
     pub(crate) fn children(&self) -> Option<BTreeMap<String, &Self>> {
         match self {
             Self::Missing(_) | Self::Value(_) | Self::TooDeep => None,
@@ -107,7 +118,8 @@ impl Content {
         }
     }
 
-    /// Returns the content at all depths, with this one. Each has its path from here.
+    /// Iterates over this content and all its descendants, each with its relative path, such as
+    /// `/limits/rate`. The path of this content itself is empty.
     pub(crate) fn parts(&self) -> impl Iterator<Item = (String, &Self)> {
         let mut open = vec![(String::new(), self)];
         std::iter::from_fn(move || {
@@ -124,14 +136,17 @@ impl Content {
         })
     }
 
-    /// Returns the values at all depths, with their paths.
+    /// Iterates over all files in this content, at any depth, each with its relative path.
     pub(crate) fn leaves(&self) -> impl Iterator<Item = (String, &Leaf)> {
         self.parts()
             .filter_map(|(path, part)| if let Self::Value(leaf) = part { Some((path, leaf)) } else { None })
     }
 
-    /// Returns the path of the first difference from `other`, which is empty for the top. Lists with the same items
-    /// in another order have none: sets are lists, too, and choose their own order.
+    /// Returns the relative path of the first difference from `other`, or `None` if there is no difference.
+    /// An empty path means that they differ at the top level.
+    ///
+    /// The order of list items is ignored, because sets are also serialized as lists, and choose their own
+    /// order.
     pub(crate) fn difference(&self, other: &Self) -> Option<String> {
         match (self, other) {
             (Self::Directory(left), Self::Directory(right)) => {
@@ -147,23 +162,29 @@ impl Content {
             (Self::List(left), Self::List(right)) if left.len() == right.len() => {
                 let mut pairs = left.iter().zip(right).enumerate();
                 let first =
-                    pairs.find_map(|(n, (left, right))| Some(format!("/{n}{}", left.difference(right)?)));
-                first.filter(|_| !is_permutation(left, right))
+                    pairs.find_map(|(n, (left, right))| Some(format!("/{n}{}", left.difference(right)?)))?;
+                if is_permutation(left, right) { None } else { Some(first) }
             }
-            _ => (self != other).then(String::new),
+            _ if self == other => None,
+            _ => Some(String::new()),
         }
     }
 }
 
+/// Returns true if two lists of equal length contain the same items, in any order.
 fn is_permutation(left: &[Content], right: &[Content]) -> bool {
     let mut unmatched: Vec<_> = right.iter().rev().collect();
-    left.iter().all(|item| {
-        let equal = unmatched.iter().rposition(|other| item.difference(other).is_none());
-        equal.map(|at| unmatched.remove(at)).is_some()
-    })
+    for item in left {
+        let Some(at) = unmatched.iter().rposition(|other| item.difference(other).is_none()) else {
+            return false;
+        };
+        unmatched.remove(at);
+    }
+    true
 }
 
-/// Returns the key at `path` below `key`: a name, or a path from [`Content`].
+/// Appends `path` to `key`. The path is a single name, or a relative path as returned by [`Content::parts`].
+/// An empty path returns `key` itself.
 pub(crate) fn below(key: &Key, path: &str) -> Result<Key, Error> {
     if path.is_empty() {
         return Ok(key.clone());

@@ -1,7 +1,8 @@
-//! Deserializer for nodes.
+//! Deserializes Rust values from the store's files and directories.
 //!
-//! A directory is a map, a struct, a list, or an enum variant with content. A file is a value: see [`Scalar`]. For
-//! types that do not say which of these they need, [`Hints`] finds it out.
+//! A directory is read as a map, a struct, a list, or an enum variant with data. A file is read as a single
+//! value: see [`Scalar`]. If the target type does not say which of these it expects, [`Hints`] finds out by
+//! trial and error.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -80,19 +81,21 @@ pub(crate) fn read<'de, T: Deserialize<'de>>(node: &'de Node) -> Result<T, Error
         .map(|reading| reading.value)
 }
 
-/// Value, with the keys that its type does not use.
+/// A deserialized value, along with how its type has used the keys.
 pub(crate) struct Reading<T> {
     pub(crate) value: T,
-    /// Keys of all layers that the type has ignored.
+    /// The keys that the type has ignored, whether they came from the store, the file or the environment.
     pub(crate) unknown: Vec<Key>,
-    /// Keys in the store that the type has read as a single value, except each [`Secret`](crate::settings::Secret). Only
-    /// their values may be recorded.
+    /// The stored keys that were read as a single value outside any [`Secret`](crate::settings::Secret). Only
+    /// the values of these keys are known not to be secret, so only they may be recorded.
     pub(crate) plain: HashSet<Key>,
-    /// Keys at which the type has read a secret, or a buffer with one.
+    /// The keys at which a secret was read. If serde had buffered the secret, the enclosing key is listed
+    /// instead.
     pub(crate) secrets: HashSet<Key>,
 }
 
-/// Reads `layers` as `T`. Names of variables match without regard to case, and `_` matches `-`.
+/// Merges `layers` and deserializes them as `T`. The names of environment variables match fields regardless
+/// of case, and `_` matches `-`.
 pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Result<Reading<T>, Error> {
     let hints = Hints::new(layers);
     let top = NodeDeserializer { source: Source::new(layers), hints: &hints, depth: 0 };
@@ -104,7 +107,10 @@ pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Resu
         let ReadError { reason, key, .. } = error.at(layers.content.key());
         Error::Unreadable { key: key.unwrap_or_else(Key::root), reason }
     })?;
-    // Values in a buffer of serde are never plain. But text such as embedded JSON can contain a secret, too.
+
+    // If a secret could not be traced to its node, treat no key as safe to record. Values that serde has
+    // buffered are never listed in `plain` anyway, but the secret may also have been parsed out of an
+    // ordinary string, such as embedded JSON.
     let secrets = hints.secrets.take();
     let plain = if secrets.values().any(|is_unlocated| *is_unlocated) {
         HashSet::new()
@@ -118,11 +124,13 @@ pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Resu
 struct NodeDeserializer<'de, 'h> {
     source: Source<'de>,
     hints: &'h Hints<'de>,
-    /// Number of directories above, from the node that is read.
+    /// How many directories this node lies below the node at which deserialization started.
     depth: usize,
 }
 
 impl<'de, 'h> NodeDeserializer<'de, 'h> {
+    /// Returns the node being read. If a `Secret` is being deserialized, also records the node's key as
+    /// secret.
     fn node(self) -> &'de Node {
         if secret::locate() {
             self.hints.secrets.borrow_mut().entry(self.source.node.key().clone()).or_default();
@@ -130,19 +138,23 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         self.source.node
     }
 
-    /// Tries once to read the node as `V`.
+    /// Makes one attempt to deserialize the node as `V`, using the interpretations chosen so far.
     fn pass<V: Deserialize<'de>>(self) -> Result<V> {
         let (result, has_unlocated) = secret::with_unlocated(|| V::deserialize(self));
-        self.hints.secrets.borrow_mut().extend(has_unlocated.then(|| (self.source.node.key().clone(), true)));
+        if has_unlocated {
+            self.hints.secrets.borrow_mut().insert(self.source.node.key().clone(), true);
+        }
         result
     }
 
-    /// Reads the node as `V`, which is a part of the settings.
+    /// Deserializes the node as `V`, a field or element of a larger value. Retries with other interpretations
+    /// of ambiguous values until one fits.
     fn read<V: Deserialize<'de>>(self) -> Result<V> {
         self.hints.search(true, || self.pass()).map_err(|error| error.at(self.node().key()))
     }
 
-    /// Returns the text of a file for a type that reads it as a single value.
+    /// Returns a deserializer for the file's text. Also records the key as holding a plain, non-secret value,
+    /// unless it is part of a secret or comes from an environment variable.
     fn scalar(self) -> Result<Scalar<'de>> {
         let scalar = self.file()?;
         if !self.source.is_variable && !secret::locate() {
@@ -151,7 +163,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         Ok(scalar)
     }
 
-    /// Returns the text of a file.
+    /// Returns a deserializer for the file's text. Fails if the node is missing, a directory, or not UTF-8.
     fn file(self) -> Result<Scalar<'de>> {
         if directory::is_missing(self.node()) {
             return Err(ReadError::custom(MISSING));
@@ -165,6 +177,8 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         Ok(self.text(content(self.node())))
     }
 
+    /// Returns a deserializer for `text`, a node's value or name, that applies the interpretation chosen for
+    /// it.
     fn text(self, text: &'de str) -> Scalar<'de> {
         match self.hints.choice(text) {
             Some(Choice::Bool(truth)) => Scalar { text: truth.to_string().into(), is_typed: true },
@@ -172,56 +186,64 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         }
     }
 
-    /// Returns access to `children` of the directory.
-    fn access(self, children: Vec<(&'de str, Source<'de>)>) -> Result<Children<'de, 'h>> {
+    /// Wraps `children` so that serde can read them as a map or list. Fails if directories are nested too
+    /// deeply.
+    fn access(self, children: Vec<(&'de str, Source<'de>)>) -> Result<ChildAccess<'de, 'h>> {
         if self.depth == DEPTH_MAX {
             return Err(ReadError::custom(format_args!("more than {DEPTH_MAX} directories are nested")));
         }
+
         let entry = |(name, source)| {
             let name = match (names::decode(name), self.hints.choice(name)) {
                 (_, Some(Choice::Named(text))) => Scalar { text, is_typed: false },
                 (Cow::Borrowed(name), _) => self.text(name),
                 (text, _) => Scalar { text, is_typed: false },
             };
-            Entry { name, child: Self { source, depth: self.depth + 1, ..self }, probe: None }
+            ChildEntry { name, child: Self { source, depth: self.depth + 1, ..self }, probe: None }
         };
-        Ok(Children { rest: children.into_iter().map(entry).collect::<Vec<_>>().into_iter(), value: None })
+        Ok(ChildAccess { rest: children.into_iter().map(entry).collect::<Vec<_>>().into_iter(), value: None })
     }
 
-    /// Returns access to `children` for a type that can be a struct, but does not name its fields. A variable that no
-    /// lower layer has is there in each spelling, until the type has refused the probe of one.
-    fn access_fields(self, children: Vec<(&'de str, Source<'de>)>) -> Result<Children<'de, 'h>> {
+    /// Like [`Self::access`], for a target type that may be a struct but does not list its fields, such as
+    /// one with `#[serde(flatten)]`.
+    ///
+    /// If a key is set only by an environment variable, we do not know how the type spells that field. So we
+    /// offer every possible spelling, each with a placeholder as its value. The type ignores the wrong
+    /// spellings and refuses the placeholder of the right one, which the next attempt then uses.
+    fn access_fields(self, children: Vec<(&'de str, Source<'de>)>) -> Result<ChildAccess<'de, 'h>> {
         if !self.source.has_variables() {
             return self.access(children);
         }
+
         let mut entries = Vec::with_capacity(children.len());
         let names: Vec<_> = children.iter().map(|(name, _)| *name).collect();
         for (name, entry) in names.into_iter().zip(self.access(children)?.rest) {
-            let Entry { child, .. } = entry;
+            let ChildEntry { child, .. } = entry;
             let is_variable = child.source.is_variable && std::ptr::eq(name, child.source.node.name());
-            let is_open = is_variable && self.hints.choice(name).is_none();
-            let spellings = if is_open { probe::spellings(name) } else { Vec::new() };
+            let is_undecided = is_variable && self.hints.choice(name).is_none();
+            let spellings = if is_undecided { probe::spellings(name) } else { Vec::new() };
             let probe = if spellings.is_empty() { None } else { self.hints.probe(name, Some(Choice::Plain)) };
-            entries.push(Entry { probe, ..entry });
-            entries.extend(spellings.into_iter().map_while(|spelling| {
-                let probe = self.hints.probe(name, Some(Choice::Named(spelling.clone().into())))?;
-                Some(Entry {
-                    name: Scalar { text: spelling.into(), is_typed: false },
-                    child,
-                    probe: Some(probe),
-                })
-            }));
+            entries.push(ChildEntry { probe, ..entry });
+
+            for spelling in spellings {
+                let choice = Choice::Named(spelling.clone().into());
+                let Some(probe) = self.hints.probe(name, Some(choice)) else { break };
+                let name = Scalar { text: spelling.into(), is_typed: false };
+                entries.push(ChildEntry { name, child, probe: Some(probe) });
+            }
         }
-        Ok(Children { rest: entries.into_iter(), value: None })
+        Ok(ChildAccess { rest: entries.into_iter(), value: None })
     }
 
-    /// Visits the directory as a list. Items of the store behind the last one of a tuple count as unknown keys.
+    /// Passes the directory to `visitor` as a list. A tuple may leave items unread. Such extra items count as
+    /// unknown keys if they come from the store, and are an error if they come from the file or the
+    /// environment.
     fn visit_items<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         let mut items = self.access(self.source.items())?;
         let count = items.rest.len();
         let value = visitor.visit_seq(&mut items)?;
         let needed = count - items.rest.len();
-        for Entry { child, .. } in items.rest {
+        for ChildEntry { child, .. } in items.rest {
             if child.source.layer() != Layer::Store {
                 let reason = format_args!("the list has {count} items, but {needed} are needed");
                 return Err(ReadError::custom(reason).at(child.node().key()));
@@ -231,9 +253,10 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         Ok(value)
     }
 
-    /// Notes that the type does not use the key.
+    /// Records this key as unknown, because the target type does not use it.
     fn ignore(self) {
-        // The names inside a secret are a part of it, and must not leave the file or the environment.
+        // Unknown keys are reported to others. Key names inside a secret are secret too, so record such a
+        // name only if it is already in the store, and not if it comes from the file or the environment.
         let key = self.node().key();
         if self.source.stored.is_some() || !secret::locate() {
             self.hints.unknown.borrow_mut().push(key.clone());
@@ -241,25 +264,26 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     }
 }
 
-/// Children of a directory, as a map or list.
-struct Children<'de, 'h> {
-    rest: std::vec::IntoIter<Entry<'de, 'h>>,
-    /// Child whose name was read, but not its value, with the probe that stands for it.
+/// Hands the children of a directory to serde, as map entries or list items.
+struct ChildAccess<'de, 'h> {
+    rest: std::vec::IntoIter<ChildEntry<'de, 'h>>,
+    /// The child whose name serde has just read, and whose value it reads next. If a probe is present, serde
+    /// receives that placeholder instead of the value.
     value: Option<(NodeDeserializer<'de, 'h>, Option<Probe>)>,
 }
 
-struct Entry<'de, 'h> {
+struct ChildEntry<'de, 'h> {
     name: Scalar<'de>,
     child: NodeDeserializer<'de, 'h>,
-    /// Probe that the type gets in place of the child.
+    /// A placeholder to offer instead of the child's value, to test whether the target type knows `name`.
     probe: Option<Probe>,
 }
 
-impl<'de> MapAccess<'de> for Children<'de, '_> {
+impl<'de> MapAccess<'de> for ChildAccess<'de, '_> {
     type Error = ReadError;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>> {
-        let Some(Entry { name, child, probe }) = self.rest.next() else { return Ok(None) };
+        let Some(ChildEntry { name, child, probe }) = self.rest.next() else { return Ok(None) };
         self.value = Some((child, probe));
         seed.deserialize(name).map(Some).map_err(|error| error.at(child.node().key()))
     }
@@ -288,11 +312,11 @@ impl<'de> MapAccess<'de> for Children<'de, '_> {
     }
 }
 
-impl<'de> SeqAccess<'de> for Children<'de, '_> {
+impl<'de> SeqAccess<'de> for ChildAccess<'de, '_> {
     type Error = ReadError;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        let Some(Entry { child, .. }) = self.rest.next() else { return Ok(None) };
+        let Some(ChildEntry { child, .. }) = self.rest.next() else { return Ok(None) };
         seed.deserialize(child).map(Some).map_err(|error| error.at(child.node().key()))
     }
 
@@ -312,13 +336,17 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
     forward_scalars!();
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let (source, content) = (self.source, content(self.node()));
+        let source = self.source;
+        let content = content(self.node());
         if !self.node().is_dir() {
             return match self.node().text() {
                 Some(_) => self.text(content).deserialize_any(visitor),
                 None => self.deserialize_bytes(visitor),
             };
         }
+
+        // A directory can be a list, an enum or a map. If it is ambiguous and nothing was chosen yet, offer a
+        // placeholder to find out what the target type expects.
         match self.hints.choice(content) {
             Some(Choice::Typed) if source.has_list_names() => return self.visit_items(visitor),
             Some(Choice::Variant) => return visitor.visit_map(self.access(source.variants(&[]))?),
@@ -355,7 +383,8 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         if self.node().is_dir() {
             self.visit_items(visitor)
         } else {
-            // The items can have secrets and names that the type does not use.
+            // Use `file` rather than `scalar`, so that the value is not recorded as free of secrets. A JSON
+            // list can contain secrets, and fields that the target type ignores.
             self.file()?.deserialize_seq(visitor)
         }
     }
@@ -364,11 +393,14 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         if !self.node().is_dir() {
             return self.scalar()?.deserialize_map(visitor);
         }
+
         let mut children = self.source.children(&[]);
         if Needed::new(&visitor) != Needed::Struct {
             return visitor.visit_map(self.access(children)?);
         }
-        // This struct has `flatten`. A flattened enum takes the first variant that it finds.
+
+        // A struct that asks for a map uses `#[serde(flatten)]`. A flattened enum takes the first variant
+        // that it finds, so put the children from the source with the highest priority first.
         children.sort_by_key(|(_, child)| child.layer());
         visitor.visit_map(self.access_fields(children)?)
     }
@@ -381,11 +413,13 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         }
     }
 
-    /// A value is the name of a variant without content. Any other variant is a directory with one child.
+    /// Reads a file as the name of a unit variant. Any other variant is a directory with one child, which is
+    /// named after the variant.
     fn deserialize_enum<V: Visitor<'de>>(self, name: Name, variants: Names, visitor: V) -> Result<V::Value> {
         if !self.node().is_dir() {
             return self.scalar()?.deserialize_enum(name, variants, visitor);
         }
+
         let chosen = self.source.variants(variants);
         let error = match chosen[..] {
             [_] => return visitor.visit_enum(MapAccessDeserializer::new(self.access(chosen)?)),
@@ -397,7 +431,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         Err(ReadError::custom(error))
     }
 
-    /// A type asks for this if it does not know the key.
+    /// serde calls this to skip a key that the target type does not know.
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         self.ignore();
         visitor.visit_unit()

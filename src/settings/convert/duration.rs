@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::store::IntoValue;
 
-/// Units with their nanoseconds. A unit precedes those that are its suffix.
+/// The supported units and their lengths in nanoseconds, from shortest to longest.
 const UNITS: [(&str, u128); 7] = [
     ("ns", 1),
     ("us", 1_000),
@@ -20,26 +20,33 @@ pub(crate) fn parse(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
     }
-    let (mut nanos, mut rest) = (0_u128, text);
+    if text.is_empty() {
+        return None;
+    }
+
+    let mut nanos = 0_u128;
+    let mut rest = text;
     while !rest.is_empty() {
         let unit = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
         let (number, after) = rest.split_at(unit);
         let end = after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len());
-        let (_, each) = UNITS.iter().find(|(name, _)| *name == &after[..end])?;
-        nanos = nanos.checked_add(scaled(number, *each)?)?;
+        let (_, unit_nanos) = UNITS.iter().find(|(name, _)| *name == &after[..end])?;
+        nanos = nanos.checked_add(scaled(number, *unit_nanos)?)?;
         rest = &after[end..];
     }
+
     let seconds = u64::try_from(nanos / 1_000_000_000).ok()?;
-    let below = u32::try_from(nanos % 1_000_000_000).ok()?;
-    (!text.is_empty()).then(|| Duration::new(seconds, below))
+    let subsec_nanos = u32::try_from(nanos % 1_000_000_000).ok()?;
+    Some(Duration::new(seconds, subsec_nanos))
 }
 
-/// Returns the duration in the greatest unit up to seconds that needs no fraction.
+/// Formats the duration in the largest of `s`, `ms`, `us` and `ns` that gives a whole number, such as `90s`
+/// or `1500ms`.
 pub(crate) fn format(duration: Duration) -> String {
     let nanos = duration.as_nanos();
-    let fits = |(_, each): &&(&str, u128)| nanos.is_multiple_of(*each);
-    let (unit, each) = UNITS[..4].iter().rev().find(fits).unwrap_or(&UNITS[0]);
-    format!("{}{unit}", nanos / each)
+    let fits = |(_, unit_nanos): &&(&str, u128)| nanos.is_multiple_of(*unit_nanos);
+    let (unit, unit_nanos) = UNITS[..4].iter().rev().find(fits).unwrap_or(&UNITS[0]);
+    format!("{}{unit}", nanos / unit_nanos)
 }
 
 impl IntoValue for Duration {
@@ -48,12 +55,13 @@ impl IntoValue for Duration {
     }
 }
 
-/// Multiplies a decimal number by `each`, rounded down.
-fn scaled(number: &str, each: u128) -> Option<u128> {
+/// Converts a decimal number of units, such as `1.5`, to nanoseconds, rounding down. Returns `None` if the
+/// number is malformed or the result overflows.
+fn scaled(number: &str, unit_nanos: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    let parts = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let below = fraction.parse::<u128>().ok()?.checked_mul(each)? / parts;
-    whole.parse::<u128>().ok()?.checked_mul(each)?.checked_add(below)
+    let denominator = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    let fraction_nanos = fraction.parse::<u128>().ok()?.checked_mul(unit_nanos)? / denominator;
+    whole.parse::<u128>().ok()?.checked_mul(unit_nanos)?.checked_add(fraction_nanos)
 }
 
 #[cfg(test)]

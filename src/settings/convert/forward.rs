@@ -1,6 +1,7 @@
-//! Methods that the deserializers of this module have in common.
+//! Macros that generate the methods which several `Deserializer` implementations have in common.
 
-/// Methods that read a type like a similar one, such as a tuple like a list.
+/// Generates the `Deserializer` methods that delegate to the method for a similar type. For example, a tuple
+/// is read as a list.
 macro_rules! forward_similar_types {
     () => {
         fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -38,7 +39,8 @@ macro_rules! forward_similar_types {
     };
 }
 
-/// Methods for types that only a value has. They read it from the result of the method `scalar`.
+/// Generates the `Deserializer` methods for bools, numbers, characters and strings. Each delegates to the
+/// deserializer returned by `self.scalar()`, which the implementing type must provide.
 macro_rules! forward_scalars {
     () => {
         $crate::settings::convert::forward::forward_scalars! {

@@ -1,7 +1,8 @@
-//! Lists in one value, as JSON.
+//! Parses a list that is stored as JSON in a single value, such as `["a", "b"]`.
 //!
-//! This parser keeps a number as its text, so the type decides how to read it, as with any other value. `serde_json`
-//! would refuse stored lists such as `[007]`, and add four crates to the build of each program.
+//! The parser keeps each number as text, so that the target type decides how to read it, as with any other
+//! value. We do not use `serde_json`, because it would reject stored lists such as `[007]`, and would add
+//! four crates to the build of every program.
 
 use std::borrow::Cow;
 
@@ -17,7 +18,7 @@ use super::scalar::Scalar;
 /// Maximum depth of lists and objects.
 const DEPTH_MAX: usize = 100;
 
-/// Parsed JSON value. It owns its text, so that a type can keep it.
+/// A parsed JSON value. It owns its strings, so that they can be moved into the deserialized value.
 #[derive(Debug)]
 pub(crate) enum Json {
     Null,
@@ -28,19 +29,22 @@ pub(crate) enum Json {
 }
 
 pub(crate) fn parse(text: &str) -> Result<Json> {
-    let mut parser = Parser { text, at: 0 };
-    let value = parser.value(0).filter(|_| parser.peek().is_none());
-    value.ok_or_else(|| {
-        // Where the parser stopped is a place in the value, and so may be part of a secret: only the number is
-        // shown.
-        ReadError::custom(format_args!(
-            "the value starts with [, but is not valid JSON at byte {}",
-            parser.at
-        ))
-    })
+    let mut parser = JsonParser { text, at: 0 };
+    if let Some(value) = parser.value(0)
+        && parser.peek().is_none()
+    {
+        return Ok(value);
+    }
+
+    // Report only the byte offset, because the text at that position may be part of a secret.
+    Err(ReadError::custom(format_args!(
+        "the value starts with [, but is not valid JSON at byte {}",
+        parser.at
+    )))
 }
 
-/// Returns the list that `content` has as JSON, as a directory. `None` if it has none, or one with `null` as an item.
+/// If `content` is a single value that contains a JSON list, returns that list as a directory with numbered
+/// children. Returns `None` for any other content, and for a list with a `null` item.
 pub(crate) fn list_in(content: &Content) -> Option<Content> {
     let Content::Value(leaf) = content else { return None };
     let text = std::str::from_utf8(&leaf.bytes).ok().filter(|text| text.trim_start().starts_with('['))?;
@@ -48,13 +52,13 @@ pub(crate) fn list_in(content: &Content) -> Option<Content> {
 }
 
 /// Recursive parser. Each method returns `None` for invalid JSON.
-struct Parser<'a> {
+struct JsonParser<'a> {
     text: &'a str,
     /// Position of the next byte.
     at: usize,
 }
 
-impl Parser<'_> {
+impl JsonParser<'_> {
     /// Skips white space, and returns the next byte.
     fn peek(&mut self) -> Option<u8> {
         let rest = &self.text.as_bytes()[self.at..];
@@ -62,7 +66,7 @@ impl Parser<'_> {
         self.text.as_bytes().get(self.at).copied()
     }
 
-    /// Skips `byte` if it is next.
+    /// Consumes `byte` if it comes next after any white space. Returns true if it did.
     fn skip(&mut self, byte: u8) -> bool {
         let is_next = self.peek() == Some(byte);
         self.at += usize::from(is_next);
@@ -91,14 +95,21 @@ impl Parser<'_> {
             if self.skip(end) {
                 return Some(items);
             }
-            self.skip(b',').then_some(())?;
+            if !self.skip(b',') {
+                return None;
+            }
         }
     }
 
+    /// Parses one `"name": value` pair of an object.
     fn member(&mut self, depth: usize) -> Option<(String, Json)> {
-        (self.peek()? == b'"').then_some(())?;
+        if self.peek()? != b'"' {
+            return None;
+        }
         let name = self.string()?;
-        self.skip(b':').then_some(())?;
+        if !self.skip(b':') {
+            return None;
+        }
         Some((name, self.value(depth)?))
     }
 
@@ -109,7 +120,10 @@ impl Parser<'_> {
         let word = &rest[..end.unwrap_or(rest.len())];
         let starts_with_digit = word.trim_start_matches('-').starts_with(|c: char| c.is_ascii_digit());
         let is_number = starts_with_digit && word.parse::<f64>().is_ok();
-        (is_number || matches!(word, "true" | "false" | "null")).then_some(())?;
+        if !is_number && !matches!(word, "true" | "false" | "null") {
+            return None;
+        }
+
         self.at += word.len();
         if word == "null" {
             return Some(Json::Null);
@@ -149,7 +163,11 @@ impl Parser<'_> {
                 if !(0xD800..0xDC00).contains(&first) {
                     return char::from_u32(first.into());
                 }
-                self.text[self.at..].starts_with("\\u").then_some(())?;
+
+                // This is the first half of a UTF-16 surrogate pair, so the second half must follow.
+                if !self.text[self.at..].starts_with("\\u") {
+                    return None;
+                }
                 self.at += 2;
                 char::decode_utf16([first, self.code_unit()?]).next()?.ok()?
             }
@@ -161,7 +179,10 @@ impl Parser<'_> {
     fn code_unit(&mut self) -> Option<u16> {
         let digits = self.text.get(self.at..self.at + 4)?;
         self.at += 4;
-        digits.bytes().all(|digit| digit.is_ascii_hexdigit()).then(|| u16::from_str_radix(digits, 16).ok())?
+        if !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+            return None;
+        }
+        u16::from_str_radix(digits, 16).ok()
     }
 }
 
@@ -245,10 +266,11 @@ impl<'de> IntoDeserializer<'de, ReadError> for Json {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde::Deserialize;
 
-    /// Reads a list as `serde_json` values.
+    use super::*;
+
+    /// Parses `text` with our parser, and converts the result to a `serde_json::Value` for comparison.
     fn read(text: &str) -> Option<serde_json::Value> {
         serde_json::Value::deserialize(parse(text).ok()?).ok()
     }

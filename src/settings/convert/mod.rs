@@ -1,4 +1,18 @@
-//! Conversion between nodes and Rust values, with serde.
+//! Converts between the store's files and directories and Rust values, using serde.
+//!
+//! The store keeps every value as text, so the *target type*, the Rust type that is being deserialized,
+//! decides whether `80` is a number or a string. Start with `de.rs`, which lists how each type is stored.
+//!
+//! - Reading: `de.rs` deserializes nodes, and `scalar.rs` the text of a single value, helped by `duration.rs`
+//!   and `json.rs`. `source.rs` merges the *layers* that a value can come from: environment variables, the
+//!   store and a settings file.
+//! - Reading types with `flatten`, `tag` or `untagged`: serde buffers their values without saying which types
+//!   it expects. `hints.rs` finds that out by trial and error, using `probe.rs`, `refusal.rs` and
+//!   `read_error.rs`.
+//! - Writing: `ser.rs` serializes a value into the in-memory tree of `content.rs`. `names.rs` escapes map
+//!   keys that are not valid node names.
+//! - Diagnostics: `shape.rs` asks a type what it expects at a path, and `bad_keys.rs` lists all the keys that
+//!   a type cannot read.
 
 pub(super) mod bad_keys;
 pub(super) mod content;

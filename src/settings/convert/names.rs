@@ -1,14 +1,15 @@
-//! Names of nodes for any key of a map.
+//! Escapes map keys, so that any string can be used as the name of a node.
 //!
-//! A name must not be empty, `.` or `..`, contains no `/`, and is hidden if it starts with `_`. Such characters
-//! are percent-encoded, and the empty key has the name `%`.
+//! A node's name must not be empty, `.` or `..`, and must not contain `/`. A name that starts with `_` hides
+//! the node. The offending characters are percent-encoded, and the empty map key is stored as `%`.
 
 use std::borrow::Cow;
 
-/// Name for the empty key. No other key has it, because `%` itself is encoded.
+/// The node name that represents the empty map key. It cannot collide with another key, because a literal `%`
+/// is encoded as `%25`.
 const EMPTY: &str = "%";
 
-/// Returns the map key for the name of a node. A name that is not percent-encoded is its own key.
+/// Decodes the name of a node into a map key. Anything that is not valid percent-encoding is left unchanged.
 pub(crate) fn decode(name: &str) -> Cow<'_, str> {
     if !name.contains('%') {
         return Cow::Borrowed(name);
@@ -16,16 +17,25 @@ pub(crate) fn decode(name: &str) -> Cow<'_, str> {
     if name == EMPTY {
         return Cow::Borrowed("");
     }
-    let (mut bytes, mut rest) = (Vec::with_capacity(name.len()), name.as_bytes());
+
+    let mut bytes = Vec::with_capacity(name.len());
+    let mut rest = name.as_bytes();
     while let Some((&first, after)) = rest.split_first() {
-        let encoded = (first == b'%').then(|| after.first_chunk().and_then(|digits| byte(*digits))).flatten();
-        bytes.push(encoded.unwrap_or(first));
-        rest = if encoded.is_some() { &after[2..] } else { after };
+        if first == b'%'
+            && let Some(digits) = after.first_chunk()
+            && let Some(decoded) = byte(*digits)
+        {
+            bytes.push(decoded);
+            rest = &after[2..];
+        } else {
+            bytes.push(first);
+            rest = after;
+        }
     }
     String::from_utf8(bytes).map_or(Cow::Borrowed(name), Cow::Owned)
 }
 
-/// Returns the name of the node for a map key.
+/// Encodes a map key as a valid node name, using percent-encoding where necessary.
 pub(crate) fn encode(key: &str) -> Cow<'_, str> {
     let is_dots = matches!(key, "." | "..");
     let is_plain =
@@ -64,7 +74,7 @@ mod tests {
             ("100%25", "100%"),
             ("%2E", "."),
             ("%C3%A4", "ä"),
-            // Names that no encoder wrote.
+            // `encode` never produces these names, but a user may have written them.
             ("100%", "100%"),
             ("%zz", "%zz"),
             ("%FF", "%FF"),

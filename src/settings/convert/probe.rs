@@ -1,4 +1,5 @@
-//! [`Probe`]: a placeholder that finds out what a type needs at one place.
+//! A [`Probe`] is a placeholder that is deserialized instead of a real value. The resulting error reveals
+//! what the target type expects there.
 
 use serde::de::{Deserializer, Error as _, Unexpected, Visitor};
 
@@ -7,27 +8,32 @@ use super::read_error::{Names, ReadError, Result};
 use super::scalar::Scalar;
 use crate::settings::secret;
 
-/// Character of the first probe: the start of Unicode's two planes for private use.
+/// The code point that represents probe number 0. It is the start of Unicode's two private use planes.
 const FIRST: u32 = 0xF_0000;
 
-/// Maximum number of capitals after the first letter in the [`spellings`] of a name. It allows names of four words.
+/// Maximum number of capitals that [`spellings`] tries after the first letter when it guesses a camel case
+/// name. This covers names of up to four words.
 const CAPITALS_MAX: usize = 3;
 
-/// Maximum number of [`spellings`] of a name. All of a name with 25 letters are among them.
+/// Maximum number of [`spellings`] generated for one name. This is enough for all spellings of a name with 25
+/// letters.
 const SPELLINGS_MAX: usize = 5_000;
 
-/// Placeholder for a directory, or for the value of a name. It is a single character, because no content of the
-/// store is buffered as one, nearly all types refuse one, and serde's error contains it.
+/// A numbered placeholder that is offered instead of a directory or a field's value, so that serde's error
+/// reveals what the target type expects there.
+///
+/// It is encoded as a single `char` for three reasons: real content is never buffered as a `char`, nearly all
+/// types refuse one, and serde's error includes the refused character.
 #[derive(Clone, Copy)]
 pub(crate) struct Probe(char);
 
 impl Probe {
-    /// Returns the probe with this number. `None` if there are no more characters.
+    /// Returns the probe with this number, or `None` if the number is too large to be encoded as a character.
     pub(crate) fn new(number: usize) -> Option<Self> {
         char::from_u32(u32::try_from(number).ok()?.checked_add(FIRST)?).map(Self)
     }
 
-    /// Returns the number of the probe that a type has refused, if it was one.
+    /// If `found`, the unexpected value in a serde error, is a probe, returns its number.
     pub(crate) fn number(found: Unexpected<'_>) -> Option<usize> {
         let character = match found {
             Unexpected::Char(character) => character,
@@ -37,7 +43,9 @@ impl Probe {
         usize::try_from(u32::from(character).checked_sub(FIRST)?).ok()
     }
 
-    /// Refuses the probe for a type that says what it needs. Text would accept a character.
+    /// Fails with an error that identifies this probe. It is used when the target asks for a specific type.
+    /// We cannot leave the refusal to the visitor, because a string visitor would accept the probe's
+    /// character.
     fn refuse<T>(self) -> Result<T> {
         secret::locate();
         Err(ReadError::invalid_type(Unexpected::Char(self.0), &"a value"))
@@ -77,8 +85,8 @@ impl<'de> Deserializer<'de> for Probe {
     }
 }
 
-/// Returns the other names that a field can have, if `name` is a part of a variable's name in lower case: those of
-/// serde's `rename_all`, and `Train-Case`.
+/// Returns the other ways in which a field might spell `name`, a lowercase segment of an environment
+/// variable's name. These are the styles of serde's `rename_all`, plus `Train-Case`.
 pub(crate) fn spellings(name: &str) -> Vec<String> {
     let words: Vec<_> = name.split(['_', '-']).collect();
     let capitalized: Vec<_> = words.iter().map(|word| with_capital(word, 0)).collect();
@@ -87,15 +95,19 @@ pub(crate) fn spellings(name: &str) -> Vec<String> {
         let joined = words.join(separator);
         spellings.extend([joined.to_ascii_uppercase(), capitalized.join(separator), joined]);
     }
-    // A name in camel case does not tell where its words start. Each round adds a capital behind the last one.
+
+    // A name without separators may be camel case, but we cannot tell where its words start. So try every
+    // position: each round adds one capital after the previous one, whose position is kept with the spelling.
     let mut round = vec![(name.to_owned(), 0), (with_capital(name, 0), 0)];
-    for _ in 0..if words.len() == 1 { CAPITALS_MAX } else { 0 } {
+    let rounds = if words.len() == 1 { CAPITALS_MAX } else { 0 };
+    for _ in 0..rounds {
         let longer = round.iter().flat_map(|(spelling, last)| {
             (last + 1..name.len()).map(move |at| (with_capital(spelling, at), at))
         });
         round = longer.take(SPELLINGS_MAX.saturating_sub(spellings.len())).collect();
         spellings.extend(round.iter().map(|(spelling, _)| spelling.clone()));
     }
+
     spellings.retain(|spelling| spelling != name);
     spellings.sort_unstable();
     spellings.dedup();

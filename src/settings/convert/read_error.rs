@@ -1,4 +1,4 @@
-//! [`ReadError`]: the reason why a type cannot be read, and where.
+//! [`ReadError`] describes why deserialization failed, and at which key.
 
 use std::fmt;
 
@@ -9,41 +9,44 @@ use super::probe::Probe;
 use super::refusal::{Needed, Refusal};
 use crate::base::model::key::Key;
 
-/// Reason for a missing key.
+/// The error message for a required key that does not exist.
 pub(crate) const MISSING: &str = "the key is missing, and has no default";
 
-/// Reason for a field that is there under two names.
+/// The error message for a field that is stored under two names, such as its current name and an alias.
 const DUPLICATE: &str = "the field is there twice: delete the key with its former name";
 
 pub(crate) type Result<T, E = ReadError> = std::result::Result<T, E>;
 
-/// Name of a type, and names of its fields or variants.
+/// The name of a type, field or variant, as serde passes it.
 pub(crate) type Name = &'static str;
+/// The names of all fields of a struct, or of all variants of an enum.
 pub(crate) type Names = &'static [&'static str];
 
+/// A deserialization error. Creating one for a wrong type or an unknown name also records a [`Refusal`], so
+/// that the next attempt can interpret the value differently.
 #[derive(Debug)]
 pub(crate) struct ReadError {
     pub(crate) reason: String,
-    /// Key of the value or directory, once it is known.
+    /// The key of the value or directory that caused the error, once it is known.
     pub(crate) key: Option<Key>,
-    /// Value in a buffer of serde, which does not know the key.
-    pub(crate) place: Option<Place>,
+    /// A clue for finding `key` later, because serde creates its errors without knowing the key.
+    pub(crate) clue: Option<ErrorClue>,
 }
 
-/// Refused or missing value.
+/// What serde reveals about the value that caused an error. It is used to work out that value's key.
 #[derive(Debug)]
-pub(crate) enum Place {
-    /// Address of its text.
+pub(crate) enum ErrorClue {
+    /// The memory address of the refused string.
     Address(usize),
-    /// The number that it was read as.
+    /// The refused number, in decimal.
     Number(String),
-    /// Name of a field that is missing, or there twice.
+    /// The name of a field that is missing or duplicated.
     Field(&'static str),
 }
 
 impl ReadError {
-    /// Creates the error for a value of another type. It does not contain the value, because the type may have
-    /// a secret below this key.
+    /// Creates the error for a value of the wrong type. The message omits the value, because it may be a
+    /// secret.
     fn mismatch(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
         let found = match found {
             Unexpected::Str(_) | Unexpected::Char(_) | Unexpected::Bytes(_) => "text",
@@ -57,10 +60,12 @@ impl ReadError {
         Self::custom(format_args!("{found} was found, but {expected} is needed"))
     }
 
-    /// Adds the key, unless the error has one from further down.
+    /// Records that the error occurred at `key`, unless a more deeply nested key is already recorded. For a
+    /// missing or duplicate field, the field's name is appended to `key`.
     pub(crate) fn at(mut self, key: &Key) -> Self {
         if self.key.is_none() {
-            let field = if let Some(Place::Field(field)) = self.place { key.join(field).ok() } else { None };
+            let field =
+                if let Some(ErrorClue::Field(field)) = self.clue { key.join(field).ok() } else { None };
             self.key = field.or_else(|| Some(key.clone()));
         }
         self
@@ -69,11 +74,13 @@ impl ReadError {
 
 impl serde::de::Error for ReadError {
     fn custom<T: fmt::Display>(message: T) -> Self {
-        Self { reason: message.to_string(), key: None, place: None }
+        Self { reason: message.to_string(), key: None, clue: None }
     }
 
     fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        if let (Unexpected::Str(text), None) = (found, Probe::number(found)) {
+        if let Unexpected::Str(text) = found
+            && Probe::number(found).is_none()
+        {
             Refusal::Text(address(text), Needed::new(expected)).report();
         }
         Self::invalid_value(found, expected)
@@ -83,16 +90,17 @@ impl serde::de::Error for ReadError {
         if let Some(number) = Probe::number(found) {
             Refusal::Probe(number, Needed::new(expected)).report();
         }
-        let place = match found {
-            Unexpected::Str(text) => Some(Place::Address(address(text))),
-            Unexpected::Unsigned(number) => Some(Place::Number(number.to_string())),
-            Unexpected::Signed(number) => Some(Place::Number(number.to_string())),
+        let clue = match found {
+            Unexpected::Str(text) => Some(ErrorClue::Address(address(text))),
+            Unexpected::Unsigned(number) => Some(ErrorClue::Number(number.to_string())),
+            Unexpected::Signed(number) => Some(ErrorClue::Number(number.to_string())),
             _ => None,
         };
-        Self { place, ..Self::mismatch(found, expected) }
+        Self { clue, ..Self::mismatch(found, expected) }
     }
 
-    /// The default message contains the value, which can be a secret of another variant.
+    /// Replaces serde's default message, which quotes the value. The value may be a secret that was meant for
+    /// another variant.
     fn unknown_variant(variant: &str, expected: Names) -> Self {
         match Probe::number(Unexpected::Str(variant)) {
             Some(number) => Refusal::Probe(number, Needed::Other).report(),
@@ -107,11 +115,11 @@ impl serde::de::Error for ReadError {
     }
 
     fn missing_field(field: &'static str) -> Self {
-        Self { place: Some(Place::Field(field)), ..Self::custom(MISSING) }
+        Self { clue: Some(ErrorClue::Field(field)), ..Self::custom(MISSING) }
     }
 
     fn duplicate_field(field: &'static str) -> Self {
-        Self { place: Some(Place::Field(field)), ..Self::custom(DUPLICATE) }
+        Self { clue: Some(ErrorClue::Field(field)), ..Self::custom(DUPLICATE) }
     }
 }
 

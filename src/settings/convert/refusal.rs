@@ -1,5 +1,7 @@
-//! [`Refusal`]: content that a type did not accept. serde creates its errors without any context, so they are
-//! collected for the thread.
+//! Records each value that the target type rejects during deserialization, as a [`Refusal`].
+//!
+//! serde creates errors through functions that have no access to the deserializer, so the refusals are
+//! collected in a thread-local list.
 
 use std::cell::RefCell;
 use std::mem::{self, ManuallyDrop};
@@ -7,25 +9,28 @@ use std::mem::{self, ManuallyDrop};
 use serde::de::Expected;
 
 thread_local! {
-    /// Refusals of the current pass, in their order.
+/// The values that were refused during the current deserialization attempt, in order.
     ///
-    /// It is empty between passes. Without a destructor, it is still available to those of other thread-local values.
+/// `ManuallyDrop` avoids a destructor, so that the list stays usable while other thread-local values are
+/// being destroyed. None is needed, because the list is empty between attempts.
     static REFUSALS: RefCell<ManuallyDrop<Vec<Refusal>>> = RefCell::default();
 }
 
-/// Content that a type did not accept.
+/// A value or name that the type being deserialized did not accept.
 #[derive(Clone, Copy)]
 pub(crate) enum Refusal {
-    /// Text, by its address.
+    /// A string was refused. Holds its memory address, and what the type expected instead.
     Text(usize, Needed),
-    /// [`Probe`](super::probe::Probe), by its number.
+    /// A [`Probe`](super::probe::Probe) placeholder was refused. Holds its number, and what the type expected
+    /// instead.
     Probe(usize, Needed),
-    /// Name of a field or variant, by its address, with the names that the type has.
+    /// A field or variant name was unknown. Holds its memory address, and the names that the type accepts.
     Name(usize, &'static [&'static str]),
 }
 
 impl Refusal {
-    /// Runs `pass`, and returns its result with the content that was refused meanwhile.
+    /// Runs the deserialization attempt `pass`, and returns its result along with the refusals that it
+    /// reported.
     pub(crate) fn during<T>(pass: impl FnOnce() -> T) -> (T, Vec<Self>) {
         let replace = |new| REFUSALS.with_borrow_mut(|refusals| mem::replace(&mut **refusals, new));
         let outer = replace(Vec::new());
@@ -33,30 +38,32 @@ impl Refusal {
         (result, replace(outer))
     }
 
-    /// Adds this refusal to those of the current pass.
+    /// Records this refusal for the enclosing call of [`Refusal::during`] on this thread.
     pub(crate) fn report(self) {
         REFUSALS.with_borrow_mut(|refusals| refusals.push(self));
     }
 }
 
-/// Kind of content that a type needs.
+/// The kind of value that the type being deserialized expects.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Needed {
-    /// Type or variant without content.
+    /// A unit type or unit variant.
     Unit,
     Bool,
-    /// `f32`, to which serde converts any number.
+    /// An `f32`. It needs its own range check, because serde casts any number to `f32`, even one that is too
+    /// large.
     SmallFloat,
     List,
     Map,
     Struct,
-    /// Enum whose variant is a value or the only key of a map.
+    /// An enum, given either as the variant's name or as a map whose only key is that name.
     Variant,
     Other,
 }
 
 impl Needed {
-    /// Classifies the description of a visitor: serde has no other account of a type.
+    /// Infers the expected kind from a visitor's "expecting" message, because serde offers no other
+    /// description of a type.
     pub(crate) fn new(expected: &dyn Expected) -> Self {
         match expected.to_string().as_str() {
             "a boolean" => Self::Bool,

@@ -13,16 +13,18 @@ use super::{duration, json};
 use crate::error::excerpt;
 use crate::settings::secret::{REDACTED, REDACTED_ERROR};
 
-/// Text that the type reads as it needs it: as a number, text, a duration and so on.
+/// A piece of text that is parsed as whatever type the caller asks for: a number, a string, a duration and so
+/// on.
 #[derive(Debug)]
 pub(crate) struct Scalar<'de> {
     pub(crate) text: Cow<'de, str>,
-    /// Whether [`Deserializer::deserialize_any`] reads `42` as a number. Otherwise, it is text.
+    /// If true, [`Deserializer::deserialize_any`] infers a type from the text, so that `42` becomes a number.
+    /// If false, it always yields a string.
     pub(crate) is_typed: bool,
 }
 
 impl<'de> Scalar<'de> {
-    /// Returns the error for a type that needs another single value.
+    /// Returns an error which says that the text is not the `expected` kind of value, such as "a number".
     fn is_not<T>(&self, expected: &str) -> Result<T> {
         let text = &self.text;
         Err(ReadError::custom(match text.trim() {
@@ -31,7 +33,8 @@ impl<'de> Scalar<'de> {
         }))
     }
 
-    /// Text is not trimmed, because spaces can be part of it.
+    /// Passes the text to `visitor` as a string. It is not trimmed, because spaces can be significant. Fails
+    /// if the text is the placeholder of a redacted secret.
     fn visit_text<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if self.text == REDACTED {
             return Err(ReadError::custom(REDACTED_ERROR));
@@ -42,7 +45,8 @@ impl<'de> Scalar<'de> {
         }
     }
 
-    /// Visits the first type that the text can have, besides text.
+    /// Passes the text to `visitor` as the first type that it parses as: unit, number, bool, JSON list or
+    /// duration. Falls back to a string.
     fn visit_typed<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         let text = self.text.trim();
         if text.is_empty() {
@@ -55,7 +59,9 @@ impl<'de> Scalar<'de> {
             visitor.visit_f64(number)
         } else if let Ok(truth) = text.parse() {
             visitor.visit_bool(truth)
-        } else if let Some(list) = text.starts_with('[').then(|| json::parse(text).ok()).flatten() {
+        } else if text.starts_with('[')
+            && let Ok(list) = json::parse(text)
+        {
             list.deserialize_any(visitor)
         } else if duration::parse(text).is_some() {
             self.visit_duration(visitor)
@@ -64,7 +70,8 @@ impl<'de> Scalar<'de> {
         }
     }
 
-    /// Visits a duration in the form in which `std::time::Duration` reads itself.
+    /// Parses a duration such as `30s`, and passes it to `visitor` as the map of `secs` and `nanos` that
+    /// `std::time::Duration` expects.
     fn visit_duration<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         let Some(duration) = duration::parse(self.text.trim()) else {
             return self.is_not("a duration such as 30s, 250ms or 1h30m");
@@ -74,7 +81,8 @@ impl<'de> Scalar<'de> {
     }
 }
 
-/// Whether a type that has refused `text` may accept it as a number, duration and so on.
+/// Returns true if it is worth offering `text` as a number, bool, list or duration, after a type that expects
+/// `needed` has refused it as a string.
 pub(crate) fn may_fit(text: &str, needed: Needed) -> bool {
     match text.trim() {
         "" => needed == Needed::Unit,
@@ -95,10 +103,12 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// Parses a number. `None` also if it is too large for `F`, which would make it infinite.
+/// Parses a float. Returns `None` if the text is not a number, or if it overflows `F`. An explicit `inf` is
+/// accepted.
 fn float<F: FromStr + Into<f64> + Copy>(text: &str) -> Option<F> {
     let has_digits = text.contains(|c: char| c.is_ascii_digit());
-    text.parse().ok().filter(|number: &F| !(has_digits && (*number).into().is_infinite()))
+    let number: F = text.parse().ok()?;
+    if has_digits && number.into().is_infinite() { None } else { Some(number) }
 }
 
 /// Whether a type with this name and these fields is `std::time::Duration`.
@@ -190,13 +200,13 @@ impl<'de> Deserializer<'de> for Scalar<'de> {
         if self.text.trim().is_empty() {
             return visitor.visit_unit();
         }
-        // A newer version of the type can have a secret there.
+        // Do not quote the value, because a newer version of the program may store a secret at this key.
         Err(ReadError::custom("a value is there, but an empty one is needed"))
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if !self.text.trim_start().starts_with('[') {
-            // The items can be secrets.
+            // Do not quote the value, because the list's items may be secrets.
             let reason = "the value is not a list: use a directory, or JSON such as [\"a\", \"b\"]";
             return Err(ReadError::custom(reason));
         }
@@ -211,7 +221,7 @@ impl<'de> Deserializer<'de> for Scalar<'de> {
         if is_duration(name, fields) { self.visit_duration(visitor) } else { self.deserialize_map(visitor) }
     }
 
-    /// Text is the name of a variant without content.
+    /// Reads the text as the name of a unit variant.
     fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: Names, visitor: V) -> Result<V::Value> {
         match self.text {
             Cow::Borrowed(text) => visitor.visit_enum(BorrowedStrDeserializer::new(text.trim())),

@@ -1,4 +1,4 @@
-//! Serializer for the content of a directory: the reverse of [`de`](super::de).
+//! Serializes a Rust value into files and directories. This is the reverse of [`de`](super::de).
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -13,39 +13,40 @@ use crate::error::Error;
 use crate::settings::secret;
 use crate::settings::secret::REDACTED;
 
-/// [`Leaf::kind`] of text.
+/// The [`Leaf::kind`] of a value that was serialized from a string.
 pub(crate) const TEXT: &str = "text";
 
-/// Error of a value that cannot be written.
+/// The error for a Rust value that cannot be represented as files and directories.
 #[derive(Debug)]
 pub(crate) struct WriteError {
-    /// Path of the value. Empty for the top.
+    /// The relative path of the offending value. It is empty for the top-level value.
     path: String,
     reason: String,
 }
 
 type Written<T = Content> = Result<T, WriteError>;
 
-/// Returns the content for `value`, with its secrets.
-/// Fails if the content could not be read again.
+/// Serializes `value`, including the real values of its secrets. Fails if the result could not be
+/// deserialized again, such as for a list that contains `None`.
 pub(crate) fn content<T: Serialize>(value: &T) -> Written {
     secret::exposed(|| ContentSerializer::Typed.part(value))
 }
 
-/// Returns the same as [`content()`], and sets [`Leaf::is_secret`].
+/// Like [`content()`], but also sets [`Leaf::is_secret`] on each value that is part of a secret.
 pub(crate) fn content_with_marked_secrets<T: Serialize>(value: &T) -> Written {
     let mut content = content(value)?;
     mark_secrets(&mut content, ContentSerializer::Typed.part(value).ok().as_ref());
     Ok(content)
 }
 
-/// Returns the content for the `value` that the parser of a file has returned.
+/// Serializes `value`, the parsed form of a settings file. A `null` in it counts as a missing key.
 #[cfg(feature = "settings-file")]
 pub(crate) fn content_of_file<T: Serialize>(value: &T) -> Written {
     secret::exposed(|| ContentSerializer::Untyped.part(value))
 }
 
-/// Marks the values that `redacted`, the same content without its secrets, does not show.
+/// Marks the secrets in `content` by comparing it with `redacted`, the same value serialized with its secrets
+/// hidden. A value is secret if `redacted` omits it or shows the placeholder instead.
 fn mark_secrets(content: &mut Content, redacted: Option<&Content>) {
     match (content, redacted) {
         (Content::Value(leaf), Some(Content::Value(shown))) => {
@@ -54,20 +55,27 @@ fn mark_secrets(content: &mut Content, redacted: Option<&Content>) {
         (Content::Value(leaf), _) => leaf.is_secret = true,
         (Content::Directory(children), _) => {
             let shown = redacted.and_then(Content::as_directory);
-            children
-                .iter_mut()
-                .for_each(|(name, child)| mark_secrets(child, shown.and_then(|all| all.get(name))));
+            for (name, child) in children {
+                mark_secrets(child, shown.and_then(|all| all.get(name)));
+            }
         }
         (Content::List(items), Some(Content::List(shown))) => {
-            items.iter_mut().enumerate().for_each(|(n, item)| mark_secrets(item, shown.get(n)));
+            for (n, item) in items.iter_mut().enumerate() {
+                mark_secrets(item, shown.get(n));
+            }
         }
-        (Content::List(items), _) => items.iter_mut().for_each(|item| mark_secrets(item, None)),
+        (Content::List(items), _) => {
+            for item in items {
+                mark_secrets(item, None);
+            }
+        }
         (Content::Missing(_) | Content::TooDeep, _) => {}
     }
 }
 
 impl WriteError {
-    /// Returns the error for a value that was to be written to `dir`.
+    /// Converts this into an [`Error::Refused`] that names the full key. `dir` is where the value was to be
+    /// written.
     pub(crate) fn refusal(self, dir: &Key) -> Error {
         match content::below(dir, &self.path) {
             Ok(key) => Error::Refused { key, reason: self.reason },
@@ -75,6 +83,7 @@ impl WriteError {
         }
     }
 
+    /// Prepends `name` to the error's path, as the error propagates to the enclosing directory.
     fn below(self, name: impl Display) -> Self {
         Self { path: format!("/{name}{}", self.path), ..self }
     }
@@ -99,14 +108,16 @@ impl std::error::Error for WriteError {}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ContentSerializer {
-    /// For a type that decides how its values are read.
+    /// For ordinary Rust types. A unit is written as an empty value.
     Typed,
-    /// For a type such as `serde_json::Value`, or a parsed file. Its unit is `null`.
+    /// For dynamic types such as `serde_json::Value`, and for a parsed file. These serialize `null` as a
+    /// unit, so a unit is treated as a missing key.
     Untyped,
 }
 
 impl ContentSerializer {
-    /// Serializes a part of the value. Only the name of a type tells `null` from a unit.
+    /// Serializes `value` in the mode that suits its type. serde reports both `()` and a JSON `null` as a
+    /// unit, so the type's name is the only way to tell them apart.
     fn part<T: Serialize + ?Sized>(self, value: &T) -> Written {
         let name = std::any::type_name::<T>().trim_start_matches('&');
         let is_untyped =
@@ -126,17 +137,24 @@ impl ContentSerializer {
         self.value(kind, text.to_string().into_bytes())
     }
 
-    fn items(self, variant: Option<&'static str>) -> Written<Items> {
-        Ok(Items { serializer: self, variant, items: Vec::new() })
+    fn items(self, variant: Option<&'static str>) -> Written<ListSerializer> {
+        Ok(ListSerializer { serializer: self, variant, items: Vec::new() })
     }
 
-    fn fields(self, variant: Option<&'static str>, name: &'static str) -> Written<Fields> {
-        let (entries, fields, key) = Default::default();
-        Ok(Fields { serializer: self, variant, name, entries, fields, key })
+    fn fields(self, variant: Option<&'static str>, name: &'static str) -> Written<MapSerializer> {
+        Ok(MapSerializer {
+            serializer: self,
+            variant,
+            name,
+            entries: Children::new(),
+            fields: Vec::new(),
+            key: String::new(),
+        })
     }
 }
 
-/// Wraps `content` in its enum variant, if it has one.
+/// Wraps `content` in a directory whose only child is named after the enum `variant`. Returns `content`
+/// unchanged if `variant` is `None`.
 fn in_variant(variant: Option<&str>, content: Content) -> Written {
     let Some(name) = variant else { return Ok(content) };
     if content.existing().is_none() {
@@ -145,9 +163,12 @@ fn in_variant(variant: Option<&str>, content: Content) -> Written {
     Ok(Content::Directory(Children::from([(names::encode(name).into_owned(), content)])))
 }
 
-/// Adds an enum variant to the path of `error`, if there is one.
+/// Prepends the name of the enum `variant`, if there is one, to the path in `error`.
 fn below_variant(variant: Option<&str>, error: WriteError) -> WriteError {
-    variant.into_iter().fold(error, |error, name| error.below(names::encode(name)))
+    match variant {
+        Some(name) => error.below(names::encode(name)),
+        None => error,
+    }
 }
 
 macro_rules! texts {
@@ -161,13 +182,13 @@ macro_rules! texts {
 impl Serializer for ContentSerializer {
     type Ok = Content;
     type Error = WriteError;
-    type SerializeSeq = Items;
-    type SerializeTuple = Items;
-    type SerializeTupleStruct = Items;
-    type SerializeTupleVariant = Items;
-    type SerializeMap = Fields;
-    type SerializeStruct = Fields;
-    type SerializeStructVariant = Fields;
+    type SerializeSeq = ListSerializer;
+    type SerializeTuple = ListSerializer;
+    type SerializeTupleStruct = ListSerializer;
+    type SerializeTupleVariant = ListSerializer;
+    type SerializeMap = MapSerializer;
+    type SerializeStruct = MapSerializer;
+    type SerializeStructVariant = MapSerializer;
 
     texts! {
         serialize_bool bool serialize_char char
@@ -221,43 +242,43 @@ impl Serializer for ContentSerializer {
         in_variant(Some(variant), self.part(value).map_err(|error| below_variant(Some(variant), error))?)
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> Written<Items> {
+    fn serialize_seq(self, _: Option<usize>) -> Written<ListSerializer> {
         self.items(None)
     }
 
-    fn serialize_tuple(self, _: usize) -> Written<Items> {
+    fn serialize_tuple(self, _: usize) -> Written<ListSerializer> {
         self.items(None)
     }
 
-    fn serialize_tuple_struct(self, _: Name, _: usize) -> Written<Items> {
+    fn serialize_tuple_struct(self, _: Name, _: usize) -> Written<ListSerializer> {
         self.items(None)
     }
 
-    fn serialize_tuple_variant(self, _: Name, _: u32, variant: Name, _: usize) -> Written<Items> {
+    fn serialize_tuple_variant(self, _: Name, _: u32, variant: Name, _: usize) -> Written<ListSerializer> {
         self.items(Some(variant))
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Written<Fields> {
+    fn serialize_map(self, _: Option<usize>) -> Written<MapSerializer> {
         self.fields(None, "")
     }
 
-    fn serialize_struct(self, name: &'static str, _: usize) -> Written<Fields> {
+    fn serialize_struct(self, name: &'static str, _: usize) -> Written<MapSerializer> {
         self.fields(None, name)
     }
 
-    fn serialize_struct_variant(self, _: Name, _: u32, variant: Name, _: usize) -> Written<Fields> {
+    fn serialize_struct_variant(self, _: Name, _: u32, variant: Name, _: usize) -> Written<MapSerializer> {
         self.fields(Some(variant), "")
     }
 }
 
-/// Items of a list or tuple.
-struct Items {
+/// Collects the items of a list or tuple while it is serialized.
+struct ListSerializer {
     serializer: ContentSerializer,
     variant: Option<&'static str>,
     items: Vec<Content>,
 }
 
-impl Items {
+impl ListSerializer {
     fn add<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), WriteError> {
         let item = match self.serializer.part(value) {
             Ok(Content::Missing(_)) if self.serializer == ContentSerializer::Typed => {
@@ -275,25 +296,28 @@ impl Items {
     }
 }
 
-/// Entries of a map or struct.
-struct Fields {
+/// Collects the entries of a map or struct while it is serialized.
+struct MapSerializer {
     serializer: ContentSerializer,
     variant: Option<&'static str>,
-    /// Name of the struct.
+    /// The name of the struct. It is empty for a map or an enum variant.
     name: &'static str,
     entries: Children,
-    /// Names in their order, to recognize a duration.
+    /// The struct's field names in declaration order, which are needed to recognize `std::time::Duration`.
     fields: Vec<&'static str>,
+    /// The map key whose value is serialized next.
     key: String,
 }
 
-impl Fields {
+impl MapSerializer {
     fn add<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Result<(), WriteError> {
-        let (name, variant) = (names::encode(name), self.variant);
+        let name = names::encode(name);
+        let variant = self.variant;
         let located = |error: WriteError| below_variant(variant, error.below(&name));
         let content = self.serializer.part(value).map_err(located)?;
+
         match self.entries.get(&*name).and_then(Content::existing) {
-            // `flatten` can lead to this.
+            // With `#[serde(flatten)]`, two fields can end up with the same name.
             Some(first) if content.existing().is_some() && *first != content => {
                 return Err(located(WriteError::custom("two different values have this key")));
             }
@@ -323,7 +347,7 @@ impl Fields {
 
 macro_rules! items {
     ($($trait:ident $method:ident)*) => {$(
-        impl ser::$trait for Items {
+        impl ser::$trait for ListSerializer {
             type Ok = Content;
             type Error = WriteError;
 
@@ -347,7 +371,7 @@ items! {
 
 macro_rules! fields {
     ($($trait:ident)*) => {$(
-        impl ser::$trait for Fields {
+        impl ser::$trait for MapSerializer {
             type Ok = Content;
             type Error = WriteError;
 
@@ -369,7 +393,7 @@ macro_rules! fields {
 
 fields! { SerializeStruct SerializeStructVariant }
 
-impl ser::SerializeMap for Fields {
+impl ser::SerializeMap for MapSerializer {
     type Ok = Content;
     type Error = WriteError;
 

@@ -1,7 +1,8 @@
-//! [`Shape`]: what a type needs at one path, also if no layer has a value there.
+//! Finds out what a Rust type expects at a given path, even if no value is set there.
 //!
-//! serde has no schema. So a [`Tracer`] offers the type only the names of the path, notes what it asks for at the end,
-//! and fails. It needs no valid value, and never has one that could leak.
+//! serde provides no schema. So a [`Tracer`] pretends to deserialize the type: it offers only the names along
+//! the path, records what the type asks for at the end, and then aborts with an error. It never handles a
+//! real value, so it works without valid settings and cannot leak a secret.
 
 use std::cell::Cell;
 use std::hash::BuildHasher as _;
@@ -18,50 +19,63 @@ use super::refusal::Needed;
 use super::scalar::{self, Scalar};
 use crate::settings::secret;
 
+/// Describes what a Rust type expects at one path.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Shape {
     pub(crate) kind: Kind,
     pub(crate) is_optional: bool,
-    /// Name of the type's visitor. It repeats along a path only in a recursive type.
+    /// The type name of the serde visitor at this path. If the same name occurs twice along a path, the type
+    /// is recursive.
     pub(crate) visitor: &'static str,
-    /// Number that a field shares with its aliases.
+    /// Identifies the field within its struct. A field's name and its serde aliases all yield the same
+    /// number.
     pub(crate) field: u64,
 }
 
+/// The kind of data that a Rust type expects at one path.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Kind {
     Value,
     Secret,
     Struct(Names),
-    /// Struct with `flatten`, which does not name its fields.
+    /// A struct that uses `#[serde(flatten)]`, for which serde does not list the fields.
     Flattened,
     Enum(Names),
     Map,
     List,
     /// Key that the type does not know.
     Ignored,
-    /// Content that cannot be traced, such as a tuple or a buffer of serde.
+    /// Data whose structure cannot be discovered, such as a tuple, or a value that serde buffers before it
+    /// picks a type.
     #[default]
     Opaque,
 }
 
-/// Returns the shape of `T` at `path`, which has the names of nodes.
+/// Returns what `T` expects at `path`, which is a list of node names such as `["limits", "rate"]`.
 pub(crate) fn trace<T: DeserializeOwned>(path: &[&str]) -> Shape {
     let shape = Cell::default();
-    // A type that unwraps the error must not end the program.
-    let _ = cfg!(panic = "unwind")
-        .then(|| catch_unwind(AssertUnwindSafe(|| T::deserialize(Tracer(path, &shape)))));
+    // Tracing ends with an error, which a custom `Deserialize` implementation might unwrap. That must not
+    // crash the program, so catch the panic, and skip tracing in builds where panics abort.
+    if cfg!(panic = "unwind") {
+        let _ = catch_unwind(AssertUnwindSafe(|| T::deserialize(Tracer { path, shape: &shape })));
+    }
     shape.get()
 }
 
-/// Rest of the path, and the result.
-struct Tracer<'de>(&'de [&'de str], &'de Cell<Shape>);
+/// A deserializer that leads a type along a path, and records what the type asks for at the end.
+struct Tracer<'de> {
+    /// The names that still have to be followed.
+    path: &'de [&'de str],
+    /// Receives the result of the trace.
+    shape: &'de Cell<Shape>,
+}
 
 impl<'de> Tracer<'de> {
-    /// Ends the trace at the visitor `V`.
+    /// Records `kind` and the visitor type `V` as the result, and returns an error to abort the
+    /// deserialization.
     fn end<V, T>(self, kind: Kind) -> Result<T> {
         let kind = if secret::locate() { Kind::Secret } else { kind };
-        self.1.set(Shape { kind, visitor: std::any::type_name::<V>(), ..self.1.get() });
+        self.shape.set(Shape { kind, visitor: std::any::type_name::<V>(), ..self.shape.get() });
         Err(ReadError::custom("no value is there: the type is only asked for its keys"))
     }
 
@@ -70,7 +84,7 @@ impl<'de> Tracer<'de> {
     }
 
     fn visit_map<V: Visitor<'de>>(self, kind: Kind, visitor: V) -> Result<V::Value> {
-        if self.0.is_empty() { self.end::<V, _>(kind) } else { visitor.visit_map(self) }
+        if self.path.is_empty() { self.end::<V, _>(kind) } else { visitor.visit_map(self) }
     }
 }
 
@@ -90,7 +104,7 @@ impl<'de> Deserializer<'de> for Tracer<'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.1.set(Shape { is_optional: self.0.is_empty(), ..self.1.get() });
+        self.shape.set(Shape { is_optional: self.path.is_empty(), ..self.shape.get() });
         visitor.visit_some(self)
     }
 
@@ -99,25 +113,21 @@ impl<'de> Deserializer<'de> for Tracer<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        if self.0.is_empty() { self.end::<V, _>(Kind::List) } else { visitor.visit_seq(self) }
+        if self.path.is_empty() { self.end::<V, _>(Kind::List) } else { visitor.visit_seq(self) }
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.visit_map(
-            if Needed::new(&visitor) == Needed::Struct { Kind::Flattened } else { Kind::Map },
-            visitor,
-        )
+        let kind = if Needed::new(&visitor) == Needed::Struct { Kind::Flattened } else { Kind::Map };
+        self.visit_map(kind, visitor)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(self, name: &str, fields: Names, visitor: V) -> Result<V::Value> {
-        self.visit_map(
-            if scalar::is_duration(name, fields) { Kind::Value } else { Kind::Struct(fields) },
-            visitor,
-        )
+        let kind = if scalar::is_duration(name, fields) { Kind::Value } else { Kind::Struct(fields) };
+        self.visit_map(kind, visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(self, _: &str, variants: Names, visitor: V) -> Result<V::Value> {
-        if self.0.is_empty() { self.end::<V, _>(Kind::Enum(variants)) } else { visitor.visit_enum(self) }
+        if self.path.is_empty() { self.end::<V, _>(Kind::Enum(variants)) } else { visitor.visit_enum(self) }
     }
 }
 
@@ -125,16 +135,17 @@ impl<'de> MapAccess<'de> for Tracer<'de> {
     type Error = ReadError;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        let Some(name) = self.0.split_off_first() else { return Ok(None) };
+        let Some(name) = self.path.split_off_first() else { return Ok(None) };
         let key = seed.deserialize(Scalar { text: names::decode(name), is_typed: false })?;
-        // A derived struct reads the name as an enum with one variant for each field.
+        // A derived `Deserialize` parses the name into an enum with one variant per field. The discriminant
+        // therefore identifies the field, whichever alias was used.
         let field = foldhash::fast::FixedState::default().hash_one(discriminant(&key));
-        self.1.set(Shape { field, ..self.1.get() });
+        self.shape.set(Shape { field, ..self.shape.get() });
         Ok(Some(key))
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
-        seed.deserialize(Self(take(&mut self.0), self.1))
+        seed.deserialize(Self { path: take(&mut self.path), shape: self.shape })
     }
 }
 
@@ -142,7 +153,10 @@ impl<'de> SeqAccess<'de> for Tracer<'de> {
     type Error = ReadError;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        self.0.split_off_first().map(|_| self.next_value_seed(seed)).transpose()
+        if self.path.split_off_first().is_none() {
+            return Ok(None);
+        }
+        self.next_value_seed(seed).map(Some)
     }
 }
 

@@ -1,23 +1,26 @@
-//! [`Source`]: the content at one key, from all layers.
+//! [`Source`] merges the layers that a setting can come from.
+//!
+//! From the highest priority to the lowest, the layers are: environment overrides, the store, environment
+//! defaults, and the settings file.
 
 use super::shape::Kind;
 use crate::base::node::Node;
 use crate::settings::live::directory;
 
-/// Directories that settings are read from.
+/// The sources that settings are read from, each as a tree of nodes.
 #[derive(Clone, Copy)]
 pub(crate) struct Layers<'de> {
-    /// Values of the store, with those of the file below them.
+    /// The store's values, merged with the settings file. The store wins where both set a key.
     pub(crate) content: &'de Node,
-    /// Values of the store alone. `None` if the caller does not report unknown keys.
+    /// The store's values without the settings file. It is `None` if the caller does not report unknown keys.
     pub(crate) stored: Option<&'de Node>,
-    /// Environment variables above the store.
+    /// The environment variables that override the store.
     pub(crate) variables: Option<&'de Node>,
-    /// Environment variables below the store and above the file.
+    /// The environment variables that serve as defaults. They override the settings file, but not the store.
     pub(crate) defaults: Option<&'de Node>,
 }
 
-/// Highest layer that has something at or below a key. Higher layers sort first.
+/// A source of settings. A layer with a higher priority sorts first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Layer {
     Environment,
@@ -26,22 +29,25 @@ pub(crate) enum Layer {
     File,
 }
 
-/// Node at one key, from the highest layer that has one. Directories of several layers are merged.
+/// The merged view of one key across the environment, the store and the settings file. A value comes from the
+/// source with the highest priority that sets it, whereas directories are merged.
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'de> {
     pub(crate) node: &'de Node,
-    /// Whether the node stands for environment variables.
+    /// True if `node` was built from environment variables.
     pub(crate) is_variable: bool,
-    /// Node at this key in the store alone.
+    /// The node at this key in the store, ignoring the environment and the settings file.
     pub(crate) stored: Option<&'de Node>,
-    /// Variables at this key that lie above the store.
+    /// The environment variables at or below this key that override the store.
     variables: Option<&'de Node>,
-    /// Variables at this key that lie below the store, unless a higher layer hides them.
+    /// The environment variables at or below this key that serve as defaults. It is `None` if a source with a
+    /// higher priority hides them.
     defaults: Option<&'de Node>,
 }
 
 impl<'de> Source<'de> {
-    /// Stacks the layers. Two directories are merged. In any other case, the higher node hides the lower one.
+    /// Combines the sources for one key. Where two sources both contain a directory, the directories are
+    /// merged. Otherwise, the source with the higher priority hides the other.
     pub(crate) fn new(Layers { content, stored, variables, defaults }: Layers<'de>) -> Self {
         let source = Self { node: content, is_variable: false, stored, variables: None, defaults: None };
         source.with_defaults(defaults).with_variables(variables)
@@ -55,7 +61,7 @@ impl<'de> Source<'de> {
         Self { node, is_variable: true, stored: None, variables: None, defaults: Some(node) }
     }
 
-    /// Inserts `defaults` between the store and the file.
+    /// Adds the environment variables in `defaults`, which override the settings file but not the store.
     fn with_defaults(self, defaults: Option<&'de Node>) -> Self {
         let Some(defaults) = defaults else { return self };
         let stored = self.stored.filter(|stored| !directory::is_missing(stored));
@@ -68,7 +74,7 @@ impl<'de> Source<'de> {
         }
     }
 
-    /// Puts `variables` on top of all other layers.
+    /// Adds the environment variables in `variables`, which override all other sources.
     fn with_variables(self, variables: Option<&'de Node>) -> Self {
         match variables {
             Some(above) if !(self.node.is_dir() && above.is_dir()) => Self::only_variables(above),
@@ -76,6 +82,7 @@ impl<'de> Source<'de> {
         }
     }
 
+    /// Returns the source with the highest priority that sets anything at or below this key.
     pub(crate) fn layer(self) -> Layer {
         if self.variables.is_some() {
             Layer::Environment
@@ -88,19 +95,24 @@ impl<'de> Source<'de> {
         }
     }
 
-    /// Whether a variable of either layer is at or below this key.
+    /// Returns true if an environment variable, whether override or default, sets anything at or below this
+    /// key.
     pub(crate) fn has_variables(self) -> bool {
         self.variables.is_some() || self.defaults.is_some()
     }
 
-    /// Returns the visible children with their names. `known` are the names that the type uses.
+    /// Returns the merged children of this directory with their names, leaving out hidden keys.
+    ///
+    /// `known` lists the target type's fields or variants. It supplies the spelling of names that are set
+    /// only by environment variables.
     pub(crate) fn children(self, known: &[&'static str]) -> Vec<(&'de str, Self)> {
         // The type ignores `log_level` if its field is `log-level`. The variable `LOG_LEVEL` matches both, and must
         // reach the field. Otherwise, a typo in the store would switch the variable off.
         let is_misspelt =
             |name: &str| !known.contains(&name) && known.iter().any(|field| is_variable_for(name, field));
 
-        // The store and the file come first, because they know how a name is spelt.
+        // Start with the keys of the store and the file, because unlike variables they preserve a name's
+        // exact spelling.
         let mut children = Vec::new();
         if !self.is_variable {
             for content in self.node.children() {
@@ -115,7 +127,8 @@ impl<'de> Source<'de> {
             }
         }
 
-        // The remaining keys exist only as variables, and take their spelling from the type.
+        // The remaining keys exist only as environment variables, so take their spelling from the target
+        // type.
         let is_in_content = |variable: &Node| {
             let mut names = self.node.children().map(Node::name);
             !self.is_variable
@@ -146,14 +159,18 @@ impl<'de> Source<'de> {
             Kind::Enum(variants) => self.variants(variants),
             Kind::Map => self.children(&[]),
             Kind::List => self.items(),
-            // The type does not say what it needs, so the names decide.
+            // The target type does not say whether it expects a list or a map, so decide by the children's
+            // names.
             _ if self.has_list_names() => self.items(),
             _ => self.children(&[]),
         }
     }
 
-    /// Returns the children of the highest layer that has any. So a layer can choose another variant of an enum, or
-    /// change the content of the one below it.
+    /// Returns the children that are candidates for an enum's variant: only those set by the source with the
+    /// highest priority that sets any.
+    ///
+    /// This lets a source either switch to another variant, or override fields of the variant that a lower
+    /// source has chosen.
     pub(crate) fn variants(self, known: &[&'static str]) -> Vec<(&'de str, Self)> {
         let mut children = self.children(known);
         let highest = children.iter().map(|(_, child)| child.layer()).min();
@@ -161,8 +178,10 @@ impl<'de> Source<'de> {
         children
     }
 
-    /// Returns the children in the order of a list. Variables provide the whole list or nothing of it. Otherwise,
-    /// removing an item from the store would bring in the item of a variable.
+    /// Returns the children as list items, in list order.
+    ///
+    /// Environment variables supply either the whole list or none of it. If they were merged item by item,
+    /// removing an item from the store would reveal a variable's item in its place.
     pub(crate) fn items(self) -> Vec<(&'de str, Self)> {
         let list = match (self.variables, self.stored, self.defaults) {
             (Some(variables), _, _) => Self::only_variables(variables),
@@ -174,14 +193,17 @@ impl<'de> Source<'de> {
         items
     }
 
-    /// Whether the names are those of a list, in all layers. A variable with another name makes it a map.
+    /// Returns true if the children are named like list items (`0`, `1`, ...) in every source. A single
+    /// environment variable with any other name turns the directory into a map.
     pub(crate) fn has_list_names(self) -> bool {
         has_list_names(self.node)
             && self.variables.is_none_or(has_list_names)
             && self.defaults.is_none_or(has_list_names)
     }
 
-    /// Whether the directory may have other entries as an enum than as a map.
+    /// Returns true if reading this directory as an enum may give different children than reading it as a
+    /// map. That happens when an overriding source sets exactly one child: an enum takes only that child as
+    /// its variant, whereas a map merges the children of all sources.
     pub(crate) fn may_choose_variant(self) -> bool {
         let has_one_child = |node: &Node| node.children().take(2).count() == 1;
         if let Some(variables) = self.variables {
@@ -194,12 +216,14 @@ impl<'de> Source<'de> {
     }
 }
 
-/// Returns the child of a directory of `variables` that stands for the key `name`.
+/// Returns the child of `variables`, a directory built from environment variables, that matches `name`
+/// according to [`is_variable_for`].
 pub(crate) fn find_variable<'a>(variables: Option<&'a Node>, name: &str) -> Option<&'a Node> {
     variables?.children().find(|variable| is_variable_for(variable.name(), name))
 }
 
-/// Whether the names are those of a list: `0`, `1`, `2` and so on, or from 1, or of keys created in order.
+/// Returns true if the children are named like list items: consecutive numbers from 0 or from 1, or the
+/// 20-digit names of sequentially created keys.
 fn has_list_names(directory: &Node) -> bool {
     let names = || directory.children().map(Node::name);
     let is_in_order = |name: &str| name.len() == 20 && name.bytes().all(|byte| byte.is_ascii_digit());
@@ -211,14 +235,16 @@ fn has_list_names(directory: &Node) -> bool {
     counts_from(0) || counts_from(1) || names().all(is_in_order)
 }
 
-/// Sorts children that are sorted by name into the order of a list: by number if all names are numbers.
+/// Puts `items`, which must already be sorted by name, into list order. If all names are numbers, they are
+/// sorted numerically. Otherwise the order stays as it is.
 pub(crate) fn sort_items<T>(items: &mut [(&str, T)]) {
     if items.iter().all(|(name, _)| name.parse::<u64>().is_ok()) {
         items.sort_by_cached_key(|(name, _)| name.parse::<u64>().ok());
     }
 }
 
-/// Whether a part of a variable's name stands for the key `name`.
+/// Returns true if `part`, a segment of an environment variable's name, matches the key name `name`. The
+/// comparison ignores ASCII case, and treats `-` and `_` as equal.
 pub(crate) fn is_variable_for(part: &str, name: &str) -> bool {
     let plain = |byte: u8| if byte == b'-' { b'_' } else { byte.to_ascii_lowercase() };
     part.len() == name.len() && part.bytes().zip(name.bytes()).all(|(a, b)| plain(a) == plain(b))

@@ -1,4 +1,16 @@
-//! Writing settings as Rust values.
+//! Writes Rust values to the store as settings.
+//!
+//! `Transaction::write` replaces a whole directory with a value. `Live::update` applies an *edit*: it lets a
+//! closure modify the current value, and stores only what changed. An edit is harder, because the value also
+//! contains defaults and values from the environment and the settings file, which should stay out of the
+//! store.
+//!
+//! Read the files in the order in which an edit passes through them:
+//!
+//! 1. `update.rs` runs the closure, and retries if another writer interferes.
+//! 2. `plan.rs` works out what the store should contain afterwards.
+//! 3. `round_trip.rs` checks that this content deserializes to the edited value, and plans again if not.
+//! 4. `write.rs` turns the content into a transaction. It also implements `Transaction::write`.
 
 pub(super) mod plan;
 pub(super) mod round_trip;

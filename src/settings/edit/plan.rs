@@ -1,8 +1,9 @@
-//! [`Plan`]: the content of the store after an edit.
+//! [`EditPlan`] works out what the store should contain after the program has edited its settings value.
 //!
-//! A plan starts with the stored content, and changes it where the value has changed. So keys that the type does not
-//! know stay, and the values of other layers are not copied. It does not know whether the type reads the result as
-//! the edited value: [`edit`](super::round_trip) checks that.
+//! It starts from the stored content, and changes only the keys where the value has changed. This preserves
+//! keys that the settings type does not know, and avoids copying values from the file or the environment. The
+//! result may not deserialize to the edited value, so [`round_trip`](super::round_trip) checks that
+//! afterwards.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -14,43 +15,49 @@ use crate::settings::convert::source::{find_variable, is_variable_for, sort_item
 use crate::settings::convert::{json, names};
 use crate::settings::layers::environment::Environment;
 
-/// Rules for one attempt to store an edit.
-pub(crate) struct Plan<'a> {
+/// The inputs for one attempt to work out what the store should contain after an edit of the settings.
+pub(crate) struct EditPlan<'a> {
+    /// The environment variables that override the store.
     pub(crate) environment: Option<&'a Environment>,
-    /// Returns the value that the type reads if a stored directory has other children.
+    /// Returns the settings value that would result if the given stored directory had the given children
+    /// instead. Returns `None` if the settings could not be deserialized then.
     pub(crate) read_with: &'a dyn Fn(&Content, Children) -> Option<Content>,
-    /// Value before the edit.
+    /// The whole settings value before the edit, in serialized form.
     pub(crate) before: &'a Content,
-    /// Keys whose default is not the edited value, so the store must have them.
+    /// The keys that must be stored explicitly, even if the edit did not change them, because their default
+    /// differs from the edited value.
     pub(crate) pinned: BTreeSet<Key>,
-    /// Whether changed lists are written anew if they have no unknown keys. A set needs this, because the order of its
-    /// items is not the stored one.
+    /// If true, a changed list is rewritten from scratch instead of item by item, unless it contains unknown
+    /// keys. Sets need this, because they serialize their items in a different order than the stored one.
     pub(crate) rewrites_lists: bool,
 }
 
-/// Content at one key. `None` has no node.
+/// What each source of settings contains at one key, and the value there before and after the edit. A field
+/// is `None` if the key does not exist in it.
 #[derive(Clone, Copy)]
-pub(crate) struct Place<'a> {
+pub(crate) struct KeyContents<'a> {
     pub(crate) stored: Option<&'a Content>,
-    /// Environment variables below the store.
+    /// The environment variables that provide defaults for values which the store does not set.
     pub(crate) variables: Option<&'a Node>,
     pub(crate) file: Option<&'a Content>,
     pub(crate) before: Option<&'a Content>,
     pub(crate) after: Option<&'a Content>,
-    /// Whether the store needs the values that no layer has, because the default of a key above does not apply any more.
+    /// True if values that came from a default must now be stored explicitly. For example, once the edit
+    /// creates a parent directory, the default for that whole directory no longer applies.
     pub(crate) needs_defaults: bool,
 }
 
-impl Plan<'_> {
-    /// Returns the content that the store needs at `key`.
-    /// Refuses to change a list that a variable replaces.
-    pub(crate) fn content(&self, key: &Key, mut place: Place<'_>) -> Result<Option<Content>, Error> {
+impl EditPlan<'_> {
+    /// Returns what the store should contain at `key` after the edit, or `None` if the key should not exist.
+    /// Fails if the edit changes a list that an environment variable overrides.
+    pub(crate) fn content(&self, key: &Key, mut place: KeyContents<'_>) -> Result<Option<Content>, Error> {
         let is_pinned = self.pinned.contains(key);
         place.needs_defaults |= is_pinned;
         let is_unchanged = place.before == place.after && !self.pinned.iter().any(|pin| pin.is_below(key));
         if is_unchanged && !place.needs_defaults {
             return Ok(place.stored.cloned());
         }
+
         let has_layer = place.stored.or(place.file).is_some()
             || place.variables.is_some()
             || self.variable(key).is_some();
@@ -58,7 +65,8 @@ impl Plan<'_> {
             (Some(Content::Directory(before)), Some(Content::Directory(after))) => {
                 self.directory(key, place, before, after)
             }
-            // The type leaves out an empty collection, and a missing key stands for another one.
+            // The type skips an empty collection when serializing, but would read a missing key as a
+            // non-empty default. So store an empty directory.
             (_, None) if is_pinned => Ok(Some(Content::Directory(Children::new()))),
             _ if is_unchanged && has_layer => Ok(place.stored.cloned()),
             (None, Some(Content::Directory(after))) if place.stored.is_some() => {
@@ -71,79 +79,112 @@ impl Plan<'_> {
         }
     }
 
+    /// Returns what the store should contain for the struct or map at `key`, by planning each changed child.
+    /// Returns `None` if the store needs no directory there.
     fn directory(
         &self,
         key: &Key,
-        place: Place<'_>,
+        place: KeyContents<'_>,
         before: &Children,
         after: &Children,
     ) -> Result<Option<Content>, Error> {
-        let [stored, file] = [place.stored, place.file].map(|layer| layer.and_then(Content::as_directory));
+        let stored = place.stored.and_then(Content::as_directory);
+        let file = place.file.and_then(Content::as_directory);
         let is_in_lower_layer = file.is_some() || place.variables.is_some_and(Node::is_dir);
         let needs_defaults = place.needs_defaults || (stored.is_none() && !is_in_lower_layer);
+
         let mut children = stored.cloned().unwrap_or_default();
-        // Keys that the type does not know, or has under another name.
+        // Collect the stored names that the serialized value lacks. Each is either unknown to the type, or
+        // another name for one of its fields.
         let mut others: Vec<_> = stored.into_iter().flat_map(Children::keys).collect();
         others.retain(|name| !before.contains_key(*name));
+
         let pinned = self.pinned.iter().filter(|pin| pin.parent().as_ref() == Some(key)).map(Key::name);
         let names: BTreeSet<&str> =
             before.keys().chain(after.keys()).map(String::as_str).chain(pinned).collect();
         for name in names {
-            let [before, after, file] =
-                [Some(before), Some(after), file].map(|all| all?.get(name).and_then(Content::existing));
+            let before = before.get(name).and_then(Content::existing);
+            let after = after.get(name).and_then(Content::existing);
+            let file = file.and_then(|file| file.get(name)).and_then(Content::existing);
             let key = content::below(key, name)?;
             let is_named = |pin: &Key| *pin == key || pin.is_below(&key);
             if before == after && !needs_defaults && !self.pinned.iter().any(is_named) {
                 continue;
             }
+
             let former = place.stored.and_then(|directory| self.stored_name(directory, name, &others));
             let stored = stored.and_then(|stored| stored.get(former.unwrap_or(name)));
             let variables = find_variable(place.variables, name);
             let planned =
-                self.content(&key, Place { stored, variables, file, before, after, needs_defaults })?;
+                self.content(&key, KeyContents { stored, variables, file, before, after, needs_defaults })?;
             if planned.as_ref() != stored {
                 children.remove(former.unwrap_or(name));
-                // A new value gets the current name. A directory stays, with its hidden keys and TTLs.
-                let name = former.filter(|_| matches!(planned, Some(Content::Directory(_)))).unwrap_or(name);
-                children.extend(planned.map(|content| (name.to_owned(), content)));
+                // If the field was stored under another name, write a new value under the current name. A
+                // directory keeps its old name, so that its hidden keys and TTLs survive.
+                if let Some(content) = planned {
+                    let name = match content {
+                        Content::Directory(_) => former.unwrap_or(name),
+                        _ => name,
+                    };
+                    children.insert(name.to_owned(), content);
+                }
             }
         }
+
+        // Do not create an empty directory if the file or the environment already provides this key.
         let is_elsewhere = is_in_lower_layer || self.variable(key).is_some();
-        Ok((stored.is_some() || !children.is_empty() || !is_elsewhere)
-            .then_some(Content::Directory(children)))
+        if stored.is_none() && children.is_empty() && is_elsewhere {
+            return Ok(None);
+        }
+        Ok(Some(Content::Directory(children)))
     }
 
-    /// Returns the one of `others` that the type reads as `name`, if the stored `directory` lacks this name: another
-    /// encoding, or an `alias`. serde does not tell the aliases of a field, so this tries each key.
+    /// Finds the name among `others` under which the field `name` is stored: either a different
+    /// percent-encoding or a serde `alias`. Returns `None` if there is none, or if `directory` contains
+    /// `name` itself.
+    ///
+    /// serde does not reveal a field's aliases, so this renames each candidate, and tests whether the
+    /// settings still deserialize to the same value.
     fn stored_name<'n>(&self, directory: &Content, name: &str, others: &[&'n String]) -> Option<&'n str> {
         let children = directory.as_directory().filter(|children| !children.contains_key(name))?;
         let is_alias = |other: &str| {
-            let keeps_value = |has_other: bool, has_name: bool| {
+            let keeps_value = |with_other: bool, with_name: bool| {
                 let mut changed = children.clone();
-                changed.extend(has_name.then(|| (name.to_owned(), children[other].clone())));
-                changed.retain(|key, _| has_other || key != other);
+                if with_name {
+                    changed.insert(name.to_owned(), children[other].clone());
+                }
+                if !with_other {
+                    changed.remove(other);
+                }
                 (self.read_with)(directory, changed)
                     .is_some_and(|read| read.difference(self.before).is_none())
             };
-            // An unknown key can have the default value by chance. But it can be removed, and be there beside `name`.
-            keeps_value(false, true) && !(keeps_value(true, true) && keeps_value(false, false))
+            let can_be_renamed = keeps_value(false, true);
+            // An unknown key can also be renamed without effect, if it happens to hold the field's default.
+            // But unlike an alias, it can both exist next to `name` and be removed without effect.
+            let is_unknown = || keeps_value(true, true) && keeps_value(false, false);
+            can_be_renamed && !is_unknown()
         };
+
         let mut others = others.iter().map(|other| other.as_str());
         let encoded = others.clone().find(|other| names::decode(other) == names::decode(name));
         encoded.or_else(|| others.find(|other| is_alias(other)))
     }
 
-    /// Returns a whole list, which replaces the one of a lower layer. Each item keeps its stored keys, also if it moves.
+    /// Returns what the store should contain for the list at `key`. This is always the complete list, because
+    /// it replaces any list from the file or the environment defaults. Each item keeps its stored keys, even
+    /// if it moves to another position.
     fn list(
         &self,
         key: &Key,
-        place: Place<'_>,
+        place: KeyContents<'_>,
         before: &[Content],
         after: &[Content],
     ) -> Result<Content, Error> {
         if let Some(name) = self.variable(key) {
             return Err(replaced_by_variable(key, name));
         }
+
         let parsed = place.stored.and_then(json::list_in);
         let children = parsed.as_ref().or(place.stored).and_then(Content::as_directory);
         let mut stored: Vec<_> =
@@ -152,36 +193,33 @@ impl Plan<'_> {
         let in_file = if let Some(Content::List(items)) = place.file { items.len() } else { 0 };
         let is_whole = children.is_some() && !are_single_items(stored.iter().map(|(name, _)| *name), in_file);
         let positions = former_positions(before, after);
+
+        // If the list is about to be copied into the store from another source, make sure that no value gets
+        // lost.
         if let (None, Some(variables)) = (place.stored, place.variables) {
             check_variables_are_kept(key, variables, before, &positions)?;
-        } else if let (false, Some(Content::List(items))) = (is_whole, place.file) {
-            let kept = positions.iter().flatten().filter_map(|at| Some((at, items.get(*at)?)));
-            for (at, item) in kept {
-                let in_store = children.and_then(|children| children.get(&at.to_string()));
-                if let Some(path) = lost_value(item, &before[*at], in_store) {
-                    let reason = "the list would replace the one of the file without this value, which the type does \
-                                  not write: make the edit in the file";
-                    let key = content::below(key, &format!("/{at}{path}"))?;
-                    return Err(Error::Refused { key, reason: reason.to_owned() });
-                }
-            }
+        } else if !is_whole && let Some(Content::List(items)) = place.file {
+            check_file_values_are_kept(key, items, children, before, &positions)?;
         }
+
         if self.rewrites_lists && !has_unknown_keys(&stored, before) {
             return Ok(Content::List(after.to_vec()));
         }
+
+        // Each item starts from what was stored at its former position.
         let mut items = Vec::new();
         for (n, (after, former)) in after.iter().zip(positions).enumerate() {
-            let stored = former.and_then(|at| match is_whole {
-                true => stored.get(at).map(|(_, item)| *item),
-                false => children?.get(&at.to_string()),
-            });
-            let (before, after) = (former.map(|at| &before[at]), Some(after));
-            let place = Place {
+            let stored = match former {
+                Some(at) if is_whole => stored.get(at).map(|(_, item)| *item),
+                Some(at) => children.and_then(|children| children.get(&at.to_string())),
+                None => None,
+            };
+            let place = KeyContents {
                 stored,
                 variables: None,
                 file: None,
-                before,
-                after,
+                before: former.map(|at| &before[at]),
+                after: Some(after),
                 needs_defaults: !is_whole || stored.is_none(),
             };
             items.extend(self.content(&content::below(key, &n.to_string())?, place)?);
@@ -189,24 +227,31 @@ impl Plan<'_> {
         if !is_whole || after.len() != before.len() || stored.len() < before.len() {
             return Ok(Content::numbered(items));
         }
-        // A newer version of a tuple can have more items.
+
+        // The length is unchanged, so keep the stored names. Also keep any extra stored items, because a
+        // newer version of the program may use a longer tuple.
         items.extend(stored[before.len()..].iter().map(|(_, item)| (*item).clone()));
         Ok(Content::Directory(stored.iter().map(|(name, _)| (*name).to_owned()).zip(items).collect()))
     }
 
+    /// Returns the name of an environment variable that overrides `key`, an ancestor or a descendant.
     fn variable(&self, key: &Key) -> Option<&str> {
         self.environment?.variable_for_whole(key)
     }
 }
 
-/// Returns the error for an edit of `key` that the variable `name` would hide.
+/// Returns the error for an edit of `key` that would have no effect, because the environment variable `name`
+/// overrides it.
 pub(crate) fn replaced_by_variable(key: &Key, name: &str) -> Error {
     let reason = format!("the environment variable {name} replaces this value on this member");
     Error::Refused { key: key.clone(), reason }
 }
 
-/// Whether the children of a stored directory replace single items of a list that has `in_file` items in the file.
-/// This is so if they are no list by themselves, from `0` on, but are one together with the items of the file.
+/// Returns true if the stored children with these `names` override individual items of a list in the settings
+/// file, instead of replacing that list. `in_file` is the length of the file's list.
+///
+/// This is the case if the names are numbers with gaps, counting from 0, and the file's items fill all gaps.
+/// For example, a lone `1` overrides the second item, whereas `0` and `1` form a complete list.
 pub(crate) fn are_single_items<'a>(names: impl Iterator<Item = &'a str>, in_file: usize) -> bool {
     let number = |name: &str| name.parse().ok().filter(|number: &usize| number.to_string() == name);
     let Some(numbers) = names.map(number).collect::<Option<BTreeSet<_>>>() else { return false };
@@ -242,49 +287,94 @@ fn check_variables_are_kept(
     Ok(())
 }
 
-/// Returns the path of a value of an item `in_file` that neither the `serialized` item nor the `stored` one has.
+/// Refuses to copy the list at `key` from the settings file to the store if that would lose a value, such as
+/// a field with `skip_serializing`. `before` are the serialized items, and `positions` lists the ones that
+/// the edit keeps.
+fn check_file_values_are_kept(
+    key: &Key,
+    in_file: &[Content],
+    stored: Option<&Children>,
+    before: &[Content],
+    positions: &[Option<usize>],
+) -> Result<(), Error> {
+    for &at in positions.iter().flatten() {
+        let Some(item) = in_file.get(at) else { continue };
+        let in_store = stored.and_then(|children| children.get(&at.to_string()));
+        if let Some(path) = lost_value(item, &before[at], in_store) {
+            let reason = "the list would replace the one of the file without this value, which the type does \
+                          not write: make the edit in the file";
+            let key = content::below(key, &format!("/{at}{path}"))?;
+            return Err(Error::Refused { key, reason: reason.to_owned() });
+        }
+    }
+    Ok(())
+}
+
+/// Compares three versions of one list item. Returns the path of a value that exists in the settings file,
+/// but in neither the `serialized` nor the `stored` version.
 fn lost_value(in_file: &Content, serialized: &Content, stored: Option<&Content>) -> Option<String> {
     let known: BTreeSet<_> =
         serialized.parts().chain(stored.into_iter().flat_map(Content::parts)).map(|(path, _)| path).collect();
     in_file.leaves().map(|(path, _)| path).find(|path| !known.contains(path))
 }
 
-/// Whether a stored item has a name that no item of the value has.
+/// Returns true if the `stored` list contains something that the serialized `items` do not: extra items, or a
+/// key that appears in none of them.
 fn has_unknown_keys(stored: &[(&str, &Content)], items: &[Content]) -> bool {
     let known: BTreeSet<_> = items.iter().flat_map(Content::parts).map(|(path, _)| path).collect();
     stored.len() > items.len()
         || stored.iter().flat_map(|(_, item)| item.parts()).any(|(path, _)| !known.contains(&path))
 }
 
-/// Returns for each item of `after` its position in `before`, unless it is new. An item that has changed is the most
-/// similar one between the same unchanged neighbors.
+/// Returns the position in `before` of each item of `after`, or `None` for a new item. A modified item is
+/// matched with the most similar old item that lay between the same unchanged neighbors.
 fn former_positions(before: &[Content], after: &[Content]) -> Vec<Option<usize>> {
+    // First match the unchanged items: those that stayed in place, then those that moved.
     let has_stayed = |n: usize| before.len() == after.len() && before[n] == after[n];
     let mut positions: Vec<_> = (0..after.len()).map(|n| has_stayed(n).then_some(n)).collect();
     let mut unmatched: VecDeque<_> = (0..before.len()).filter(|n| !has_stayed(*n)).collect();
-    for (position, item) in positions.iter_mut().zip(after).filter(|(position, _)| position.is_none()) {
-        *position =
-            unmatched.iter().position(|at| before[*at] == *item).and_then(|found| unmatched.remove(found));
+    for (position, item) in positions.iter_mut().zip(after) {
+        if position.is_none()
+            && let Some(found) = unmatched.iter().position(|at| before[*at] == *item)
+        {
+            *position = unmatched.remove(found);
+        }
     }
-    // Items are between the same neighbors if as many unchanged ones precede them.
-    let mut removed: Vec<_> = unmatched.iter().enumerate().map(|(earlier, at)| (at - earlier, *at)).collect();
-    let changed: Vec<_> = (0..after.len()).filter(|n| positions[*n].is_none()).collect();
-    let added: Vec<_> = changed.iter().enumerate().map(|(earlier, n)| (n - earlier, *n)).collect();
-    let has_same_gaps = removed.iter().map(|(gap, _)| gap).eq(added.iter().map(|(gap, _)| gap));
-    for (gap, n) in added {
-        let mut candidates = (0..removed.len()).filter(|candidate| removed[*candidate].0 == gap);
-        let best = match has_same_gaps {
-            true => candidates.next(),
-            false => {
-                candidates.rev().max_by_key(|candidate| similarity(&before[removed[*candidate].1], &after[n]))
-            }
-        };
-        positions[n] = best.map(|candidate| removed.remove(candidate).1);
+
+    // Then pair up the remaining items within each gap between unchanged items. If every gap contains as many
+    // old items as new ones, they were modified in place, so pair them in order.
+    let mut removed = with_gaps(unmatched);
+    let added = with_gaps((0..after.len()).filter(|n| positions[*n].is_none()));
+    let has_same_gaps = removed.iter().map(|item| item.gap).eq(added.iter().map(|item| item.gap));
+    for new in added {
+        let mut candidates = (0..removed.len()).filter(|candidate| removed[*candidate].gap == new.gap);
+        let score =
+            |candidate: &usize| similarity(&before[removed[*candidate].position], &after[new.position]);
+        let best = if has_same_gaps { candidates.next() } else { candidates.rev().max_by_key(score) };
+        positions[new.position] = best.map(|candidate| removed.remove(candidate).position);
     }
     positions
 }
 
-/// Returns the number of children that are equal.
+/// A list item that an edit has added, removed or modified.
+struct ChangedItem {
+    position: usize,
+    /// The number of unchanged items before this one. Items with the same number lie between the same
+    /// unchanged neighbors.
+    gap: usize,
+}
+
+/// Takes the ascending `positions` of all changed items of a list, and counts the unchanged items before
+/// each.
+fn with_gaps(positions: impl IntoIterator<Item = usize>) -> Vec<ChangedItem> {
+    let mut items = Vec::new();
+    for (changed_before, position) in positions.into_iter().enumerate() {
+        items.push(ChangedItem { position, gap: position - changed_before });
+    }
+    items
+}
+
+/// Counts the children that are equal in both directories. Returns 0 if either side is not a directory.
 fn similarity(left: &Content, right: &Content) -> usize {
     let Some((left, right)) = left.as_directory().zip(right.as_directory()) else { return 0 };
     left.iter().filter(|(name, child)| right.get(*name) == Some(child)).count()

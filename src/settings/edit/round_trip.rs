@@ -1,15 +1,18 @@
-//! [`Edit`]: turns an edited value into content for the store, or refuses it.
+//! [`SettingsEdit`] turns an edited settings value into content for the store, and verifies it by reading it
+//! back.
 //!
 //! ```text
 //!   before, after ──► plan ──► read back with all layers ──► equal to `after`? ──yes──► secrets, checks ──► write
 //!                      ▲                                           │ no
 //!                      └──────── pin the key that differs ◄────────┴──► refused, if it was pinned already
 //! ```
-//! So an edit that is written has taken effect, and no other part of the value has changed.
+//! To *pin* a key means to store it explicitly in the next attempt, instead of relying on its default.
+//! Reading the content back guarantees that a written edit takes effect, and changes no other part of the
+//! value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::plan::{Place, Plan, replaced_by_variable};
+use super::plan::{EditPlan, KeyContents, replaced_by_variable};
 use crate::base::model::key::{self, Key};
 use crate::error::Error;
 use crate::settings::convert::content::{self, Children, Content, Leaf};
@@ -17,45 +20,47 @@ use crate::settings::convert::json;
 use crate::settings::convert::ser::TEXT;
 use crate::settings::layers::environment::Environment;
 
-/// Maximum number of keys that one edit writes only because their default would differ. Each costs a reading of the
-/// settings.
+/// Maximum number of keys that one edit may store explicitly only because their default would give the wrong
+/// value. Finding each such key requires deserializing the settings again.
 const PINS_MAX: usize = 100;
 
-/// Reason for a value that the type reads as another one.
+/// The error message for a value that would deserialize to something other than what was written.
 pub(crate) const READS_DIFFERENTLY: &str =
     "the type would read another value here than the one that is written";
 
-/// Change of a value, with the layers that it was read from.
-pub(crate) struct Edit<'a> {
+/// A settings value before and after an edit, along with the sources that it was read from.
+pub(crate) struct SettingsEdit<'a> {
     pub(crate) dir: &'a Key,
     pub(crate) before: Content,
     pub(crate) after: Content,
     pub(crate) stored: Content,
-    /// Content of the file, and its path for messages.
+    /// The content of the settings file, and its path for use in error messages.
     pub(crate) file: Option<(&'a Content, String)>,
     pub(crate) environment: Option<&'a Environment>,
     pub(crate) environment_defaults: Option<&'a Environment>,
-    /// Returns the value that the type reads if the store has this content. The error is [`Error::Refused`].
+    /// Returns the settings value, in serialized form, that would result if the store held the given content.
+    /// Fails with [`Error::Refused`] if that content cannot be deserialized.
     pub(crate) read: &'a dyn Fn(&Content) -> Result<Content, Error>,
 }
 
-impl Edit<'_> {
-    /// Returns the content of the store that the type reads as the edited value.
-    /// Refuses the edit if there is none, or if it would contain a secret of another layer.
+impl SettingsEdit<'_> {
+    /// Returns what the store must contain so that the settings deserialize to the edited value. Fails if no
+    /// such content is found, or if it would copy a secret from the file or the environment into the store.
     pub(crate) fn content(&self) -> Result<Content, Error> {
         let read_with =
             |directory: &Content, children| (self.read)(&replaced(&self.stored, directory, &children)).ok();
-        let mut plan = Plan {
+        let mut plan = EditPlan {
             environment: self.environment,
             read_with: &read_with,
             before: &self.before,
             pinned: BTreeSet::new(),
             rewrites_lists: false,
         };
+
         // A missing directory is read as an empty one, so the defaults of its keys apply already.
         let is_directory = self.before.as_directory().is_some();
         let empty = Content::Directory(Children::new());
-        let top = Place {
+        let top = KeyContents {
             stored: self.stored.existing().or(is_directory.then_some(&empty)),
             file: self.file.as_ref().and_then(|(content, _)| content.existing()),
             variables: self.environment_defaults.map(|environment| &environment.node),
@@ -63,7 +68,10 @@ impl Edit<'_> {
             after: self.after.existing(),
             needs_defaults: false,
         };
-        // Reasons why keys are pinned. If a pin does not help, its own effects would be a misleading reason.
+
+        // When a key reads back wrongly, we pin it, so that the next attempt stores it explicitly. Remember
+        // the original error for each pin. If pinning does not help, report that error, because the later one
+        // may be a side effect of the pin.
         let mut reasons = BTreeMap::new();
         loop {
             let planned = plan.content(self.dir, top)?.unwrap_or(Content::Missing(0));
@@ -72,6 +80,7 @@ impl Edit<'_> {
                 Err(Error::Refused { key, reason }) => (key, reason),
                 Err(error) => return Err(error),
             };
+
             let is_near = |pin: &Key| key == *pin || key.is_below(pin) || pin.is_below(&key);
             if let Some((key, reason)) = reasons.iter().find(|(pin, _)| is_near(pin)) {
                 return Err(Error::Refused { key: Key::clone(key), reason: String::clone(reason) });
@@ -79,13 +88,15 @@ impl Edit<'_> {
             if reasons.len() == PINS_MAX {
                 return Err(Error::Refused { key, reason });
             }
+
             plan.pinned.insert(key.clone());
             plan.rewrites_lists = true;
             reasons.insert(key, reason);
         }
     }
 
-    /// Checks that the type reads `planned` as the edited value.
+    /// Checks that the settings would deserialize to the edited value if the store contained `planned`.
+    /// Otherwise, the error names the key that differs and explains why.
     fn read_back(&self, planned: &Content) -> Result<(), Error> {
         let default_variable = |key: &Key| self.environment_defaults?.variable_for_whole(key);
         let is_left_in_lower_layer = |key: &Key, path: &str| {
@@ -101,6 +112,8 @@ impl Edit<'_> {
             Err(error) => return Err(error),
         };
         let Some(path) = path else { return Ok(()) };
+
+        // The value at `path` differs. Find the cause, so that the error tells the user what to change.
         let key = content::below(self.dir, &path)?;
         if let Some(name) = self.environment.and_then(|environment| environment.variable_for_whole(&key)) {
             return Err(replaced_by_variable(&key, name));
@@ -120,7 +133,8 @@ impl Edit<'_> {
         Err(Error::Refused { key, reason })
     }
 
-    /// Checks that `planned` has no secret that only the file or the environment had. All members can read the store.
+    /// Checks that `planned` contains no secret that so far existed only in the settings file or the
+    /// environment. Storing such a secret would expose it to all members of the cluster.
     fn check_secrets(&self, planned: &Content) -> Result<(), Error> {
         let environments = self.environment.iter().chain(&self.environment_defaults);
         let variables: Vec<_> = environments.map(|environment| Content::of(&environment.node)).collect();
@@ -133,13 +147,15 @@ impl Edit<'_> {
         let secrets =
             |content| Content::leaves(content).filter(|(_, leaf)| leaf.is_secret && !leaf.bytes.is_empty());
         for (path, leaf) in secrets(planned) {
-            // Text is read as it is. Another type may have had another spelling.
-            let Some((_, layer)) = layers.iter().find(|(layer, _)| leaf.kind != TEXT || holds(layer, leaf))
+            // Find the source that the secret may come from. A string can be matched byte for byte. Other
+            // types may be spelt differently there, such as `1m` for `60s`, so assume that they match.
+            let Some((_, layer)) =
+                layers.iter().find(|(layer, _)| leaf.kind != TEXT || contains_value(layer, leaf))
             else {
                 continue;
             };
-            if secrets(&self.before).any(|(_, known)| known.bytes == leaf.bytes) && !holds(&self.stored, leaf)
-            {
+            let existed_before = secrets(&self.before).any(|(_, known)| known.bytes == leaf.bytes);
+            if existed_before && !contains_value(&self.stored, leaf) {
                 let reason =
                     format!("the edit would copy this secret from {layer} to the store: make the edit there");
                 return Err(Error::Refused { key: content::below(self.dir, &path)?, reason });
@@ -149,15 +165,16 @@ impl Edit<'_> {
     }
 }
 
-/// Whether `layer` has the value of `leaf` at some key, or in a list in JSON.
-fn holds(layer: &Content, leaf: &Leaf) -> bool {
+/// Returns true if the value of `leaf` occurs anywhere in `layer`, including inside a JSON list.
+fn contains_value(layer: &Content, leaf: &Leaf) -> bool {
     layer.parts().any(|(_, part)| {
         matches!(part, Content::Value(other) if other.bytes == leaf.bytes)
-            || json::list_in(part).is_some_and(|list| holds(&list, leaf))
+            || json::list_in(part).is_some_and(|list| contains_value(&list, leaf))
     })
 }
 
-/// Returns `content` with other `children` in `directory`, which is a part of it.
+/// Returns a copy of `content` in which `directory` contains `children` instead of its own. `directory` must
+/// be a reference into `content`, because it is identified by its address.
 fn replaced(content: &Content, directory: &Content, children: &Children) -> Content {
     match content {
         _ if std::ptr::eq(content, directory) => Content::Directory(children.clone()),

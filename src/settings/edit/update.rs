@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::round_trip::Edit;
+use super::round_trip::SettingsEdit;
 use super::write::{Changes, Depends};
 use crate::base::model::ids::Index;
 use crate::engine::{Deadline, Refusal};
@@ -18,28 +18,31 @@ use crate::settings::guard::Guard;
 use crate::settings::live::handle::{Live, Shared};
 use crate::store::{Store, Transaction, View, Waiter};
 
-/// Maximum number of tries without an effect on other writers. If they were faster each time, those of this member
-/// have to wait for the update.
-const FREE_TRIES_MAX: usize = 10;
+/// How often an update is tried without blocking other writers. If it loses the race every time, it makes the
+/// other writers on this member wait until it is done.
+const OPTIMISTIC_TRIES_MAX: usize = 10;
 
 impl<T: Send + Sync + 'static> Live<T> {
-    /// Edits the value, and writes the keys that `edit` has changed in one transaction. So defaults, and the
-    /// values of environment variables and the file, stay out of the store, and keys that the type does not know
-    /// stay in it. Returns the index of the store with the change; the edited value is active here by then.
+    /// Calls `edit` on the current value, and writes the keys that it has changed in one transaction.
+    /// Defaults and values from environment variables or the file therefore stay out of the store, and stored
+    /// keys that the type does not know are preserved.
     ///
-    /// `edit` gets the value of a linearizable read. If another writer changes the directory at the same time,
-    /// `edit` runs again on the new value. While members run version 0.1, this holds only for the keys that
-    /// `edit` changes. A panic in `edit` reaches the caller, and nothing is written.
+    /// Returns an index of the store that includes the change. By then, [`Live::load`] returns the edited
+    /// value.
+    ///
+    /// `edit` receives the value from a linearizable read. If another writer changes the directory at the
+    /// same time, `edit` runs again on the new value. While some members still run version 0.1, such
+    /// conflicts are detected only for the keys that `edit` changes. A panic in `edit` reaches the caller,
+    /// and nothing is written.
     ///
     /// # Errors
     ///
-    /// - [`Error::Refused`] with a key if the type would read another value there than the edited one: because of an
-    ///   environment variable, the file, a default, or another variant of an untagged enum. Also if the result does
-    ///   not pass the check, or if it would copy a [`Secret`](crate::Secret) of the file to the store. Nothing is
-    ///   written then.
-    /// - Those of [`Store::latest`].
-    /// - [`Error::Busy`] if writers at other members of the cluster were faster a thousand times.
-    /// - Those of [`Transaction::commit`](crate::Transaction::commit).
+    /// - [`Error::Refused`] if a key would not read back as its edited value, because of an environment
+    ///   variable, the file, a default, or another variant of an untagged enum. Also if the result does not
+    ///   pass the check, or if it would copy a [`Secret`](crate::Secret) from the file to the store. Nothing
+    ///   is written then.
+    /// - [`Error::Busy`] if the update loses the race against writers on other members a thousand times.
+    /// - Any error of [`Store::latest`] or [`Transaction::commit`](crate::Transaction::commit).
     ///
     /// ```
     /// use std::collections::BTreeMap;
@@ -59,10 +62,14 @@ impl<T: Send + Sync + 'static> Live<T> {
         Waiter::new(async move {
             let store = shared.store.upgrade().ok_or(Error::Closed)?;
             let deadline = store.engine().deadline();
-            // The edit must see all writes that were done before the call. Otherwise, it could find nothing to
-            // change in an old value.
+            // Catch up with all writes that completed before this call. Otherwise, the edit could run on a
+            // stale value and wrongly find nothing to change.
             store.latest().await?;
-            for _ in (0..FREE_TRIES_MAX).take_while(|_| !store.engine().has_passed(deadline)) {
+
+            for _ in 0..OPTIMISTIC_TRIES_MAX {
+                if store.engine().has_passed(deadline) {
+                    break;
+                }
                 let view = store.view();
                 let Some(transaction) = shared.edited(&store, &view, &edit)? else {
                     return Ok(shared.catch_up(&store, &view));
@@ -73,6 +80,7 @@ impl<T: Send + Sync + 'static> Live<T> {
                     Err(error) => return Err(error),
                 }
             }
+
             shared.update_in_turn(&store, edit, deadline).await?;
             Ok(shared.apply_newest(&store))
         })
@@ -80,7 +88,9 @@ impl<T: Send + Sync + 'static> Live<T> {
 }
 
 impl<T: Send + Sync + 'static> Shared<T> {
-    /// Runs and writes `edit` on the guard thread, while other writes of this member to the directory wait.
+    /// Runs `edit` and writes the result, while this member's other writes to the directory wait. This
+    /// happens on the guard thread, which validates those writes. A panic in `edit` is passed back to the
+    /// caller.
     async fn update_in_turn(
         self: &Arc<Self>,
         store: &Store,
@@ -92,9 +102,10 @@ impl<T: Send + Sync + 'static> Shared<T> {
     {
         let _turns = Guard::take_turns(store, self.dir.clone())?;
         let panic = Arc::new(Mutex::new(None));
-        let (caller, shared) = (Arc::downgrade(&panic), Arc::clone(self));
+        let caller = Arc::downgrade(&panic);
+        let shared = Arc::clone(self);
         let prepare = move || {
-            // The caller may not wait any more.
+            // If the caller has stopped waiting, skip the edit.
             let Some(panic) = caller.upgrade() else { return Ok(None) };
             let store = shared.store.upgrade().ok_or(Error::Closed)?;
             let prepare =
@@ -104,14 +115,19 @@ impl<T: Send + Sync + 'static> Shared<T> {
                 Ok(None)
             })
         };
+
         store.engine().submit_prepared::<()>(prepare, deadline).await?;
         let payload = panic.lock().take();
-        payload.map_or(Ok(()), |payload| resume_unwind(payload))
+        if let Some(payload) = payload {
+            resume_unwind(payload);
+        }
+        Ok(())
     }
 
-    /// Returns the transaction that writes what `edit` changes in `view`. `None` if it changes nothing. If the value in
-    /// `view` is bad, `edit` runs on the active one.
-    /// Refuses a result that does not pass the check.
+    /// Runs `edit` on the settings in `view`, and returns the transaction that writes the changes, or `None`
+    /// if nothing changes. Fails if the edited value does not pass the program's validation.
+    ///
+    /// If the settings in `view` are invalid, `edit` runs on the last good value instead.
     fn edited<'a>(
         &self,
         store: &'a Store,
@@ -121,8 +137,12 @@ impl<T: Send + Sync + 'static> Shared<T> {
     where
         T: Serialize + Clone,
     {
-        let (dir, node, reader) = (&self.dir, self.node(view.root()), &self.reader);
+        let dir = &self.dir;
+        let node = self.node(view.root());
+        let reader = &self.reader;
         let content = |value: &T| ser::content_with_marked_secrets(value).map_err(|error| error.refusal(dir));
+
+        // Serialize the value before and after the edit, to see what has changed.
         let stored = reader.snapshot(node.clone(), view.index());
         let is_good = stored.is_ok();
         let mut value = stored.map_or_else(|_| self.current.load().value.clone(), |snapshot| snapshot.value);
@@ -132,6 +152,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
         if is_good && before == after {
             return Ok(None);
         }
+
+        // Work out what the store must contain to produce the edited value.
         let read = |stored: &Content| {
             let node = stored.to_node(dir);
             let reading = reader.read(&node, &reader.with_file(&node));
@@ -145,23 +167,30 @@ impl<T: Send + Sync + 'static> Shared<T> {
         let stored = view.root().descendant(dir).map_or(Content::Missing(0), Content::of);
         let environment = reader.environment.as_ref();
         let environment_defaults = reader.environment_defaults.as_ref();
-        let edit = Edit { dir, before, after, stored, file, environment, environment_defaults, read: &read };
+        let edit =
+            SettingsEdit { dir, before, after, stored, file, environment, environment_defaults, read: &read };
         let planned = edit.content()?;
+
+        // Run the program's validation on the result, then build the transaction.
         let checked = reader.snapshot(planned.to_node(dir), view.index());
         checked.map_err(|Problem { key, reason, .. }| Error::Refused { key, reason })?;
         let changes = Changes::new(store, dir, view.root(), &planned)?;
         changes.refuse_if_spared()?;
-        Ok((!changes.is_empty()).then(|| changes.add_to(store.txn(), dir, view, Depends::OnChangedKeys)))
+        if changes.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(changes.add_to(store.txn(), dir, view, Depends::OnChangedKeys)))
     }
 
-    /// Activates the newest values, and returns their index.
+    /// Reloads the settings from the latest local data, and returns the store index of that data.
     fn apply_newest(self: &Arc<Self>, store: &Store) -> Index {
         let view = store.view();
         self.apply(store, &view);
         view.index()
     }
 
-    /// Activates the values in `view` if the follower has not read them yet, and returns their index.
+    /// Reloads the settings from `view`, unless they are already up to date. Returns the store index of
+    /// `view`.
     pub(crate) fn catch_up(self: &Arc<Self>, store: &Store, view: &View) -> Index {
         if self.node(view.root()) != self.current.load().node {
             self.apply(store, view);

@@ -1,4 +1,4 @@
-//! [`Transaction::write`], and the operations that turn the content of a directory into another one.
+//! Implements [`Transaction::write`], and computes the operations that give a directory a desired content.
 
 use std::collections::BTreeSet;
 
@@ -21,16 +21,18 @@ impl Transaction<'_> {
     /// Replaces the content of the directory or file `dir` by `value`, and writes only the differences. So an
     /// unchanged key keeps its TTL. A [`Secret`](crate::Secret) is written with its value.
     ///
-    /// Keys that `value` does not have are deleted: `None` deletes a key, and a new variant of an enum deletes the
-    /// old one. Hidden keys stay, unless their directory is deleted. The keys of locks, leases and registrations stay,
-    /// with their directories. A mirror cannot tell them from other files with a TTL, so there all of those stay.
+    /// Keys that `value` does not contain are deleted: `None` deletes a key, and a new variant of an enum
+    /// deletes the old one. Hidden keys are kept, unless their directory is deleted. The keys of locks,
+    /// leases and registrations are also kept, along with their directories. A mirror cannot distinguish
+    /// these from other files with a TTL, so it keeps every file with a TTL.
     ///
-    /// The transaction fails with [`Error::Refused`] if the keys cannot express `value`, such as `None` in a list.
-    /// It does not know how a type reads them: see [`Transaction::write_checked`].
+    /// The transaction fails with [`Error::Refused`] if `value` cannot be represented as keys, such as `None`
+    /// in a list. To also verify that the keys deserialize to the same value, use
+    /// [`Transaction::write_checked`].
     ///
-    /// It fails with [`Error::CompareFailed`] if another writer changes `dir` meanwhile. To edit
-    /// settings that several programs change, use [`Live::update`](crate::Live::update), which tries again. A
-    /// renewal in `dir` counts as a change, so on a mirror call [`Store::latest`] first.
+    /// It fails with [`Error::CompareFailed`] if another writer changes `dir` in the meantime. To edit
+    /// settings that several programs change, use [`Live::update`](crate::Live::update), which retries.
+    /// Renewing a TTL in `dir` also counts as a change, so on a mirror call [`Store::latest`] first.
     ///
     /// ```
     /// use serde::Serialize;
@@ -54,8 +56,8 @@ impl Transaction<'_> {
         self.write_content(dir.as_ref(), ser::content(value), |_, _| Ok(()))
     }
 
-    /// Does the same as [`Transaction::write`], and reads the result as `T`. The transaction fails with
-    /// [`Error::Refused`] and the key if that is another value than `value`.
+    /// Like [`Transaction::write`], but also verifies that the keys deserialize to `value` again. If they do
+    /// not, the transaction fails with an [`Error::Refused`] that names the key which differs.
     ///
     /// ```
     /// #[derive(serde::Serialize, serde::Deserialize)]
@@ -83,7 +85,8 @@ impl Transaction<'_> {
         })
     }
 
-    /// Adds the operations that write `content` after those of the transaction, if it passes `check`.
+    /// Appends the operations that write `content` to `dir`. If serialization has failed or `check` rejects
+    /// the content, the transaction fails with that error instead.
     fn write_content(
         self,
         dir: &str,
@@ -96,9 +99,12 @@ impl Transaction<'_> {
             let content = content.map_err(|error| error.refusal(&dir))?;
             let lost = content.parts().find(|(_, part)| matches!(part, Content::Missing(1..)));
             refuse_at(&dir, lost.map(|(path, _)| path), "`Some(None)` would be read as `None`")?;
+
+            // Compare with the tree as it will be after the transaction's earlier operations.
             let (view, root) = self.preview_operations()?;
             let changes = Changes::new(self.store(), &dir, &root, &content)?;
-            check(&dir, &content).map(|()| (dir, view, changes))
+            check(&dir, &content)?;
+            Ok((dir, view, changes))
         };
         match prepare() {
             Ok((dir, view, changes)) => changes.add_to(self, &dir, &view, Depends::OnAllKeys),
@@ -107,61 +113,73 @@ impl Transaction<'_> {
     }
 }
 
-/// Refuses the value at `path` below `dir`, if there is a path.
+/// If `path` is `Some`, returns [`Error::Refused`] for that path below `dir`. Otherwise returns `Ok`.
 fn refuse_at(dir: &Key, path: Option<String>, reason: &str) -> Result<(), Error> {
     let Some(path) = path else { return Ok(()) };
     Err(Error::Refused { key: content::below(dir, &path)?, reason: reason.to_owned() })
 }
 
-/// Keys that must not change before a write, while members do not support a condition on the whole directory.
+/// Selects the keys that a write checks for concurrent changes. It matters only while some cluster members
+/// are too old to support a condition on a whole directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Depends {
+    /// Check only the keys that the write changes.
     OnChangedKeys,
-    /// Also on those that have their value already: this member may be behind.
+    /// Also check the keys that appear to hold the desired value already, because the local data may be
+    /// stale.
     OnAllKeys,
 }
 
-/// Operations that turn the content of a directory into another one.
+/// The operations that turn the current content of a directory into the desired content.
 #[derive(Default)]
 pub(crate) struct Changes {
     is_mirror: bool,
-    steps: Vec<Step>,
-    /// Changed keys. A key can also stand for everything below it.
+    operations: Vec<WriteOperation>,
+    /// The keys that the operations change. If a whole directory is created or removed, only its own key is
+    /// listed.
     keys: Vec<Key>,
-    /// Files that have their value already.
+    /// The files that need no write, because they already hold the desired value.
     kept: Vec<Key>,
-    /// For each node that stays although the content does not have it, a key of a lock or lease at or below it.
+    /// The keys of locks or leases that prevented a deletion. There is one for each node that should have
+    /// been deleted, but is or contains such a key.
     spared: Vec<Key>,
 }
 
-enum Step {
+enum WriteOperation {
     Remove(Key),
     Set(Key, Vec<u8>),
     MakeDirectory(Key),
 }
 
 impl Changes {
-    /// Returns the operations that give the directory `dir` below `root` this `content`.
-    /// Refuses the placeholder of a secret.
+    /// Computes the operations that make the directory `dir` in the tree `root` match `content`. Fails if
+    /// that would write the placeholder of a redacted secret.
     pub(crate) fn new(store: &Store, dir: &Key, root: &Node, content: &Content) -> Result<Self, Error> {
         let mut changes = Self { is_mirror: store.engine().is_mirror(), ..Self::default() };
         changes.replace(dir, root.descendant(dir), content.existing())?;
         Ok(changes)
     }
 
-    /// Refuses the operations if a lock or lease keeps them from leading to the content.
+    /// Fails if the operations do not fully produce the desired content, because the key of a lock or lease
+    /// had to be kept.
     pub(crate) fn refuse_if_spared(&self) -> Result<(), Error> {
-        self.spared.first().map_or(Ok(()), |key| Err(held(key)))
+        match self.spared.first() {
+            Some(key) => Err(leased_key_error(key)),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.steps.is_empty()
+        self.operations.is_empty()
     }
 
-    /// Adds the operations for `key`, where `node` is currently, so that its content becomes `content`.
+    /// Adds the operations that change `key` from its current `node` to the desired `content`, skipping
+    /// whatever is already equal. For both, `None` means that the key does not exist.
     fn replace(&mut self, key: &Key, node: Option<&Node>, content: Option<&Content>) -> Result<(), Error> {
-        let directory = node.filter(|node| node.is_dir());
-        if let (Some(node), Some(children)) = (directory, content.and_then(Content::children)) {
+        if let Some(node) = node
+            && node.is_dir()
+            && let Some(children) = content.and_then(Content::children)
+        {
             let current = node.children().map(|child| child.name().to_owned());
             let names: BTreeSet<String> = current.chain(children.keys().cloned()).collect();
             for name in &names {
@@ -169,6 +187,7 @@ impl Changes {
             }
             return Ok(());
         }
+
         match (node, content) {
             (None, None) | (Some(_), Some(Content::TooDeep)) => {}
             (Some(node), Some(Content::Value(leaf))) if !node.is_dir() && node.value() == leaf.bytes => {
@@ -181,26 +200,32 @@ impl Changes {
 
     /// Adds the operations that remove `node` and write all of `content`.
     fn overwrite(&mut self, key: &Key, node: Option<&Node>, content: Option<&Content>) -> Result<(), Error> {
-        let is_removed = |node: &&Node| node.is_dir() || !matches!(content, Some(Content::Value(_)));
-        if let Some(node) = node.filter(is_removed)
+        // A file can be overwritten with a new value directly. In all other cases, the old node must be
+        // removed.
+        let to_remove = node.filter(|node| node.is_dir() || !matches!(content, Some(Content::Value(_))));
+        if let Some(node) = to_remove
             && let Some(leased) = self.first_leased(node)
         {
             if content.is_some() {
-                return Err(held(leased.key()));
+                return Err(leased_key_error(leased.key()));
             }
             self.spared.push(leased.key().clone());
             self.remove_around_leases(node);
             return Ok(());
         }
+
         self.keys.push(key.clone());
-        // A write replaces a file, but nothing else.
-        if node.filter(is_removed).is_some() {
-            self.steps.push(Step::Remove(key.clone()));
+        if to_remove.is_some() {
+            self.operations.push(WriteOperation::Remove(key.clone()));
         }
-        content.map_or(Ok(()), |content| self.write(key, content))
+        if let Some(content) = content {
+            self.write(key, content)?;
+        }
+        Ok(())
     }
 
-    /// Adds the operations that remove all at and below `node`, except leased keys and their directories.
+    /// Adds the operations that remove `node` and everything below it, except leased keys and their
+    /// directories.
     fn remove_around_leases(&mut self, node: &Node) {
         let mut open = vec![node];
         while let Some(node) = open.pop() {
@@ -208,13 +233,16 @@ impl Changes {
                 Some(_) => open.extend(node.children()),
                 None => {
                     self.keys.push(node.key().clone());
-                    self.steps.push(Step::Remove(node.key().clone()));
+                    self.operations.push(WriteOperation::Remove(node.key().clone()));
                 }
             }
         }
     }
 
-    /// Returns a leased key at or below `node`. A mirror sees no renewals, so any file with a TTL may be one.
+    /// Returns the first key at or below `node` that belongs to a lock or lease.
+    ///
+    /// Leased keys are recognized by their renewed TTL. A mirror does not see renewals, so it treats every
+    /// file with a TTL as leased.
     fn first_leased<'n>(&self, node: &'n Node) -> Option<&'n Node> {
         let may_be_renewed = |node: &Node| self.is_mirror && !node.is_dir() && node.deadline().is_some();
         std::iter::once(node)
@@ -222,52 +250,61 @@ impl Changes {
             .find(|node| is_leased(node) || may_be_renewed(node))
     }
 
-    /// Writes all of `content` at `key`, where no node is left.
+    /// Adds the operations that write all of `content` at `key`. The caller has removed any node that is in
+    /// the way.
     fn write(&mut self, key: &Key, content: &Content) -> Result<(), Error> {
         match (content, content.children()) {
-            // An export without secrets must not overwrite them.
+            // The value probably comes from an export with redacted secrets. Writing it would destroy the
+            // real secret.
             (Content::Value(leaf), _) if leaf.bytes == REDACTED.as_bytes() => {
                 return Err(Error::Refused { key: key.clone(), reason: REDACTED_ERROR.to_owned() });
             }
-            (Content::Value(leaf), _) => self.steps.push(Step::Set(key.clone(), leaf.bytes.clone())),
-            (_, Some(children)) if !children.is_empty() => {
-                children
-                    .iter()
-                    .try_for_each(|(name, content)| self.write(&content::below(key, name)?, content))?;
+            (Content::Value(leaf), _) => {
+                self.operations.push(WriteOperation::Set(key.clone(), leaf.bytes.clone()))
             }
-            _ => self.steps.push(Step::MakeDirectory(key.clone())),
+            (_, Some(children)) if !children.is_empty() => {
+                for (name, child) in &children {
+                    self.write(&content::below(key, name)?, child)?;
+                }
+            }
+            _ => self.operations.push(WriteOperation::MakeDirectory(key.clone())),
         }
         Ok(())
     }
 
-    /// Adds the operations to `transaction`, which then requires that nothing at or below `dir` has changed since `view`.
+    /// Adds the operations to `transaction`, with the condition that nothing at or below `dir` has changed
+    /// since `view`. If the cluster is too old for that condition, the keys selected by `depends` are checked
+    /// instead.
     pub(crate) fn add_to<'a>(
         &self,
-        transaction: Transaction<'a>,
+        mut transaction: Transaction<'a>,
         dir: &Key,
         view: &View,
         depends: Depends,
     ) -> Transaction<'a> {
         let modified = |key: &Key| view.root().descendant(key).map_or(Index::default(), Node::modified);
-        let transaction = if transaction.store().engine().knows_version(VERSION_WITH_UNCHANGED) {
-            transaction.check_unchanged(dir, view)
+        if transaction.store().engine().knows_version(VERSION_WITH_UNCHANGED) {
+            transaction = transaction.check_unchanged(dir, view);
         } else {
-            let kept = self.kept.iter().filter(|_| depends == Depends::OnAllKeys);
-            self.keys
-                .iter()
-                .chain(kept)
-                .fold(transaction, |transaction, key| transaction.check(key).at(modified(key)))
-        };
-        self.steps.iter().fold(transaction, |transaction, step| match step {
-            Step::Remove(key) => transaction.remove(key, |delete| delete.recursive()),
-            Step::Set(key, value) => transaction.set(key, value),
-            Step::MakeDirectory(key) => transaction.put(key, |put| put.dir()),
-        })
+            let kept: &[Key] = if depends == Depends::OnAllKeys { &self.kept } else { &[] };
+            for key in self.keys.iter().chain(kept) {
+                transaction = transaction.check(key).at(modified(key));
+            }
+        }
+
+        for operation in &self.operations {
+            transaction = match operation {
+                WriteOperation::Remove(key) => transaction.remove(key, |delete| delete.recursive()),
+                WriteOperation::Set(key, value) => transaction.set(key, value),
+                WriteOperation::MakeDirectory(key) => transaction.put(key, |put| put.dir()),
+            };
+        }
+        transaction
     }
 }
 
 /// Returns the error for a write that would delete the leased `key`.
-fn held(key: &Key) -> Error {
+fn leased_key_error(key: &Key) -> Error {
     let reason = "a lock or lease has this key, and the write would end it: release it first";
     Error::Refused { key: key.clone(), reason: reason.to_owned() }
 }

@@ -1,4 +1,4 @@
-//! Environment variables as a layer above or below the store's values.
+//! Reads settings from environment variables, which either override the store or provide defaults for it.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -10,27 +10,31 @@ use crate::settings::convert::source::is_variable_for;
 use crate::settings::live::directory;
 use crate::state::tree::Value;
 
-/// Separator of the prefix and the levels. A single `_` is part of a name.
+/// Separates the prefix and the path segments in a variable's name, as in `APP__LIMITS__RATE`. A single `_`
+/// is part of a segment.
 const SEPARATOR: &str = "__";
 
-/// Variables of the process, read once.
+/// The environment variables that start with one prefix. They are read only once.
 pub(crate) struct Environment {
-    /// Variables as nodes below the directory of the settings, with names in lower case.
+    /// The variables as a tree with lowercase names, whose root is the settings directory.
     pub(crate) node: Node,
-    /// Names of the variables by key.
+    /// Maps each key to the original name of the variable that sets it.
     names: BTreeMap<Key, String>,
 }
 
 impl Environment {
-    /// Returns the variables that start with `prefix`: `APP__LIMITS__RATE` is `limits/rate` for the prefix
-    /// `APP`. Empty variables count as unset, because some tools set all that they know. Returns `None` if no
-    /// variable is left.
+    /// Collects the variables that start with `prefix`. With the prefix `APP`, `APP__LIMITS__RATE` sets
+    /// `limits/rate` below `dir`. Returns `None` if there are no such variables.
+    ///
+    /// Empty variables count as unset, because some tools define every variable they know of, even without a
+    /// value.
     pub(crate) fn read(
         dir: &Key,
         prefix: &str,
         variables: impl Iterator<Item = (OsString, OsString)>,
     ) -> Option<Self> {
-        let (mut values, mut names) = (Vec::new(), BTreeMap::new());
+        let mut values = Vec::new();
+        let mut names = BTreeMap::new();
         for (name, value) in variables.filter(|(_, value)| !value.is_empty()) {
             let Ok(name) = name.into_string() else { continue };
             if let Some(key) = variable_key(dir, prefix, &name) {
@@ -38,22 +42,26 @@ impl Environment {
                 names.insert(key, name);
             }
         }
+        if values.is_empty() {
+            return None;
+        }
+
         values.sort_by(|(left, _), (right, _)| left.cmp(right));
-        (!values.is_empty()).then(|| Self { node: directory::build(dir, values, Index::default()), names })
+        Some(Self { node: directory::build(dir, values, Index::default()), names })
     }
 
-    /// Returns the name of the variable that replaces the value at `key` or above it.
+    /// Returns the name of the environment variable that sets `key` or one of its ancestors.
     pub(crate) fn variable(&self, key: &Key) -> Option<&str> {
         self.names.iter().find(|(variable, _)| stands_for(variable, key)).map(|(_, name)| name.as_str())
     }
 
-    /// Returns the name of the variable that replaces the list, or the variant of an enum, at `key`. A variable for a
-    /// part of it is enough.
+    /// Returns the name of an environment variable that sets `key`, an ancestor or a descendant. Use it for a
+    /// list or enum, where a variable for any part determines the whole list or the variant.
     pub(crate) fn variable_for_whole(&self, key: &Key) -> Option<&str> {
         self.variable(key).or_else(|| self.variable_below(key))
     }
 
-    /// Returns the name of a variable for a value below `key`.
+    /// Returns the name of the first environment variable that sets a value at or below `key`.
     pub(crate) fn variable_below(&self, key: &Key) -> Option<&str> {
         self.variables_below(key).next()
     }
@@ -67,14 +75,15 @@ impl Environment {
     }
 }
 
-/// Returns the key below `dir` for the variable `name`, in lower case. `None` if the name does not start with
-/// `prefix`, or is no key.
+/// Returns the lowercase key below `dir` that the environment variable `name` sets. Returns `None` if the
+/// name does not start with `prefix`, or does not form a valid key.
 pub(crate) fn variable_key(dir: &Key, prefix: &str, name: &str) -> Option<Key> {
     let path = name.strip_prefix(prefix)?.strip_prefix(SEPARATOR)?;
     dir.join(&path.to_lowercase().replace(SEPARATOR, "/")).ok()
 }
 
-/// Whether `variable`, the key of a variable, stands for `key` or for a directory above it.
+/// Returns true if `variable`, the key that an environment variable sets, matches `key` or one of its
+/// ancestors. The comparison ignores case, and treats `-` and `_` as equal.
 pub(crate) fn stands_for(variable: &Key, key: &Key) -> bool {
     let mut names = key.parts();
     variable.parts().all(|part| names.next().is_some_and(|name| is_variable_for(part, name)))

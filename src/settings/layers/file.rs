@@ -1,4 +1,4 @@
-//! A file as a layer below the store's values.
+//! A settings file, which supplies the values that the store does not set.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,7 +18,7 @@ use crate::settings::live::directory;
 /// Function that turns the text of the file into content.
 pub(crate) type Parse = dyn Fn(&str) -> Result<Content, String> + Send + Sync;
 
-/// A file that the program has named, before it is read.
+/// Describes where the settings file is and how to parse it.
 pub(crate) struct FileOptions {
     pub(crate) path: PathBuf,
     pub(crate) parse: Box<Parse>,
@@ -26,6 +26,8 @@ pub(crate) struct FileOptions {
     pub(crate) is_optional: bool,
 }
 
+/// A loaded settings file. A change is first parsed by [`FileLayer::reload`], and takes effect only when the
+/// caller has validated it and calls [`FileLayer::accept`].
 pub(crate) struct FileLayer {
     /// Path as the program gave it, for messages.
     pub(crate) path: PathBuf,
@@ -33,19 +35,20 @@ pub(crate) struct FileLayer {
     pub(crate) absolute: PathBuf,
     parse: Box<Parse>,
     is_optional: bool,
-    state: Mutex<State>,
+    state: Mutex<FileState>,
 }
 
-struct State {
+struct FileState {
     /// Text of the last read, or the reason why it failed. `Ok(None)` if an optional file was missing.
     text: Result<Option<String>, String>,
-    /// Active content.
+    /// The parsed content that the settings currently use.
     content: Arc<Content>,
-    /// Content of a newer text, until it becomes active. It can be parsed, but may not fit the type.
+    /// A newer version of the file that is not in use yet. It was parsed successfully, but may not be valid
+    /// for the settings type.
     edited: Option<Arc<Content>>,
 }
 
-/// Result of another look at the file.
+/// The outcome of reading the settings file again.
 pub(crate) enum Reload {
     Unchanged,
     Changed,
@@ -72,14 +75,16 @@ impl FileLayer {
             None => Content::Missing(0),
         };
 
-        let state = Mutex::new(State { text: Ok(text), content: Arc::new(content), edited: None });
+        let state = Mutex::new(FileState { text: Ok(text), content: Arc::new(content), edited: None });
         Ok(Self { state, path, absolute, parse, is_optional })
     }
 
-    /// Takes the current `text` of the file, or the reason why there is none.
+    /// Parses the file's current `text`, and keeps the result pending until [`FileLayer::accept`] is called.
+    /// `text` is an error message if the file could not be read.
     pub(crate) fn reload(&self, text: Result<String, String>) -> Reload {
-        // A deleted optional file takes its values with it. Otherwise, a running replica would differ from one
-        // that restarts. The watcher reports a missing file only after a delay, so replacing the file is safe.
+        // When an optional file is deleted, drop its values. Otherwise, a running process would differ from
+        // one that restarts. Replacing the file is still safe, because the watcher reports a missing file
+        // only after a delay.
         let text = match text {
             Err(_) if self.is_optional && matches!(self.absolute.try_exists(), Ok(false)) => Ok(None),
             text => text.map(Some),
@@ -109,17 +114,18 @@ impl FileLayer {
         }
     }
 
-    /// Returns the active content.
+    /// Returns the parsed content that the settings currently use.
     pub(crate) fn content(&self) -> Arc<Content> {
         Arc::clone(&self.state.lock().content)
     }
 
-    /// Returns the content of a newer text that is not active.
+    /// Returns a newer version of the file that was parsed but not yet accepted, if there is one.
     pub(crate) fn edited(&self) -> Option<Arc<Content>> {
         self.state.lock().edited.clone()
     }
 
-    /// Activates `edited`.
+    /// Makes `edited` the content in use. If an even newer version was parsed in the meantime, that one stays
+    /// pending.
     pub(crate) fn accept(&self, edited: Arc<Content>) {
         let mut state = self.state.lock();
         state.edited.take_if(|newest| Arc::ptr_eq(newest, &edited));
@@ -127,25 +133,31 @@ impl FileLayer {
     }
 }
 
-/// Returns `node` with the values of the `file` that it does not have.
+/// Returns a copy of the stored `node` in which missing values are filled in from the settings `file`.
 pub(crate) fn below(file: &Content, node: &Node) -> Node {
     merge(node, Some(file)).to_node(node.key())
 }
 
-/// Returns the content of both layers. A whole list in `node` replaces the one in `file`.
+/// Merges the stored `node` with the settings file's content at the same key. The store wins where both set a
+/// value. A complete list in the store replaces the file's list instead of being merged with it.
 fn merge(node: &Node, file: Option<&Content>) -> Content {
-    let is_merged = |file: &&Content| match file {
-        Content::List(items) => {
-            directory::is_missing(node) || are_single_items(node.children().map(Node::name), items.len())
-        }
-        _ => true,
+    let Some(file) = file else { return Content::of(node) };
+    let can_merge = node.is_dir()
+        && match file {
+            Content::List(items) => {
+                directory::is_missing(node) || are_single_items(node.children().map(Node::name), items.len())
+            }
+            _ => true,
+        };
+    let file_children = if can_merge { file.children() } else { None };
+    let Some(mut lower) = file_children else {
+        return if directory::is_missing(node) { file.clone() } else { Content::of(node) };
     };
-    let Some(mut lower) = file.filter(|_| node.is_dir()).filter(is_merged).and_then(Content::children) else {
-        return file.filter(|_| directory::is_missing(node)).cloned().unwrap_or_else(|| Content::of(node));
-    };
+
     let mut children = Children::new();
     for child in node.children() {
-        // A name such as `50%` is encoded in the file's content, but need not be in the store.
+        // Normalize the name before the lookup. A name such as `50%` is always percent-encoded in the file's
+        // content, but may be unencoded in the store.
         let below = lower.remove(&*names::encode(&names::decode(child.name())));
         children.insert(child.name().to_owned(), merge(child, below));
     }

@@ -1,9 +1,11 @@
-//! [`FileWatcher`]: tells when a file has new text that is complete.
+//! [`FileWatcher`] reports the new text of a file once a change to it is complete.
 //!
-//! The watcher observes each directory on the way to the file, because editors, deployments and Kubernetes replace
-//! files, links and directories instead of writing to them. It also observes the file itself, which can have other
-//! hard links. The file is read after a pause without events. On Linux, a program that has written to it must have
-//! closed it, too.
+//! Editors, deployment tools and Kubernetes often replace files, symlinks or directories instead of writing
+//! in place. So the watcher observes every directory along the file's path. It also observes the file itself,
+//! because the file can be written through another hard link.
+//!
+//! To avoid reading a half-written file, the watcher waits for a pause in the events. On Linux, it also waits
+//! until the writer has closed the file.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
@@ -19,96 +21,117 @@ use parking_lot::Mutex;
 use crate::base::os::threads::spawn;
 use crate::error::Error;
 
-/// Time without events after which the file is read. Its text counts if the writer stays away for as long again.
+/// The file is read once no file system event has arrived for this long. The text is then reported if no
+/// event arrives for the same time again.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Maximum time until the file is read although events come all the time.
+/// If file system events keep arriving without a pause, the file is read anyway after this long.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// Time after which a file that is missing or incomplete is a problem. A link can appear before its target.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+/// How long a file must stay missing or incomplete before that is reported as an error. The state is often
+/// transient: for example, a symlink can be created before its target.
+const ERROR_DELAY: Duration = Duration::from_millis(1_500);
 
-/// Maximum number of links in a path, as in Linux.
+/// Maximum number of symlinks to follow while resolving a path. Linux uses the same limit.
 const LINKS_MAX: usize = 40;
 
-/// Whether events name their paths exactly, and tell when a writer closes a file.
+/// True on platforms whose file system events carry exact paths, and report when a writer closes a file.
 const HAS_EXACT_EVENTS: bool = cfg!(any(target_os = "linux", target_os = "android"));
 
-/// Watcher of one file. The thread that reads the file ends when it is dropped.
-pub(crate) struct FileWatcher(#[expect(dead_code, reason = "it keeps the events coming")] Arc<Observer>);
+/// Watches one file for changes. Dropping the watcher stops its background thread.
+pub(crate) struct FileWatcher(#[expect(dead_code, reason = "it keeps the events coming")] Arc<PathObserver>);
 
-/// Function that gets the text of the file, or the reason why there is none.
-type Changed = dyn Fn(Result<String, String>) + Send;
+/// A callback that receives the file's text, or a message that explains why the file could not be read.
+type ChangeCallback = dyn Fn(Result<String, String>) + Send;
 
-struct Observer {
+struct PathObserver {
     watcher: Mutex<RecommendedWatcher>,
-    /// Directories and links on the way to the file, and the file.
-    way: Arc<Mutex<BTreeSet<PathBuf>>>,
+    /// The paths whose events matter: the file itself, and each directory and symlink that leads to it.
+    watched_paths: Arc<Mutex<BTreeSet<PathBuf>>>,
 }
 
-/// Event on the way to the file.
+/// A file system event that affects the watched file, or a directory or symlink that leads to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Activity {
     /// A program has written to the file, and may continue.
     Written,
     /// A program has closed the file that it had opened for writing.
     Closed,
-    /// The path can lead to another file now.
+    /// Something was created, removed or renamed, so the path may now lead to a different file.
     Replaced,
     Other,
 }
 
 impl FileWatcher {
-    /// Starts a thread that calls `changed` once, and after each change of the file at the absolute `path`.
+    /// Starts a thread that calls `changed` with the file's initial text, and again after each change. `path`
+    /// must be absolute.
     pub(crate) fn start(
         path: &Path,
         changed: impl Fn(Result<String, String>) + Send + 'static,
     ) -> Result<Self, Error> {
         let invalid = |error| Error::InvalidSetting { setting: "file", reason: cannot_observe(path, &error) };
-        let ((sender, events), way) = (unbounded(), Arc::default());
-        let watcher = notify::recommended_watcher(handler(sender, Arc::clone(&way))).map_err(invalid)?;
-        let observer = Arc::new(Observer { watcher: Mutex::new(watcher), way });
+        let (sender, events) = unbounded();
+        let watched_paths = Arc::default();
+        let watcher =
+            notify::recommended_watcher(handler(sender, Arc::clone(&watched_paths))).map_err(invalid)?;
+        let observer = Arc::new(PathObserver { watcher: Mutex::new(watcher), watched_paths });
         observer.observe(path).map_err(invalid)?;
-        let (path, weak) = (path.to_owned(), Arc::downgrade(&observer));
-        let follower = Follower { path, observer: weak, events, last: Activity::Other };
-        spawn("spinney-settings", move || _ = follower.run(&changed))
+
+        let reader = ReaderThread {
+            path: path.to_owned(),
+            observer: Arc::downgrade(&observer),
+            events,
+            last: Activity::Other,
+        };
+        spawn("spinney-settings", move || _ = reader.run(&changed))
             .map_err(|source| Error::NoThread { source })?;
         Ok(Self(observer))
     }
 }
 
-/// Returns the function that sends the events on the `way`.
+/// Returns the callback for the `notify` crate. It classifies the events that affect `watched_paths`, and
+/// forwards them to `sender`.
 fn handler(
     sender: Sender<Activity>,
-    way: Arc<Mutex<BTreeSet<PathBuf>>>,
+    watched_paths: Arc<Mutex<BTreeSet<PathBuf>>>,
 ) -> impl FnMut(notify::Result<Event>) {
     move |event| {
         let activity = match event {
             Ok(event) if !event.need_rescan() => match event.kind {
-                _ if HAS_EXACT_EVENTS && !event.paths.iter().any(|path| way.lock().contains(path)) => return,
+                _ if HAS_EXACT_EVENTS
+                    && !event.paths.iter().any(|path| watched_paths.lock().contains(path)) =>
+                {
+                    return;
+                }
                 EventKind::Access(AccessKind::Close(AccessMode::Write)) => Activity::Closed,
-                // Each read opens the file, and must not cause the next one.
+                // Ignore other accesses. Otherwise, each of our own reads would trigger another read.
                 EventKind::Access(_) => return,
                 _ if !HAS_EXACT_EVENTS => Activity::Other,
                 EventKind::Modify(ModifyKind::Data(_)) => Activity::Written,
                 EventKind::Modify(ModifyKind::Metadata(_)) => Activity::Other,
                 _ => Activity::Replaced,
             },
-            // Events were lost.
+            // Events were lost, so assume that anything may have changed.
             _ => Activity::Replaced,
         };
         let _ = sender.send(activity);
     }
 }
 
-impl Observer {
-    /// Observes the way to the file as far as it exists. Each directory is observed before the next name is looked
-    /// up in it, so no change is missed.
-    /// Fails only if it cannot observe the last directory: those above it may be unreadable.
+impl PathObserver {
+    /// Resolves `path` one component at a time, as far as it exists, and watches each directory and the file.
+    /// A directory is watched before the next name is looked up in it, so that no change is missed.
+    ///
+    /// Fails only if the last directory cannot be watched, because its ancestors may legitimately be
+    /// unreadable.
     fn observe(&self, path: &Path) -> notify::Result<()> {
         let watch = |path: &Path| self.watcher.lock().watch(path, RecursiveMode::NonRecursive);
-        let (mut here, mut rest) = (PathBuf::new(), path.to_owned());
-        let (mut way, mut links, mut result) = (BTreeSet::new(), 0, Ok(()));
+        let mut here = PathBuf::new();
+        let mut rest = path.to_owned();
+        let mut watched_paths = BTreeSet::new();
+        let mut links = 0;
+        let mut result = Ok(());
+
         loop {
             let mut components = rest.components();
             let Some(component) = components.next() else { break };
@@ -118,59 +141,70 @@ impl Observer {
                 Component::Normal(_) if !here.is_dir() => break,
                 Component::Normal(name) => {
                     let next = here.join(name);
-                    self.way.lock().insert(next.clone());
+                    self.watched_paths.lock().insert(next.clone());
                     result = watch(&here);
                     match fs::read_link(&next) {
-                        Ok(target) if links < LINKS_MAX => (below, links) = (target.join(below), links + 1),
+                        Ok(target) if links < LINKS_MAX => {
+                            below = target.join(below);
+                            links += 1;
+                        }
                         _ => here.push(name),
                     }
-                    way.insert(next);
+                    watched_paths.insert(next);
                 }
                 _ => here.push(component),
             }
             rest = below;
         }
-        // If the file is missing, its directory tells when it returns.
+
+        // Watching the file fails if it is missing. That is fine, because the watch on its directory reports
+        // when it reappears.
         let _ = watch(&here);
-        *self.way.lock() = way;
+        *self.watched_paths.lock() = watched_paths;
         result
     }
 }
 
 /// State of the thread that reads the file.
-struct Follower {
+struct ReaderThread {
     path: PathBuf,
-    observer: Weak<Observer>,
+    observer: Weak<PathObserver>,
     events: Receiver<Activity>,
-    /// Last event that tells whether the file is complete.
+    /// The latest write, close or replacement of the file. It indicates whether a writer may still be at
+    /// work.
     last: Activity,
 }
 
-/// The watcher was dropped.
-struct Ended;
+/// The error that stops the background thread after the [`FileWatcher`] was dropped.
+struct WatcherDropped;
 
-impl Follower {
-    fn run(mut self, changed: &Changed) -> Result<(), Ended> {
+impl ReaderThread {
+    fn run(mut self, changed: &ChangeCallback) -> Result<(), WatcherDropped> {
         loop {
             self.wait_for_pause()?;
             let text = self.read()?;
-            // The event of a write can arrive after its effect was read.
-            if self.next_event(if text.is_ok() { PAUSE } else { PATIENCE })? {
-                // Events need not ever pause, for example if a program writes the same text again and again.
+
+            // We may have read part of a write whose event has not arrived yet, so wait before reporting the
+            // text.
+            if self.next_event(if text.is_ok() { PAUSE } else { ERROR_DELAY })? {
+                // The events may never pause, for example if a program keeps rewriting the same text. So also
+                // accept the text if a second read gives the same result.
                 if text.is_ok() && self.read()? == text {
                     changed(text);
                 }
                 continue;
             }
+
             changed(text);
-            let activity = self.events.recv().map_err(|_| Ended)?;
+            let activity = self.events.recv().map_err(|_| WatcherDropped)?;
             self.note(activity);
         }
     }
 
-    /// Observes the current way to the file, and returns its text if it is complete.
-    fn read(&self) -> Result<Result<String, String>, Ended> {
-        if let Err(error) = self.observer.upgrade().ok_or(Ended)?.observe(&self.path) {
+    /// Updates the watches, since the path may resolve differently now, and reads the file. The inner error
+    /// is a message for the user if the file is unreadable or looks incomplete.
+    fn read(&self) -> Result<Result<String, String>, WatcherDropped> {
+        if let Err(error) = self.observer.upgrade().ok_or(WatcherDropped)?.observe(&self.path) {
             return Ok(Err(cannot_observe(&self.path, &error)));
         }
         Ok(match read_text(&self.path) {
@@ -188,7 +222,8 @@ impl Follower {
         })
     }
 
-    fn wait_for_pause(&mut self) -> Result<(), Ended> {
+    /// Waits until no event has arrived for [`PAUSE`], but no longer than [`DELAY_MAX`].
+    fn wait_for_pause(&mut self) -> Result<(), WatcherDropped> {
         let latest = after(DELAY_MAX);
         loop {
             let event = select! {
@@ -196,16 +231,16 @@ impl Follower {
                 recv(latest) -> _ => return Ok(()),
                 default(PAUSE) => return Ok(()),
             };
-            self.note(event.map_err(|_| Ended)?);
+            self.note(event.map_err(|_| WatcherDropped)?);
         }
     }
 
     /// Waits for an event. Returns false if none comes within `limit`.
-    fn next_event(&mut self, limit: Duration) -> Result<bool, Ended> {
+    fn next_event(&mut self, limit: Duration) -> Result<bool, WatcherDropped> {
         match self.events.recv_timeout(limit) {
             Ok(activity) => self.note(activity),
             Err(RecvTimeoutError::Timeout) => return Ok(false),
-            Err(RecvTimeoutError::Disconnected) => return Err(Ended),
+            Err(RecvTimeoutError::Disconnected) => return Err(WatcherDropped),
         }
         Ok(true)
     }
@@ -221,7 +256,7 @@ fn cannot_observe(path: &Path, error: &notify::Error) -> String {
     format!("cannot observe {}: {error}", path.parent().unwrap_or(path).display())
 }
 
-/// Reads a file in UTF-8. Editors of Windows add a byte order mark, which parsers reject.
+/// Reads a UTF-8 file and strips any byte order mark, which Windows editors add and parsers reject.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     let text = fs::read_to_string(path)?;
     Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
@@ -240,7 +275,7 @@ mod tests {
         let _watcher = FileWatcher::start(&path, move |text| _ = read.send(text)).unwrap();
         fs::write(&path, "2").unwrap();
         while reads.recv().unwrap().as_deref() != Ok("2") {}
-        // A busy machine may need several pauses for the events of the write.
+        // On a busy machine, the events of one write may arrive far apart and cause a few extra reads.
         let has_stopped = (0..60).any(|_| reads.recv_timeout(5 * PAUSE).is_err());
         assert!(has_stopped, "the file is read again and again after one write");
     }

@@ -1,6 +1,7 @@
-//! Keys of the file and environment variables that the type does not use, such as misspelt ones.
+//! Keys that the settings file or an environment variable sets, but that the settings type does not use, for
+//! example because they are misspelt.
 //!
-//! These keys are called *local*, because they exist only on one replica and not in the store.
+//! These keys are called *local*, because they exist only in one running process and not in the store.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,17 +9,19 @@ use crate::base::model::key::{self, Key};
 use crate::settings::convert::names;
 use crate::settings::live::reader::Reader;
 
-/// Directory under which an encoded report lists local keys. No such directory exists in the store.
+/// The prefix that marks a key in a status report as coming from the settings file or the environment. No
+/// such directory exists in the store.
 const REPORTED_BELOW: &str = "/_spinney/unknown";
 
-/// Name of the file in an encoded report. No variable has this name, because each contains `__`.
+/// Stands in for the variable's name when a reported key comes from the settings file. It cannot collide with
+/// a real variable, because their names always contain `__`.
 const FILE: &str = "file";
 
 /// A key that the file or an environment variable sets.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LocalKey {
     pub(crate) key: Key,
-    /// Name of the variable. `None` if the key is in the file.
+    /// The name of the environment variable that sets the key, or `None` if the settings file sets it.
     pub(crate) variable: Option<String>,
 }
 
@@ -45,9 +48,10 @@ impl LocalKey {
 
     /// Encodes the source and the key as one key, such as `/_spinney/unknown/APP__PROT/app/prot`.
     ///
-    /// A report cannot get a new field: a mirror sends several reports in a row, and version 0.3 would stop
-    /// reading at the first unexpected byte, and so miss secrets. Instead, local keys travel among the unknown
-    /// keys of the store. Version 0.3 drops them there, because the store does not contain them.
+    /// This avoids adding a field to the status report, which would break version 0.3: a mirror sends several
+    /// reports in a row, and 0.3 would stop reading at the first unexpected byte, and so miss which keys are
+    /// secret. Instead, the encoded keys are sent in the existing list of unknown keys. Version 0.3 drops
+    /// them from that list, because the store does not contain them.
     pub(crate) fn encode(&self) -> Option<Key> {
         let source = names::encode(self.variable.as_deref().unwrap_or(FILE));
         Key::parse(&format!("{REPORTED_BELOW}/{source}{}", self.key)).ok()
@@ -60,7 +64,8 @@ impl LocalKey {
         Some(Self { key: Key::root().join(path).ok()?, variable })
     }
 
-    /// Whether `other` is this key or below it. The key of a variable matches in any case.
+    /// Returns true if `other` is this key or lies below it. For an environment variable, the comparison
+    /// ignores case.
     #[cfg(feature = "http")]
     pub(crate) fn covers(&self, other: &Key) -> bool {
         if self.variable.is_some() {
