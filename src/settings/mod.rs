@@ -1,7 +1,7 @@
 //! Typed settings: a directory of the store as a Rust value that follows each edit.
 //!
-//! [`Store::settings`](crate::Store::settings) reads a directory as any type that implements `Deserialize`, and returns
-//! a [`Live`] value. [`Live::load`] takes no lock, so call it for each request.
+//! [`Store::settings`](crate::Store::settings) reads a directory as any type that implements `Deserialize`,
+//! and returns a [`Live`] value. [`Live::load`] takes no lock, so call it for each request.
 //!
 //! ```
 //! use std::time::Duration;
@@ -27,14 +27,18 @@
 //!
 //! # Bad edits
 //!
-//! With a [`guard`](SettingsBuilder::guard), this process refuses an edit that the type cannot read, or that fails the
-//! [`check`](SettingsBuilder::check). A bad edit that reaches the store in another way does no harm: the last good
-//! value stays active, also after a restart, and [`Live::problem`] names the key and the reason. A new version of
-//! the program that cannot read the values of the other replicas fails to [start](SettingsBuilder::start).
+//! With a [`guard`](SettingsBuilder::guard), this process refuses to write an edit that the type cannot read,
+//! or that fails the [`check`](SettingsBuilder::check). If a bad edit reaches the store in another way, the
+//! last good value stays active, even across a restart, and [`Live::problem`] names the key and the reason.
+//!
+//! Each process that follows the settings is called a *replica*. If a new version of the program cannot read
+//! the values that the other replicas run with, it fails to [start](SettingsBuilder::start), so that the
+//! deploy stops.
 //!
 //! # Sources of a value
 //!
-//! The first of these that has a key wins, and [`Live::origin`] tells which:
+//! Each key takes its value from the first of these sources that defines it. [`Live::origin`] tells you which
+//! source that was.
 //!
 //! 1. an environment variable, with [`SettingsBuilder::environment`];
 //! 2. the store;
@@ -48,22 +52,27 @@
 //! | --- | --- |
 //! | ask before a deploy whether a new type fits | [`SettingsBuilder::dry_run`] |
 //! | act on each new value | [`Live::updates`] |
-//! | wait until all replicas have an edit | [`Live::applied`], [`Live::members`] |
+//! | wait until all replicas have applied an edit | [`Live::applied`], [`Live::members`] |
 //! | keep a password out of logs and error messages | [`Secret`] |
 //! | read a directory once | [`Node::deserialize`](crate::Node::deserialize), which lists how each type is stored |
 //! | write a whole value | [`Transaction::write`](crate::Transaction::write) |
 //! | check a directory without a type | [`Store::guard`](crate::Store::guard) |
 
-// How the files work together:
+// After each edit of the directory, a background thread takes these steps:
 //
-//   store ──► follower ──► one view ──► de: the type ──► check ──► active: `Live::load` ──► `Updates`
-//                                 │                         │
-//                  environment ───┘                         └──► refused: `Live::problem`, the old value stays
+//   store ────────┐
+//   environment ──┼──► deserialize ──► check ──┬──► good: `Live::load` and `Updates` return the new value
+//   file ─────────┘                            └──► bad: the old value stays, and `Live::problem` says why
 //
-// The store keeps every value as text, so the type decides how a value is read: `de` has the rules. An `edit` is read
-// back before it is written. Each replica reports which edit it has applied, and `fleet` reads these reports. From them,
-// `start` decides how far a replica may go back after a bad edit, and `judge` tells a writer whether an edit is active.
-// Each replica also reports its `keys`, from the `shape` of its type. `overview` and `outline` sum these reports up.
+// Start reading in `live`. The folders divide the work as follows:
+//
+// - `live` starts the settings and keeps their value up to date.
+// - `convert` translates between nodes and Rust values. The store keeps every value as text, so the Rust type
+//   decides how a value is parsed.
+// - `layers` reads the environment variables and the file.
+// - `edit` writes Rust values to the store, after verifying that they can be read back.
+// - `guard` rejects bad edits before they are stored.
+// - `reports` lets replicas tell each other which edits they have applied and which keys they read.
 
 mod convert;
 mod edit;

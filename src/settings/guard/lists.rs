@@ -1,8 +1,11 @@
-//! Refuses edits that would let items of the file into a list of the store.
+//! Refuses edits that would accidentally mix items from the settings file into a list in the store.
 //!
-//! A list in the store replaces that of the file if its items are numbered from 0 without a gap. Otherwise its items
-//! replace single items of the file. So deleting `hosts/0` of three hosts does not leave two hosts: it brings in the
-//! file's first one. A reader cannot tell that from an intended replacement of items 1 and 2, but a guard sees the edit.
+//! A list in the store replaces the file's whole list if its items are numbered from 0 without a gap.
+//! Otherwise, each stored item overrides only the file's item with the same number. So deleting `hosts/0`
+//! from three hosts does not leave two hosts: the file's first host fills the gap.
+//!
+//! Afterwards, this looks exactly like a deliberate override of items 1 and 2. Only the guard can catch the
+//! mistake, because it sees the directory both before and after the edit.
 
 use crate::base::node::Node;
 use crate::engine::Refusal;
@@ -12,7 +15,8 @@ use crate::settings::edit::plan::are_single_items;
 use crate::settings::live::directory;
 use crate::settings::live::reader::Reader;
 
-/// Refuses the edit from `before` to `after` if it turns a whole list into single items.
+/// Refuses the edit from `before` to `after` if it opens a gap in a stored list that an item from the
+/// settings file would fill.
 pub(super) fn check<T>(reader: &Reader<T>, before: &Node, after: &Node) -> Result<(), Refusal> {
     match &reader.file {
         Some(file) if !directory::is_missing(before) => check_below(&file.content(), before, after),
@@ -20,12 +24,13 @@ pub(super) fn check<T>(reader: &Reader<T>, before: &Node, after: &Node) -> Resul
     }
 }
 
-/// Checks one key and all below it. `in_file` is the file's content at that key.
+/// Looks for new gaps in the lists at and below one key. `in_file` is the settings file's content at that
+/// key.
 fn check_below(in_file: &Content, before: &Node, after: &Node) -> Result<(), Refusal> {
     if let Content::List(items) = in_file {
         let is_mixed = |list: &Node| are_single_items(list.children().map(Node::name), items.len());
         if !is_mixed(after) {
-            // The store's list hides all of the file's, also lists within its items.
+            // The stored list replaces the file's list completely, including any lists nested in its items.
             return Ok(());
         }
         if !is_mixed(before) {
@@ -37,7 +42,8 @@ fn check_below(in_file: &Content, before: &Node, after: &Node) -> Result<(), Ref
 
     let in_file = in_file.children().unwrap_or_default();
     for after in after.children() {
-        // A name such as `50%` is encoded in the file's content, but need not be in the store.
+        // Normalize the name, because one such as `50%` is always percent-encoded in the file's content, but
+        // need not be in the store.
         let in_file = in_file.get(&*names::encode(&names::decode(after.name())));
         if let (Some(in_file), Some(before)) = (in_file, before.child(after.name())) {
             check_below(in_file, before, after)?;

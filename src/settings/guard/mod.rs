@@ -1,4 +1,11 @@
-//! [`Guard`]: refuses bad edits where they are made.
+//! Guards, which reject a bad edit before it is stored.
+//!
+//! A [`Guard`] registers a check with the store's engine. For each write that this process makes to the
+//! guarded directory, the check sees the content before and after the write, and can refuse it. Writes made
+//! through other processes are not checked.
+//!
+//! [`Store::guard`] takes its check from the program. Typed settings use the check in [`rules`], which is the
+//! place to start reading. `lists` adds a rule for lists that also appear in the settings file.
 
 #[cfg(feature = "settings-file")]
 mod lists;
@@ -18,7 +25,7 @@ use crate::engine::{GuardedDirectory, Refusal};
 use crate::error::Error;
 use crate::store::{Store, Waiter, WeakStore, parse};
 
-/// Guard of a directory, from [`Store::guard`]. It works until it is dropped.
+/// Validates the writes to a directory until it is dropped. Created by [`Store::guard`].
 #[must_use = "dropping it ends the guard"]
 pub struct Guard {
     store: WeakStore,
@@ -26,7 +33,8 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Starts the guard of typed settings. The settings keep the directory of their current values in `active`.
+    /// Starts a guard for typed settings. The caller keeps `active` updated with the directory content that
+    /// its active value was read from.
     pub(super) fn for_settings<T: 'static>(
         store: &Store,
         dir: &Key,
@@ -43,7 +51,8 @@ impl Guard {
         Self::add(store, GuardedDirectory { dir: dir.clone(), check: Some(Box::new(check)) })
     }
 
-    /// Lets the writes of this member to `dir` run one after the other, without a check.
+    /// Returns a guard that validates nothing, and only makes this member's writes to `dir` run one at a
+    /// time.
     pub(super) fn take_turns(store: &Store, dir: Key) -> Result<Self, Error> {
         Self::add(store, GuardedDirectory { dir, check: None })
     }
@@ -71,14 +80,15 @@ impl fmt::Debug for Guard {
 }
 
 impl Store {
-    /// Refuses writes through this member if `check` rejects the directory `dir` that would result. `None`
-    /// stands for a missing directory. This holds for all calls, transactions and HTTP requests; the error is
-    /// [`Error::Refused`], or status 400 over HTTP.
+    /// Validates each write to the directory `dir` that is made through this member. `check` receives the
+    /// directory as it would be after the write, or `None` if it would not exist. This covers all calls,
+    /// transactions and HTTP requests. A rejected write fails with [`Error::Refused`], or with status 400
+    /// over HTTP.
     ///
-    /// - The result of `check` must depend on the directory only. It runs on the writer's thread or on one of the
-    ///   store, and must not write to the directory. A panic counts as a refusal.
-    /// - Two edits at the same time cannot store a combination that `check` rejects. While members run
-    ///   version 0.1, or were not reached yet, they can.
+    /// - The result of `check` must depend only on the directory. It runs on the writer's thread or on one of
+    ///   the store's threads, and must not write to the directory. A panic counts as a refusal.
+    /// - Concurrent edits cannot combine into content that `check` rejects. This guarantee does not hold
+    ///   while some members run version 0.1, or have not been reached yet.
     /// - Members without the guard accept all edits.
     /// - If the directory is bad already, the guard accepts edits, so that it can be repaired step by step.
     /// - Writes with a TTL are refused in the directory, because no guard can refuse an expiry.
@@ -105,7 +115,8 @@ impl Store {
         dir: impl AsRef<str>,
         check: impl Fn(Option<&Node>) -> Result<(), String> + Send + Sync + 'static,
     ) -> Waiter<Guard> {
-        let (store, text) = (self.clone(), dir.as_ref().to_owned());
+        let store = self.clone();
+        let text = dir.as_ref().to_owned();
         Waiter::new(async move {
             let dir = parse(&text)?;
             let key = dir.clone();
@@ -122,7 +133,7 @@ impl Store {
     }
 }
 
-/// Runs code of the program for the guard of `dir`. A panic counts as a refusal.
+/// Runs `check`, which calls the program's own code, and turns a panic into a refusal of the write to `dir`.
 fn catch_panic(dir: &Key, check: impl FnOnce() -> Result<(), Refusal>) -> Result<(), Refusal> {
     catch_unwind(AssertUnwindSafe(check))
         .unwrap_or_else(|_| Err(Refusal { key: dir.clone(), reason: "the check panicked".to_owned() }))

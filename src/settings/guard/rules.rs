@@ -1,8 +1,8 @@
-//! Decides which edits the guard of typed settings accepts. This file is pure.
+//! Decides which edits the guard of typed settings accepts. This module does no I/O.
 //!
-//! The easy case is good content: an edit must leave it good. But the directory can be bad already, because a writer
-//! without a guard has made a typo, or because a newer version of the program has written a value in its own form. The
-//! guard must then allow a repair in several steps, and still refuse new mistakes.
+//! The easy case is good content: an edit must leave it good. But the directory can be bad already, because a
+//! writer without a guard has made a typo, or because a newer version of the program has written a value in
+//! its own form. The guard must then allow a repair in several steps, and still refuse new mistakes.
 
 use crate::base::model::ids::Index;
 use crate::base::node::Node;
@@ -12,7 +12,8 @@ use crate::settings::convert::content::Content;
 use crate::settings::live::directory;
 use crate::settings::live::reader::Reader;
 
-/// Checks an edit that turns the directory `before` into `after`, on a replica whose values were read from `active`.
+/// Checks an edit that turns the directory `before` into `after`, on a replica whose values were read from
+/// `active`.
 pub(in crate::settings) fn check_edit<T>(
     reader: &Reader<T>,
     before: &Node,
@@ -23,37 +24,44 @@ pub(in crate::settings) fn check_edit<T>(
     #[cfg(feature = "settings-file")]
     let result = result.and_then(|()| super::lists::check(reader, before, after));
 
-    // Returning to the values that the replica runs with is the way out of any problem, so it is never refused.
+    // Returning to the values that the replica runs with is the way out of any problem, so it is never
+    // refused.
     if result.is_err() && has_same_content(after, active) {
         return Ok(());
     }
     result
 }
 
+/// Refuses an edit that makes good settings bad, or that adds a new mistake to settings that are already bad.
 fn check_values<T>(reader: &Reader<T>, before: &Node, after: &Node, active: &Node) -> Result<(), Refusal> {
     let Err(refusal) = read_and_check(reader, after) else { return Ok(()) };
     if read_and_check(reader, before).is_ok() {
         return Err(refusal);
     }
 
-    // Both are bad. Refuse the edit if it writes a bad value, or makes a good key bad.
+    // The directory is bad both before and after the edit, which may be one step of a repair. Refuse it only
+    // if it writes a bad value, or makes a good key bad.
     let bad_before = BadKeys::find(reader, before, active);
     let bad_after = BadKeys::find(reader, after, active);
     for bad in bad_after.found {
         let content = content_at(after, &bad.key);
-        // Some errors name a whole directory, such as that of an untagged enum. An edit in it can be a step of its repair.
+        // Some errors, such as those from untagged enums, blame a whole directory. A change inside that
+        // directory may be part of a repair, so it does not count as writing a bad value.
         let is_directory = matches!(content, Some(Content::Directory(_)));
         let writes_bad_value = !is_directory && content != content_at(before, &bad.key);
         if writes_bad_value || bad_before.is_known_good(&bad.key) {
             return Err(bad);
         }
     }
-    // A struct that validates itself reports an error only after its bad fields were replaced.
+
+    // A struct that validates itself can report its error only once `BadKeys` has substituted good values for
+    // its unreadable fields. Such errors are listed as doubtful. Refuse them too if the key was good before.
     if let Some(bad) = bad_after.doubtful.into_iter().find(|bad| bad_before.is_known_good(&bad.key)) {
         return Err(bad);
     }
 
-    // The program's checks need a whole value, so they run on the copies in which the bad keys were replaced.
+    // The program's checks need a complete value, so run them on the scratch copies in which `BadKeys` has
+    // replaced the unreadable keys. Refuse the edit if they pass before it and fail after it.
     if let (Some(before), Some(after)) = (&bad_before.repaired, &bad_after.repaired)
         && read_and_check(reader, before).is_ok()
     {

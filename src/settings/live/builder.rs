@@ -20,15 +20,15 @@ use crate::settings::layers::environment::Environment;
 use crate::settings::layers::file::{FileLayer, FileOptions};
 use crate::store::{self, Store};
 
-/// Settings that are not started yet, from [`Store::settings`].
+/// The options for settings that have not been started yet. Created by [`Store::settings`].
 #[must_use = "call `start` to read the settings"]
 pub struct SettingsBuilder<T> {
     store: Store,
     dir: Result<Key, Error>,
     reader: Reader<T>,
-    /// Prefix of the variables above the store.
+    /// The name prefix of the environment variables that override values in the store.
     environment: Option<String>,
-    /// Prefix of the variables below the store.
+    /// The name prefix of the environment variables that supply defaults for keys missing from the store.
     environment_defaults: Option<String>,
     has_guard: bool,
     #[cfg(feature = "settings-file")]
@@ -36,9 +36,10 @@ pub struct SettingsBuilder<T> {
 }
 
 impl Store {
-    /// Starts to read the directory `dir` as `T`, and to follow its changes: see [`Live`](crate::settings::Live).
+    /// Returns a builder for settings that read the directory `dir` as a `T` and follow its changes. Starting
+    /// it returns a [`Live`](crate::settings::Live) value.
     ///
-    /// A missing directory is read as an empty one, so `T` decides whether that is enough.
+    /// A missing directory is treated as an empty one, which is enough if `T` has defaults for everything.
     ///
     /// ```
     /// #[derive(serde::Deserialize)]
@@ -83,8 +84,8 @@ impl Store {
 }
 
 impl<T: Send + Sync + 'static> SettingsBuilder<T> {
-    /// Rejects values that can be read, but make no sense. The result must depend on the value only. A panic in
-    /// `check` counts as a refusal.
+    /// Adds a validation function, to reject values that deserialize correctly but make no sense. Its result
+    /// must depend only on the value. If `check` panics, the value is rejected.
     ///
     /// ```
     /// # let store = spinney::Store::in_memory();
@@ -99,30 +100,31 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         self
     }
 
-    /// Also refuses bad edits that are made through this process, with [`Error::Refused`], as [`Store::guard`] does. The
-    /// file and the environment variables of this process count. If a key is bad already, the guard accepts each step of a
-    /// repair, and refuses new mistakes.
+    /// Validates edits made through this process before they are stored. A bad edit fails with
+    /// [`Error::Refused`], as with [`Store::guard`]. The validation takes this process's settings file and
+    /// environment variables into account. If the directory already contains bad keys, you can repair them
+    /// one at a time, but new mistakes are still refused.
     ///
-    /// An edit that is made through another process is stored first. If replicas with a guard refuse it, the web page and
-    /// `spinney --verify` take it back.
+    /// The guard cannot stop an edit made through another process. Such an edit is stored, but if replicas
+    /// with a guard then refuse it, the web page and `spinney --verify` undo it.
     pub fn guard(mut self) -> Self {
         self.has_guard = true;
         self
     }
 
-    /// Lets environment variables replace values of the store on this member. With the prefix `APP`, the value
-    /// of `APP__LIMITS__RATE` replaces `limits/rate`: two underscores separate the levels. The variables are
-    /// read once, by [`SettingsBuilder::start`]. An empty variable counts as unset. A variable for an item of a
-    /// list, such as `APP__HOSTS__0`, replaces the whole list.
+    /// Lets environment variables replace values of the store on this member. With the prefix `APP`, the
+    /// value of `APP__LIMITS__RATE` replaces `limits/rate`: two underscores separate the levels. The
+    /// variables are read once, by [`SettingsBuilder::start`]. An empty variable counts as unset. A variable
+    /// for an item of a list, such as `APP__HOSTS__0`, replaces the whole list.
     ///
-    /// Names match without regard to case, and `_` also stands for `-`.
+    /// Names are matched case-insensitively, and a `_` in a variable's name also matches a `-` in a key.
     pub fn environment(mut self, prefix: &str) -> Self {
         self.environment = Some(prefix.to_owned());
         self
     }
 
-    /// Adds environment variables as a layer below the store and above the file. Such a variable is a default
-    /// that can be edited while the program runs: it counts only while the store does not contain its key.
+    /// Lets environment variables supply defaults. A variable takes precedence over the settings file, but
+    /// applies only while the store does not contain its key, so the setting can still be edited at run time.
     ///
     /// The variables are named and read as for [`SettingsBuilder::environment`]. A program can use both, with
     /// different prefixes. If the store contains a list, all variables for that list are ignored.
@@ -131,13 +133,15 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         self
     }
 
-    /// Adds a file as a layer below the store's values: for each key that the store does not have, the value of
-    /// the file counts. A list in the store that has all its items from `0` on replaces the whole list of the file.
-    /// `parse` turns the text into a map or struct. Changes of the file are followed. An invalid
-    /// or deleted file changes nothing, and [`Live::problem`](crate::settings::Live::problem) has the reason.
+    /// Lets a file supply the values of keys that the store does not contain. `parse` turns the file's text
+    /// into a map or struct. A list in the store replaces the file's whole list if its items are numbered
+    /// from `0` without a gap.
     ///
-    /// The reason contains the first line of the error from `parse`, and all members can see it. So this line must
-    /// not contain secrets.
+    /// The file is reloaded when it changes. If it becomes invalid or is deleted, the previous values stay
+    /// active, and [`Live::problem`](crate::settings::Live::problem) returns the reason.
+    ///
+    /// The reason contains the first line of the error from `parse`, and all members can see it. So this line
+    /// must not contain secrets.
     ///
     /// ```
     /// # let directory = tempfile::tempdir().unwrap();
@@ -176,8 +180,9 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 
     /// Adds a file as [`SettingsBuilder::file`] does, except that the file may be missing.
     ///
-    /// Its values become active when the file appears, and are dropped when it is deleted. A file that exists
-    /// but cannot be read or parsed is still an error. Settings have one file, so the last call counts.
+    /// The file's values become active when it appears, and are dropped when it is deleted. A file that
+    /// exists but cannot be read or parsed is still an error. Only one file is supported, so each call
+    /// replaces any file set earlier.
     #[cfg(feature = "settings-file")]
     pub fn optional_file<V: Serialize, E: Display>(
         self,
@@ -191,8 +196,9 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         builder
     }
 
-    /// Reads the environment and the file, and returns all that is needed to read the directory.
-    pub(crate) fn prepare(self) -> Result<Prepared<T>, Error> {
+    /// Loads the environment variables and the settings file, and returns everything needed to read the
+    /// directory.
+    pub(crate) fn prepare(self) -> Result<PreparedSettings<T>, Error> {
         let dir = self.dir?;
         self.store.engine().check_mirrored(&dir)?;
 
@@ -207,12 +213,12 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         if let Some(file) = self.file {
             reader.file = Some(FileLayer::read(file)?);
         }
-        Ok(Prepared { store: self.store, dir, reader, has_guard: self.has_guard })
+        Ok(PreparedSettings { store: self.store, dir, reader, has_guard: self.has_guard })
     }
 }
 
 /// The options of a [`SettingsBuilder`], after its environment variables and its file were read.
-pub(crate) struct Prepared<T> {
+pub(crate) struct PreparedSettings<T> {
     pub(crate) store: Store,
     pub(crate) dir: Key,
     pub(crate) reader: Reader<T>,

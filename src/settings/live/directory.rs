@@ -1,24 +1,45 @@
-//! Directories that are not in the store, such as a recorded one.
+//! Helpers for directory nodes, including ones built outside the store, such as earlier settings restored
+//! from a saved list of keys.
 
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::state::tree::{AdvanceIndex, Command, Put, PutMode, Tree, Value};
 
-/// Returns the directory `dir` with these files (`Some`) and directories (`None`), in this order. Their indexes
-/// end with `index`, if it is great enough. An entry that contradicts a previous one is omitted.
+/// Builds the directory `dir` by writing `entries` in order. An entry with a value is a file, and one with
+/// `None` is a subdirectory. An entry that conflicts with an earlier one is skipped.
+///
+/// The nodes receive consecutive indexes that lead up to `index`, provided that `index` is large enough to
+/// number them all.
 pub(crate) fn build(dir: &Key, entries: Vec<(Key, Option<Value>)>, index: Index) -> Node {
-    let (mut tree, mut effects) = (Tree::new(), Vec::new());
+    let mut tree = Tree::new();
+    let mut effects = Vec::new();
     let mut apply = |command| tree.apply(Timestamp::default(), command, &mut effects).is_ok();
+
+    // Leave one index for each entry, and one for the directory itself.
     let to = Index::new(index.get().saturating_sub(entries.len() as u64 + 1));
     apply(Command::AdvanceIndex(AdvanceIndex { to, ..AdvanceIndex::default() }));
-    let top =
-        if entries.first().is_some_and(|(key, _)| key == dir) { None } else { Some((dir.clone(), None)) };
-    for (key, value) in top.into_iter().chain(entries) {
-        let (mode, dir) = (PutMode::Set, value.is_none());
+
+    let mut put = |key: Key, value: Option<Value>| {
+        let is_dir = value.is_none();
         let value = value.unwrap_or_default();
-        apply(Command::Put(Put { key, mode, value, ttl_ms: None, dir, refresh: false }));
+        apply(Command::Put(Put {
+            key,
+            mode: PutMode::Set,
+            value,
+            ttl_ms: None,
+            dir: is_dir,
+            refresh: false,
+        }));
+    };
+    let starts_with_dir = entries.first().is_some_and(|(key, _)| key == dir);
+    if !starts_with_dir {
+        put(dir.clone(), None);
     }
+    for (key, value) in entries {
+        put(key, value);
+    }
+
     find(tree.root(), dir)
 }
 
@@ -27,17 +48,22 @@ pub(crate) fn find(root: &Node, dir: &Key) -> Node {
     root.descendant(dir).cloned().unwrap_or_else(|| empty(dir))
 }
 
+/// Returns an empty directory node, as a placeholder for a directory that does not exist.
 pub(crate) fn empty(dir: &Key) -> Node {
     Node::directory(dir.clone(), Index::default(), Index::default(), None)
 }
 
-/// Whether `node` is the [`empty`] directory that stands for a missing one.
+/// Whether `node` is the placeholder from [`empty`], rather than a directory that really exists.
 pub(crate) fn is_missing(node: &Node) -> bool {
     node.is_dir() && node.created() == Index::default() && !node.key().is_root()
 }
 
-/// Returns the files and directories at and below `node`, without hidden ones.
+/// Lists `node` and its descendants, except hidden ones. A file is paired with its value, and a directory
+/// with `None`.
 pub(crate) fn entries(node: &Node) -> Vec<(Key, Option<Value>)> {
-    let entry = |node: &Node| (node.key().clone(), (!node.is_dir()).then(|| Value::new(node.value())));
+    let entry = |node: &Node| {
+        let value = if node.is_dir() { None } else { Some(Value::new(node.value())) };
+        (node.key().clone(), value)
+    };
     std::iter::once(node).chain(node.descendants()).map(entry).collect()
 }

@@ -1,4 +1,5 @@
-//! [`Live`]: settings that follow the store.
+//! [`Live`], the handle through which a program reads its settings, and the background work that keeps their
+//! value up to date.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +14,7 @@ use crossbeam_channel::RecvTimeoutError;
 use parking_lot::Mutex;
 
 use super::directory;
-use super::reader::{Origin, Reader, Snapshot, Version};
+use super::reader::{CheckedValue, Origin, Reader, ValueVersion};
 use crate::base::model::event::{Change, Event};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -28,7 +29,7 @@ use crate::settings::layers::file::{self, Reload};
 use crate::settings::layers::file_watcher::FileWatcher;
 use crate::settings::reports::fleet;
 use crate::settings::reports::keys::KeyReport;
-use crate::settings::reports::record::{self, OwnKey};
+use crate::settings::reports::record::{self, OwnRecordKey};
 use crate::state::watch::Subscription;
 use crate::store::{Store, View, WeakStore, block_for, block_on};
 #[cfg(feature = "connect")]
@@ -40,8 +41,8 @@ use {
 
 /// Settings that follow a directory of the store, from [`Store::settings`]. Clones share the value.
 ///
-/// After each change, the whole directory is read and checked, and then replaces the active value at once. A
-/// bad edit changes nothing: the old value stays active, also when the program starts again.
+/// After each change, the whole directory is read and checked, and the result atomically replaces the active
+/// value. After a bad edit, the old value stays active, even if the program restarts.
 ///
 /// The settings follow the store while it is open. They do not keep it open.
 ///
@@ -63,74 +64,79 @@ use {
 /// ```
 pub struct Live<T>(pub(crate) Arc<Shared<T>>);
 
-/// Value of settings at one moment, from [`Live::load`]. It dereferences to the type of the settings, holds no
-/// lock, and can be kept across an `.await`.
-pub struct Current<T>(arc_swap::Guard<Arc<Snapshot<T>>>);
+/// Value of settings at one moment, from [`Live::load`]. It dereferences to the type of the settings, holds
+/// no lock, and can be kept across an `.await`.
+pub struct Current<T>(arc_swap::Guard<Arc<CheckedValue<T>>>);
 
-/// Newest values of settings, from [`Live::updates`].
+/// A stream that yields the newest value of the settings whenever it changes. Created by [`Live::updates`].
 pub struct Updates<T> {
     shared: Arc<Shared<T>>,
-    /// Version of the last value that was returned.
-    seen: Option<Version>,
-    /// Number of its waker in [`Progress`].
+    /// The version of the last value that was returned.
+    seen: Option<ValueVersion>,
+    /// The key under which this stream registers its waker in [`FollowProgress::wakers`].
     number: u64,
 }
 
-/// Write of a record. A mirror has none: it sends a report, and repeats that itself on each connection.
+/// The pending write of the record in which a member publishes the status of its settings. It is `None` on a
+/// mirror, which sends a report to its member instead, and resends it after each reconnect.
 type RecordWrite = Option<Pending<Arc<Change>>>;
 
 /// The value that settings start with.
 pub(crate) struct FirstValue<T> {
-    pub(crate) snapshot: Snapshot<T>,
-    /// Why `snapshot` was read from an earlier state, and not from `content`.
+    pub(crate) snapshot: CheckedValue<T>,
+    /// If the current `content` is bad, the reason why. `snapshot` then holds earlier values.
     pub(crate) problem: Option<Problem>,
-    /// The directory at `index`, from where the settings follow its changes.
+    /// The content of the directory at `index`. The settings watch for changes after that index.
     pub(crate) content: Node,
     pub(crate) index: Index,
 }
 
-/// State that the handles share with the follower.
+/// The state shared by all clones of a [`Live`] and the threads that update its value.
 pub(crate) struct Shared<T> {
     pub(crate) dir: Key,
     pub(crate) store: WeakStore,
     pub(crate) reader: Arc<Reader<T>>,
-    pub(crate) current: ArcSwap<Snapshot<T>>,
-    /// The directory that `current` was read from. The guard shares it.
+    pub(crate) current: ArcSwap<CheckedValue<T>>,
+    /// The directory content that the active value was read from. The guard compares edits with it.
     active_content: Arc<Mutex<Node>>,
-    progress: Mutex<Progress>,
-    /// Number of changes of the file since the start.
+    progress: Mutex<FollowProgress>,
+    /// How many times the settings file has been reloaded successfully since the start.
     file_changes: AtomicU64,
     #[cfg(feature = "settings-file")]
     file_watcher: OnceLock<FileWatcher>,
     /// Refuses bad edits at this member, if the settings have a guard.
     guard: Option<Guard>,
-    /// Key of the record that has the state of these settings.
-    record_key: OwnKey,
-    /// Thread that follows the store. It has no reference to `Shared` while it waits.
+    /// The key at which these settings publish their status for other replicas.
+    record_key: OwnRecordKey,
+    /// The thread that watches the directory. It holds only a weak reference to this struct between events,
+    /// so it does not keep the settings alive.
     follower: OnceLock<Subscription>,
 }
 
-struct Progress {
-    /// Newest version that was read.
-    seen: Version,
+/// Tracks which edits the settings have processed, and who is waiting for the next value.
+struct FollowProgress {
+    /// The newest version of the content that was read, whether it was accepted or refused.
+    seen: ValueVersion,
     /// The last index at which the directory is known to have contained the active values.
     active_until: Index,
+    /// Why the newest content of the store was refused, or `None` if it is active.
     problem: Option<Problem>,
-    /// Encoded [`KeyReport`].
+    /// The encoded [`KeyReport`], which tells other replicas which keys these settings read and ignore.
     keys: Vec<u8>,
-    /// Reason why the current text of the file is not active.
+    /// Why the current text of the settings file was refused, if it was.
     #[cfg(feature = "settings-file")]
     file_problem: Option<Problem>,
-    /// Tasks and threads that wait for the next value, by the number of their [`Updates`].
+    /// The wakers of the tasks and threads that wait for the next value, keyed by [`Updates::number`].
     wakers: BTreeMap<u64, Waker>,
-    /// Number of the next `Updates`.
+    /// A counter that gives each new [`Updates`] a unique number.
     next_updates: u64,
     /// Whether the store is closed, so that no value will follow.
     has_ended: bool,
 }
 
-impl Progress {
-    /// The reason why an edit is not active: one in the store, or else one of the file.
+impl FollowProgress {
+    /// Returns why the newest edit is not active. A problem in the store takes precedence over one in the
+    /// settings file.
     fn any_problem(&self) -> Option<Problem> {
         #[cfg(feature = "settings-file")]
         return self.problem.clone().or_else(|| self.file_problem.clone());
@@ -140,18 +146,21 @@ impl Progress {
 }
 
 impl<T: Send + Sync + 'static> Live<T> {
-    /// Activates `first`, and starts to follow the directory. Also returns the write of the record.
+    /// Makes `first` the active value, and starts watching the directory and the settings file. Returns the
+    /// handle, and the pending write that announces the value to other replicas.
     pub(crate) fn start(
         store: &Store,
         dir: Key,
         reader: Reader<T>,
         has_guard: bool,
-        own: OwnKey,
+        own: OwnRecordKey,
         first: FirstValue<T>,
     ) -> Result<(Self, RecordWrite), Error> {
         let FirstValue { snapshot, problem, content, index } = first;
         #[cfg(feature = "tracing")]
-        problem.iter().for_each(report_problem);
+        if let Some(problem) = &problem {
+            log_problem(problem);
+        }
 
         let reader = Arc::new(reader);
         let active_content = Arc::new(Mutex::new(snapshot.node.clone()));
@@ -160,9 +169,9 @@ impl<T: Send + Sync + 'static> Live<T> {
             guard = Some(Guard::for_settings(store, &dir, Arc::clone(&reader), Arc::clone(&active_content))?);
         }
 
-        let progress = Progress {
-            seen: (index, 0),
-            active_until: snapshot.version.0,
+        let progress = FollowProgress {
+            seen: ValueVersion { index, file_changes: 0 },
+            active_until: snapshot.version.index,
             problem,
             keys: KeyReport::encode(&reader, &snapshot, &content),
             #[cfg(feature = "settings-file")]
@@ -172,7 +181,9 @@ impl<T: Send + Sync + 'static> Live<T> {
             has_ended: false,
         };
         #[cfg(feature = "tracing")]
-        report_unknown(&progress.keys, &[]);
+        log_unknown(&progress.keys, &[]);
+
+        // Watch from just after the content that was read, so that no edit is missed.
         let watch = store.watch(&dir).recursive().since(index.next()).start()?;
         let shared = Arc::new(Shared {
             dir,
@@ -189,9 +200,11 @@ impl<T: Send + Sync + 'static> Live<T> {
             follower: OnceLock::new(),
         });
         let recorded = shared.publish(store, &shared.progress.lock());
-        let follower = Follower(Arc::downgrade(&shared));
+
+        let follower = DirectoryFollower(Arc::downgrade(&shared));
         let thread = watch.on_event(move |event| follower.follow(&event));
         let _ = shared.follower.set(thread.map_err(|source| Error::NoThread { source })?);
+
         #[cfg(feature = "settings-file")]
         if let Some(file) = &shared.reader.file {
             let weak = Arc::downgrade(&shared);
@@ -211,8 +224,9 @@ impl<T: Send + Sync + 'static> Live<T> {
         Current(self.0.current.load())
     }
 
-    /// Returns the active value, and then the newest value after each change. Each `Updates` has its own
-    /// position, so no change between two calls is lost.
+    /// Returns a stream that yields the active value first, and then the newest value after each change. Each
+    /// stream remembers what it last returned, so it also notices changes made while nobody was waiting on
+    /// it.
     #[must_use]
     pub fn updates(&self) -> Updates<T> {
         let mut progress = self.0.progress.lock();
@@ -220,7 +234,7 @@ impl<T: Send + Sync + 'static> Live<T> {
         Updates { shared: Arc::clone(&self.0), seen: None, number: progress.next_updates }
     }
 
-    /// Returns the reason why the newest edit is not active. `None` if it is.
+    /// Returns why the newest edit was refused, or `None` if it is active.
     #[must_use]
     pub fn problem(&self) -> Option<Problem> {
         self.0.progress.lock().any_problem()
@@ -244,18 +258,20 @@ impl<T: Send + Sync + 'static> Live<T> {
         self.0.reader.origin(node, &self.0.reader.with_file(node), &key)
     }
 
-    /// Returns the keys that the type does not use, such as misspelt ones, from the store, the file and the
-    /// environment. [`Live::origin`] tells where each is set. They are no error,
-    /// because old replicas meet new keys during an upgrade. With `flatten`, serde does not report them.
+    /// Returns the keys in the store, the file and the environment that the type does not use, such as
+    /// misspelt ones. [`Live::origin`] tells you where each is set.
+    ///
+    /// Unknown keys are not an error, because during an upgrade old replicas see keys meant for the new
+    /// version. serde does not report unknown keys for a struct that uses `flatten`.
     #[must_use]
     pub fn unknown(&self) -> Vec<Key> {
         self.load().0.unknown.clone()
     }
 }
 
-/// Reports an edit that is not active.
+/// Logs a warning that an edit was refused.
 #[cfg(feature = "tracing")]
-fn report_problem(problem: &Problem) {
+fn log_problem(problem: &Problem) {
     tracing::warn!(
         target: "spinney::settings",
         key = problem.key.as_str(),
@@ -266,7 +282,7 @@ fn report_problem(problem: &Problem) {
 
 /// Logs the unknown keys of an encoded [`KeyReport`], except those that the report `before` already listed.
 #[cfg(feature = "tracing")]
-fn report_unknown(report: &[u8], before: &[u8]) {
+fn log_unknown(report: &[u8], before: &[u8]) {
     if report == before {
         return;
     }
@@ -295,31 +311,37 @@ fn report_unknown(report: &[u8], before: &[u8]) {
 }
 
 impl<T: Send + Sync + 'static> Shared<T> {
-    /// Reads the directory in `view`, and activates it if it is good. No lock is held while the type's
-    /// functions run.
+    /// Reads the directory in `view` and makes it the active value, or records the problem if it is bad. No
+    /// lock is held while the program's deserialization code and checks run.
     pub(crate) fn apply(self: &Arc<Self>, store: &Store, view: &View) {
         #[cfg(feature = "settings-file")]
         if let Err(problem) = self.accept_file_edit(view) {
             self.progress.lock().file_problem = Some(problem);
         }
+
         let node = self.node(view.root());
+        // Read without the lock, and retry if the settings file changed in the meantime.
         let (mut progress, version, result, keys) = loop {
-            let version = (view.index(), self.file_changes.load(Ordering::Acquire));
+            let file_changes = self.file_changes.load(Ordering::Acquire);
+            let version = ValueVersion { index: view.index(), file_changes };
             let result = self.reader.snapshot(node.clone(), view.index());
             let keys =
                 KeyReport::encode(&self.reader, result.as_ref().unwrap_or(&self.current.load()), &node);
             let progress = self.progress.lock();
-            // Otherwise, the file has changed meanwhile.
-            if version.1 == self.file_changes.load(Ordering::Acquire) {
+            if file_changes == self.file_changes.load(Ordering::Acquire) {
                 break (progress, version, result, keys);
             }
         };
+
+        // Another thread may already have processed this version, or a newer one.
         if version <= progress.seen {
             return;
         }
         #[cfg(feature = "tracing")]
-        report_unknown(&keys, &progress.keys);
-        (progress.seen, progress.keys) = (version, keys);
+        log_unknown(&keys, &progress.keys);
+        progress.seen = version;
+        progress.keys = keys;
+
         let has_changed = result.is_ok();
         progress.problem = match result {
             Ok(mut snapshot) => {
@@ -331,10 +353,12 @@ impl<T: Send + Sync + 'static> Shared<T> {
             }
             Err(problem) => {
                 #[cfg(feature = "tracing")]
-                report_problem(&problem);
+                log_problem(&problem);
                 Some(problem)
             }
         };
+
+        // Other replicas are told about a refusal too, but local waiters are woken only for a new value.
         let recorded = self.publish(store, &progress);
         let wakers = if has_changed { std::mem::take(&mut progress.wakers) } else { BTreeMap::new() };
         drop(progress);
@@ -342,16 +366,21 @@ impl<T: Send + Sync + 'static> Shared<T> {
         self.retry_record(recorded);
     }
 
-    /// Tells the other replicas the state of these settings. The caller holds the lock of `progress`, so the newest
-    /// state arrives last.
-    fn publish(&self, store: &Store, progress: &Progress) -> RecordWrite {
+    /// Tells the other replicas which value is active here, and whether an edit was refused. The caller holds
+    /// the lock on `progress`, so that an older report cannot overtake a newer one.
+    fn publish(&self, store: &Store, progress: &FollowProgress) -> RecordWrite {
         let current = self.current.load();
         let has_guard = self.guard.is_some();
         let problem = progress.any_problem();
 
+        // A mirror writes no record. It caches the values for its next start, and reports to its member.
         #[cfg(feature = "connect")]
         if let Some(mirror) = store.engine().mirror() {
-            let content = (!directory::is_missing(&current.node)).then(|| SentNode(current.node.clone()));
+            let content = if directory::is_missing(&current.node) {
+                None
+            } else {
+                Some(SentNode(current.node.clone()))
+            };
             mirror.remember_settings(CachedSettings {
                 directory: self.dir.clone(),
                 number: self.record_key.number,
@@ -359,20 +388,18 @@ impl<T: Send + Sync + 'static> Shared<T> {
                 content,
             });
             let state =
-                Followed { index: current.version.0, problem, has_guard, keys: progress.keys.clone() };
+                Followed { index: current.version.index, problem, has_guard, keys: progress.keys.clone() };
             mirror.report(&self.record_key.key(store), &self.dir, Some(state));
             return None;
         }
-        Some(current.record(problem, has_guard).submit(
-            store,
-            &self.dir,
-            &self.record_key.key(store),
-            &progress.keys,
-        ))
+
+        let record = current.record(problem, has_guard);
+        Some(record.submit(store, &self.dir, &self.record_key.key(store), &progress.keys))
     }
 
-    /// Submits the record again if `recorded` fails for lack of a leader. Otherwise, the other members would not
-    /// learn of the active value here until the next change. Once it is written, cleans up the copies of older states.
+    /// Follows up on the write of this member's status record in the background. If it fails because there is
+    /// no leader, it is retried, since other members would otherwise not learn about the active value until
+    /// the next edit. Once it succeeds, saved copies of older settings that are no longer needed are deleted.
     pub(crate) fn retry_record(self: &Arc<Self>, recorded: RecordWrite) {
         let Some(recorded) = recorded else { return };
         let shared = Arc::downgrade(self);
@@ -392,7 +419,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
         });
     }
 
-    /// Applies a change of the file.
+    /// Handles a change of the settings file. `text` is its new content, or the reason why it could not be
+    /// read.
     #[cfg(feature = "settings-file")]
     fn reload_file(self: &Arc<Self>, text: Result<String, String>) {
         let (Some(file), Some(store)) = (&self.reader.file, self.store.upgrade_in_background()) else {
@@ -415,19 +443,22 @@ impl<T: Send + Sync + 'static> Shared<T> {
                 }
             },
         };
+
+        // The new text was refused, so keep the active value and publish the reason.
         #[cfg(feature = "tracing")]
-        report_problem(&problem);
+        log_problem(&problem);
         let mut progress = self.progress.lock();
-        // With a later index than that of the active value, this would look like the refusal of an edit in the store.
-        progress.file_problem = Some(Problem { index: self.current.load().version.0, ..problem });
+        // Report the problem at the index of the active value. With a later index, other replicas would think
+        // that an edit in the store had been refused.
+        progress.file_problem = Some(Problem { index: self.current.load().version.index, ..problem });
         let recorded = self.publish(&store, &progress);
         drop(progress);
         self.retry_record(recorded);
     }
 
-    /// Activates the newest edit of the file, if there is one and it is good with the store's values in
-    /// `view`. Otherwise, the previous values stay active, and the next change of the store tries the
-    /// edit again.
+    /// If the settings file has a pending edit, validates it together with the store's values in `view`, and
+    /// accepts it if they are good. On an error the file's previous values stay in use, and the edit is tried
+    /// again after the next change in the store.
     #[cfg(feature = "settings-file")]
     fn accept_file_edit(&self, view: &View) -> Result<(), Problem> {
         let Some(file) = &self.reader.file else { return Ok(()) };
@@ -435,12 +466,13 @@ impl<T: Send + Sync + 'static> Shared<T> {
         let node = self.node(view.root());
         let content = file::below(&edited, &node);
         self.reader.snapshot_of(node, &content, view.index()).map_err(|mut problem| {
-            // The reason of a check does not tell where the values come from.
+            // The message of a failed check does not say where the values came from, so name the file.
             if problem.key == self.dir {
                 problem.reason += &format!(" (file {})", file.path.display());
             }
             problem
         })?;
+
         file.accept(edited);
         self.progress.lock().file_problem = None;
         Ok(())
@@ -448,7 +480,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
 }
 
 impl<T> Shared<T> {
-    /// Returns the directory below `root`. A missing one is read as an empty one.
+    /// Returns the settings directory within the tree `root`, or an empty directory if it does not exist.
     pub(crate) fn node(&self, root: &Node) -> Node {
         directory::find(root, &self.dir)
     }
@@ -462,26 +494,33 @@ impl<T> Drop for Shared<T> {
         if let Some(mirror) = store.engine().mirror() {
             return mirror.report(&self.record_key.key(&store), &self.dir, None);
         }
-        // The problem stays in the record, because it allows the next start to continue with the same values.
+
+        // Keep the problem in the record. If the next process runs into the same problem, the record allows
+        // it to start with the values that this one used.
         let progress = self.progress.get_mut();
         let record = self.current.load().record(progress.problem.take(), false).ended();
         drop(record.submit(&store, &self.dir, &self.record_key.key(&store), &progress.keys));
     }
 }
 
-/// Callback of the watch. It is dropped when the watch ends.
-struct Follower<T>(Weak<Shared<T>>);
+/// Receives the watch events of the settings directory. It is dropped when the watch ends, and then tells all
+/// [`Updates`] that no more values will come.
+struct DirectoryFollower<T>(Weak<Shared<T>>);
 
-impl<T: Send + Sync + 'static> Follower<T> {
-    /// Applies the change in `event`. A transaction has several changes: the first one applies them all.
+impl<T: Send + Sync + 'static> DirectoryFollower<T> {
+    /// Rereads the settings in response to `event`. A transaction produces one event per change. The read
+    /// after its first event already sees the whole transaction, so its other events are skipped.
     fn follow(&self, event: &Event) {
         let Some(shared) = self.0.upgrade() else { return };
         let Some(store) = shared.store.upgrade_in_background() else { return };
+
         let mut progress = shared.progress.lock();
-        if event.index() <= progress.seen.0 {
+        if event.index() <= progress.seen.index {
             return;
         }
-        // The active values were current until this change. After a resync, the first change is not known.
+
+        // The directory held the active values right up to this change. A resync event allows no such
+        // conclusion, because it does not say when the first missed change happened.
         if progress.problem.is_none() && event.change().is_some() {
             progress.active_until = Index::new(event.index().get() - 1);
         }
@@ -490,7 +529,7 @@ impl<T: Send + Sync + 'static> Follower<T> {
     }
 }
 
-impl<T> Drop for Follower<T> {
+impl<T> Drop for DirectoryFollower<T> {
     fn drop(&mut self) {
         if let Some(shared) = self.0.upgrade() {
             let mut progress = shared.progress.lock();
@@ -509,11 +548,12 @@ impl<T: Send + Sync + 'static> Updates<T> {
         block_on(|context| self.poll_recv(context))
     }
 
-    /// Waits as [`Updates::recv`], but no longer than `timeout`.
+    /// Like [`Updates::recv`], but waits no longer than `timeout`.
     ///
     /// # Errors
     ///
-    /// [`RecvTimeoutError::Timeout`] after `timeout`; [`RecvTimeoutError::Disconnected`] if the store is closed.
+    /// [`RecvTimeoutError::Timeout`] after `timeout`; [`RecvTimeoutError::Disconnected`] if the store is
+    /// closed.
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Current<T>, RecvTimeoutError> {
         let next = block_for(timeout, |context| self.poll_recv(context)).ok_or(RecvTimeoutError::Timeout)?;
         next.ok_or(RecvTimeoutError::Disconnected)
@@ -541,8 +581,10 @@ impl<T: Send + Sync + 'static> Updates<T> {
         if progress.has_ended {
             return Poll::Ready(None);
         }
+
         let previous = progress.wakers.insert(self.number, context.waker().clone());
-        // Dropping a waker can drop a task, and with it another `Updates`.
+        // Release the lock first. Dropping the old waker can drop a task that owns another `Updates`, whose
+        // destructor takes the same lock.
         drop(progress);
         drop(previous);
         Poll::Pending
@@ -551,7 +593,8 @@ impl<T: Send + Sync + 'static> Updates<T> {
 
 impl<T> Drop for Updates<T> {
     fn drop(&mut self) {
-        // Dropped without the lock, as above.
+        // The variable keeps the waker alive until the lock is released, because dropping a waker can drop
+        // another `Updates`, which takes the same lock.
         let _waker = self.shared.progress.lock().wakers.remove(&self.number);
     }
 }
@@ -560,7 +603,7 @@ impl<T> Current<T> {
     /// Index of the store when the value was read. All changes up to it are included.
     #[must_use]
     pub fn index(&self) -> Index {
-        self.0.version.0
+        self.0.version.index
     }
 }
 
@@ -596,6 +639,7 @@ impl<T> fmt::Debug for Updates<T> {
     }
 }
 
+// Assert at compile time that the public types can be used across threads.
 const _: () = {
     const fn shared<T: Send + Sync + 'static>() {}
     const fn send<T: Send>() {}

@@ -1,4 +1,17 @@
-//! Settings that follow the store.
+//! Starts typed settings, and keeps their value up to date as the store changes.
+//!
+//! The *active value* is the one that the program currently sees. It is replaced only by content that
+//! deserializes and passes the program's checks. Otherwise the edit is *refused*, and the reason is kept as a
+//! *problem*.
+//!
+//! Read the modules in the order in which settings pass through them:
+//!
+//! - [`builder`] collects the options.
+//! - [`reader`] turns a directory into a checked Rust value.
+//! - [`start`] finds the first value, and falls back to earlier content if the current content is bad.
+//! - [`handle`] gives the program access to the active value, and replaces it after each good edit.
+//!
+//! [`directory`] contains helpers for the directory nodes that all of them work on.
 
 pub(super) mod builder;
 pub(super) mod directory;

@@ -1,4 +1,5 @@
-//! Reads and checks settings: the values of the store, together with those of the environment and the file.
+//! Merges the values from the store, the environment and the settings file, deserializes them, and runs the
+//! program's checks on the result.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -22,14 +23,14 @@ use crate::settings::reports::record::Record;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Origin {
-    /// Neither the store nor the environment has a value.
+    /// No source defines a value, so the type's default applies.
     Default,
     /// The file of [`SettingsBuilder::file`](crate::SettingsBuilder::file).
     #[cfg(feature = "settings-file")]
     File(std::path::PathBuf),
     /// The store, with the index of the change.
     Store(Index),
-    /// The environment variable with this name, above or below the store.
+    /// The environment variable with this name, which either overrides the store or supplies a default.
     Environment(String),
 }
 
@@ -45,96 +46,117 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Reads and checks a directory.
+/// Turns the content of a settings directory into a validated `T`.
 pub(crate) struct Reader<T> {
     pub(crate) read: Read<T>,
+    /// Finds out what `T` expects at a path of names: a struct, a list, a plain value, and so on.
     pub(crate) trace: fn(&[&str]) -> Shape,
     pub(crate) checks: Vec<Box<Check<T>>>,
-    /// Variables above the store.
+    /// Environment variables that override values in the store.
     pub(crate) environment: Option<Environment>,
-    /// Variables below the store and above the file.
+    /// Environment variables that supply defaults. The store overrides them, and they override the file.
     pub(crate) environment_defaults: Option<Environment>,
     #[cfg(feature = "settings-file")]
     pub(crate) file: Option<FileLayer>,
 }
 
-/// Function that reads a directory with the variables above it.
+/// A function that deserializes a `T` from the store's values and the other sources.
 type Read<T> = fn(Layers<'_>) -> Result<Reading<T>, Error>;
 
-/// Function that refuses a value with a reason.
+/// A validation function of the program. Its error is the reason for rejecting the value.
 type Check<T> = dyn Fn(&T) -> Result<(), String> + Send + Sync;
 
-/// Version of a value: the index of the view that it was read from, and the number of changes of the file.
-pub(crate) type Version = (Index, u64);
+/// Identifies the inputs that a value was read from. Versions are ordered by `index` first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ValueVersion {
+    /// The index of the store when the value was read.
+    pub(crate) index: Index,
+    /// How many times the settings file had been reloaded by then.
+    pub(crate) file_changes: u64,
+}
 
-/// Active value, with its origin.
-pub(crate) struct Snapshot<T> {
+/// A value of the settings that has passed all checks, together with what was learned while reading it.
+pub(crate) struct CheckedValue<T> {
     pub(crate) value: T,
-    pub(crate) version: Version,
-    /// Directory that it was read from.
+    pub(crate) version: ValueVersion,
+    /// The directory in the store that the value was read from.
     pub(crate) node: Node,
-    /// Keys of all layers that the type does not use.
+    /// The keys in the store, the file and the environment that the type does not use.
     pub(crate) unknown: Vec<Key>,
-    /// Keys whose values may be recorded.
+    /// The keys that are known not to be secret. Only their values may be copied into a [`Record`].
     plain: HashSet<Key>,
+    /// The keys that the type has read as secrets.
     pub(crate) secrets: HashSet<Key>,
 }
 
-impl<T> Snapshot<T> {
+impl<T> CheckedValue<T> {
+    /// Builds the record that tells other members that this value is active here.
     pub(crate) fn record(&self, problem: Option<Problem>, has_guard: bool) -> Record {
-        Record::new(&self.node, &self.plain, self.version.0, problem, has_guard)
+        Record::new(&self.node, &self.plain, self.version.index, problem, has_guard)
     }
 }
 
 impl<T> Reader<T> {
-    /// Reads and checks a directory.
-    pub(crate) fn snapshot(&self, node: Node, index: Index) -> Result<Snapshot<T>, Problem> {
+    /// Deserializes and validates the directory `node`, which was read from the store at `index`.
+    pub(crate) fn snapshot(&self, node: Node, index: Index) -> Result<CheckedValue<T>, Problem> {
         let content = self.with_file(&node);
         self.snapshot_of(node, &content, index)
     }
 
-    /// Reads and checks `content`, which is `node` with the values of the file.
+    /// Like [`Reader::snapshot`], but the caller supplies `content`: the store's directory `node` merged with
+    /// the values of a settings file.
     pub(crate) fn snapshot_of(
         &self,
         node: Node,
         content: &Node,
         index: Index,
-    ) -> Result<Snapshot<T>, Problem> {
+    ) -> Result<CheckedValue<T>, Problem> {
         let problem = |key: &Key, reason| Problem { key: key.clone(), index, reason };
         let Reading { value, unknown, plain, secrets } =
             self.read(&node, content).map_err(|Refusal { key, reason }| problem(&key, reason))?;
+
         for check in &self.checks {
             match catch_unwind(AssertUnwindSafe(|| check(&value))) {
                 Ok(Ok(())) => {}
                 Ok(Err(reason)) => return Err(problem(node.key(), reason)),
                 Err(panic) => {
-                    return Err(problem(node.key(), format!("the check panicked: {}", message(&*panic))));
+                    return Err(problem(
+                        node.key(),
+                        format!("the check panicked: {}", panic_message(&*panic)),
+                    ));
                 }
             }
         }
-        Ok(Snapshot { value, version: (index, 0), node, unknown, plain, secrets })
+
+        let version = ValueVersion { index, file_changes: 0 };
+        Ok(CheckedValue { value, version, node, unknown, plain, secrets })
     }
 
-    /// Reads `content`, which is `node` with the values of the file, but does not check it.
+    /// Deserializes the settings without running the program's checks. `node` is the directory in the store,
+    /// and `content` is `node` merged with the settings file.
     pub(crate) fn read(&self, node: &Node, content: &Node) -> Result<Reading<T>, Refusal> {
         let read = || (self.read)(self.layers(node, content));
         let (key, reason) = match catch_unwind(AssertUnwindSafe(read)) {
             Ok(Ok(reading)) => return Ok(reading),
             Ok(Err(Error::Unreadable { key, reason })) => {
-                let source = match (self.origin(node, content, &key), self.only_variable(content, &key)) {
-                    (Origin::Default, Some(name)) => format!(" (environment variable {name} needs it)"),
-                    (Origin::Default | Origin::Store(_), _) => String::new(),
-                    (origin, _) => format!(" ({origin})"),
-                };
+                // If the cause lies outside the store, name the variable or file, so that the user can find
+                // it.
+                let source =
+                    match (self.origin(node, content, &key), self.variable_that_requires(content, &key)) {
+                        (Origin::Default, Some(name)) => format!(" (environment variable {name} needs it)"),
+                        (Origin::Default | Origin::Store(_), _) => String::new(),
+                        (origin, _) => format!(" ({origin})"),
+                    };
                 (key, reason + &source)
             }
             Ok(Err(error)) => (node.key().clone(), error.to_string()),
-            Err(panic) => (node.key().clone(), format!("its type panicked: {}", message(&*panic))),
+            Err(panic) => (node.key().clone(), format!("its type panicked: {}", panic_message(&*panic))),
         };
         Err(Refusal { key, reason })
     }
 
-    /// Returns all layers. `node` is the directory in the store, and `content` is `node` with the values of the file.
+    /// Bundles all sources of values for the deserializer. `node` is the directory in the store, and
+    /// `content` is `node` merged with the settings file.
     pub(crate) fn layers<'a>(&'a self, node: &'a Node, content: &'a Node) -> Layers<'a> {
         Layers {
             content,
@@ -144,12 +166,12 @@ impl<T> Reader<T> {
         }
     }
 
-    /// Returns the layers of variables, the higher one first.
+    /// Iterates over the sets of environment variables: first the overrides, then the defaults.
     pub(crate) fn environments(&self) -> impl Iterator<Item = &Environment> {
         self.environment.iter().chain(&self.environment_defaults)
     }
 
-    /// Returns `node` with the values of the file that it does not have.
+    /// Returns the directory `node`, with the keys that it lacks filled in from the settings file.
     pub(crate) fn with_file(&self, node: &Node) -> Node {
         #[cfg(feature = "settings-file")]
         if let Some(file) = &self.file {
@@ -159,11 +181,12 @@ impl<T> Reader<T> {
     }
 
     /// Returns the source of the value at `key`. `node` is the directory in the store, and `content` is
-    /// `node` with the values of the file.
+    /// `node` merged with the settings file.
     pub(crate) fn origin(&self, node: &Node, content: &Node, key: &Key) -> Origin {
         if let Some(name) = self.variable(key) {
             return Origin::Environment(name.to_owned());
         }
+
         let path = key::below(key, node.key()).unwrap_or_default();
         if let Some(stored) = node.descendant(path) {
             return Origin::Store(stored.modified());
@@ -180,9 +203,10 @@ impl<T> Reader<T> {
         Origin::Default
     }
 
-    /// Returns the name of an environment variable if only the environment has the directory of `key`. An optional
-    /// struct is then read, and needs all its fields.
-    fn only_variable(&self, content: &Node, key: &Key) -> Option<&str> {
+    /// If the parent directory of `key` exists only because an environment variable sets something in it,
+    /// returns that variable's name. This explains an error about a missing key: setting `APP__TLS__CERT`
+    /// makes an optional `tls` struct present, so its other fields become required.
+    fn variable_that_requires(&self, content: &Node, key: &Key) -> Option<&str> {
         let directory = key.parent()?;
         let path = key::below(&directory, content.key())?;
         if content.descendant(path).is_some() {
@@ -191,12 +215,14 @@ impl<T> Reader<T> {
         self.environments().find_map(|environment| environment.variable_below(&directory))
     }
 
-    /// Returns the name of the variable below the store that provides the value at `key`.
+    /// If the value at `key` comes from an environment variable that supplies a default, returns that
+    /// variable's name.
     fn default_variable(&self, node: &Node, content: &Node, key: &Key) -> Option<&str> {
         let variable = self.environment_defaults.as_ref()?.variable(key)?;
 
-        // A higher layer can hide the variable without containing its key: with a shorter list, or with another
-        // variant of an enum. So follow the path in the way that the type reads it.
+        // A source with higher precedence can hide the variable without containing its key, for example by
+        // holding a shorter list or another variant of an enum. To detect that, walk down the path as the
+        // deserializer does.
         let mut source = Source::new(self.layers(node, content));
         let mut path = Vec::new();
         for part in key::parts(key::below(key, node.key())?) {
@@ -220,7 +246,7 @@ impl<T> Reader<T> {
 }
 
 /// Returns the message of a panic.
-fn message(panic: &(dyn std::any::Any + Send)) -> &str {
+fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("without a message")
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::fleet::mark::MARKS;
 use super::fleet::timeline::{DirectoryEdit, Timeline};
 use super::fleet::{Fleet, Presence};
-use super::keys::and_above;
+use super::keys::key_and_ancestors;
 use super::mirror_reporter;
 use super::record::RECORDS;
 use super::verdict::{Objection, Verdict};
@@ -19,18 +19,21 @@ use crate::settings::convert::names;
 use crate::state::watch::Watch;
 use crate::store::{Store, View};
 
-/// The replicas that a verdict counts: all that have not stopped.
+/// A verdict counts all replicas that are not known to have stopped.
 const COUNTED: &[Presence] = &[Presence::Running, Presence::Unknown];
 
-/// Returns the verdicts on a client's edit: one for each directory of settings that it has changed, at, above or below `key`.
+/// Reports whether the replicas have applied or refused a client's edit. Returns one verdict for each
+/// settings directory at, above or below `key` that the edit changed.
 ///
-/// The edit consists of the changes after `previous` and up to `index`. Without `previous`, it is the transaction to which
-/// the change `index` belongs.
+/// The edit consists of the changes after `previous` and up to `index`. Without `previous`, it is the
+/// transaction to which the change `index` belongs.
 ///
 /// The store must have reached `index`. The caller has to check that the user may read the directories.
 pub(crate) fn verdicts(store: &Store, key: &Key, previous: Option<Index>, index: Index) -> Vec<Verdict> {
     let pending = mirror_reporter::pending_directories(store);
     let mut verdicts = verdicts_with(store, key, previous, index, |dir| Fleet::read(store, dir, None));
+
+    // A verdict can still change if the first reports of some mirrors have not been written to the store yet.
     for verdict in &mut verdicts {
         verdict.is_final &= !pending.contains(&verdict.directory);
     }
@@ -49,16 +52,17 @@ pub(crate) fn verdicts_with(
     if directories.is_empty() {
         return Vec::new();
     }
-    let written = Written::read(store, previous, index);
+    let written = ClientEdit::read(store, previous, index);
 
     let mut verdicts = Vec::new();
     let mut a_guard_may_accept = false;
     for dir in directories.into_iter().filter(|dir| written.may_touch(dir)) {
-        // The timeline is read second, so that it contains each edit that a report refers to.
+        // Read the reports before the timeline, so that the timeline contains every edit that they refer to.
         let fleet = read_fleet(&dir);
         let mut timeline = Timeline::read(store, &dir, written.previous, store.index());
         if timeline.known_since >= written.index && key.is_within(&dir) {
-            // The store keeps no history, or has dropped the edit already. The reports still tell who has applied it.
+            // The store keeps no history, or has already dropped the edit. Insert a placeholder for it,
+            // because the reports still show who has applied it.
             let edit =
                 DirectoryEdit { previous: written.previous, index: written.index, changes: Vec::new() };
             timeline.edits.insert(0, edit);
@@ -67,22 +71,28 @@ pub(crate) fn verdicts_with(
         let Some(mut verdict) = judge(&dir, &written, &fleet, &timeline) else { continue };
         verdict.last_good = verdict.last_good.and_then(|active| restorable_index(store, &dir, active));
         add_warnings(&mut verdict, written.edits_in(&timeline), &Overview::read(store, &dir), &store.view());
+
         let mut guards = fleet.groups_that_are(COUNTED).filter(|group| group.has_guard);
         a_guard_may_accept |= fleet.is_inexact || guards.any(|group| group.standing.active >= verdict.index);
         verdicts.push(verdict);
     }
 
-    // If the edit is in several nested directories, one revert is enough, and the innermost needs the fewest rights.
+    // If the edit has to be undone in several nested directories, one revert is enough. Choose the innermost
+    // directory, because reverting it requires the fewest permissions.
     let innermost = verdicts.iter().rposition(|verdict| verdict.take_back);
     for (position, verdict) in verdicts.iter_mut().enumerate() {
-        // If guards disagree, a deploy is probably under way, and the edit is meant for the new version.
+        // Keep the edit if some replica with a guard may have accepted it. When guards disagree, a deploy is
+        // probably under way, and the edit is meant for the new version.
         verdict.take_back = innermost == Some(position) && !a_guard_may_accept;
     }
     verdicts
 }
 
-/// Returns an index to which a revert can restore the state that `dir` had at `active`, if the edits still reach that state.
-/// `active` itself may be too old for a revert, because a replica reports the index at which it has read the state.
+/// Returns the index that a revert should target to restore the content that `dir` had at the index `active`,
+/// or `None` if the known edits do not reach back that far.
+///
+/// The result is the last index with that content. `active` is merely when a replica read the content, and
+/// may itself be too old for a revert.
 fn restorable_index(store: &Store, dir: &Key, active: Index) -> Option<Index> {
     let timeline = Timeline::read(store, dir, active, store.index());
     if active < timeline.last_earlier_write {
@@ -91,22 +101,25 @@ fn restorable_index(store: &Store, dir: &Key, active: Index) -> Option<Index> {
     timeline.next_edit(active).map(|edit| edit.previous)
 }
 
-/// The changes that a client has made, and asks about.
-struct Written {
-    /// The changes are those after this index.
+/// The range of changes that a client has written and wants a verdict on.
+struct ClientEdit {
+    /// The index just before the first change.
     previous: Index,
     /// Index of the last change.
     index: Index,
-    /// The whole transaction, if the edit log shows that there was exactly one.
+    /// The transaction that made the changes, if the edit log shows that they all belong to a single one.
     transaction: Option<Edit>,
 }
 
-impl Written {
+impl ClientEdit {
+    /// Looks up the changes after `previous` and up to `index` in the edit log. If they overlap exactly one
+    /// transaction, the range is widened to cover all of it.
     fn read(store: &Store, previous: Option<Index>, index: Index) -> Self {
         let after = previous.unwrap_or(Index::new(index.get().saturating_sub(1)));
         let log = store.engine().state().edits();
         let newer = log.edits(Index::new(u64::MAX), |_| true).take_while(|edit| edit.index > after);
         let mut overlapping = newer.filter(|edit| edit.previous < index);
+
         match (overlapping.next(), overlapping.next()) {
             (Some(edit), None) if log.oldest() <= after => Self {
                 previous: after.min(edit.previous),
@@ -117,7 +130,8 @@ impl Written {
         }
     }
 
-    /// Returns `false` if `dir` is certainly unchanged. This saves reading the timelines of all directories below a key.
+    /// Returns `false` if these changes certainly did not affect `dir`, so that the caller can skip reading
+    /// its history.
     fn may_touch(&self, dir: &Key) -> bool {
         let Some(edit) = &self.transaction else { return true };
         // The edit log leaves out the changes of keys with a TTL.
@@ -132,7 +146,8 @@ impl Written {
         timeline.edits.get(start..end).unwrap_or_default()
     }
 
-    /// Whether a revert of `dir` would undo all of these changes, and they were made at one moment.
+    /// Whether these changes form a single transaction that lies entirely within `dir`, so that reverting
+    /// `dir` would undo all of it.
     fn is_one_transaction_within(&self, dir: &Key) -> bool {
         self.transaction
             .as_ref()
@@ -140,8 +155,9 @@ impl Written {
     }
 }
 
-/// Counts the replicas of `dir` by their answers. Returns `None` if nothing was written in `dir`. This function is pure.
-fn judge(dir: &Key, written: &Written, fleet: &Fleet, timeline: &Timeline) -> Option<Verdict> {
+/// Counts how many replicas of `dir` have applied the edit, refused it, or not answered. Returns `None` if
+/// the edit changed nothing in `dir`. This function does no I/O.
+fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, timeline: &Timeline) -> Option<Verdict> {
     let edits = written.edits_in(timeline);
     let index = edits.last()?.index;
     let previous = written.previous.min(edits[0].previous);
@@ -171,7 +187,8 @@ fn judge(dir: &Key, written: &Written, fleet: &Fleet, timeline: &Timeline) -> Op
         } else if let Some(problem) = standing.refusal().filter(|problem| problem.index >= index) {
             verdict.refusing += group.count;
 
-            // The edit is to blame if all was well before it, or if it has written the bad key itself.
+            // Blame this edit if the replicas had applied everything before it, or if it wrote the bad key.
+            // Otherwise the problem comes from an older edit.
             let was_up_to_date = timeline.state_number(standing.active) >= timeline.state_number(previous);
             let wrote_bad_key = problem.key != *dir && edits.iter().any(|edit| edit.touches(&problem.key));
             let is_older = !was_up_to_date && !wrote_bad_key;
@@ -187,8 +204,9 @@ fn judge(dir: &Key, written: &Written, fleet: &Fleet, timeline: &Timeline) -> Op
     }
     verdict.refusals.sort_by_key(|objection| Reverse(objection.replicas));
 
-    // Replicas may also have skipped a good edit that was followed at once by this one. That cannot be told apart here, so
-    // clients offer this index beside the usual undo, and never revert to it by themselves.
+    // If no replica applied the content before this edit either, undoing the edit may not be enough, so
+    // suggest the last applied index. That content may also have been good, and merely replaced before anyone
+    // read it. So clients only offer this index beside the usual undo, and never revert to it automatically.
     let newest_active = fleet.applied_indexes().max().unwrap_or_default();
     if verdict.refusing > 0 && timeline.state_number(newest_active) < timeline.state_number(previous) {
         verdict.last_good = Some(newest_active);
@@ -199,7 +217,9 @@ fn judge(dir: &Key, written: &Written, fleet: &Fleet, timeline: &Timeline) -> Op
     Some(verdict)
 }
 
-/// Adds the signs that `edits` have not done what their author meant, although the replicas may have applied them.
+/// Adds warnings for edits that may be valid but probably lack the intended effect: keys that no replica
+/// reads, keys overridden by environment variables, and deleted list items that a settings file fills in
+/// again.
 fn add_warnings(verdict: &mut Verdict, edits: &[DirectoryEdit], overview: &Overview, view: &View) {
     for (key, nearest) in &overview.unknown {
         if view.get(key).is_ok() && edits.iter().any(|edit| edit.touches(key)) {
@@ -212,10 +232,13 @@ fn add_warnings(verdict: &mut Verdict, edits: &[DirectoryEdit], overview: &Overv
             && view.get(key).is_ok()
             && edits.iter().any(|edit| edit.touches(key))
         {
-            verdict.overridden.insert(key.clone(), replicas.iter().map(|some| some.mirrors.max(1)).sum());
+            // An entry with zero mirrors stands for the member itself, which is one replica.
+            let count = replicas.iter().map(|entry| entry.mirrors.max(1)).sum();
+            verdict.overridden.insert(key.clone(), count);
         }
     }
 
+    // Find the list items that the edits deleted from the store, and that replicas now read from their files.
     let changes = edits.iter().flat_map(|edit| &edit.changes);
     let deleted: BTreeSet<_> =
         changes.filter(|change| change.action.is_removal()).map(|change| change.key()).collect();
@@ -223,14 +246,21 @@ fn add_warnings(verdict: &mut Verdict, edits: &[DirectoryEdit], overview: &Overv
         key.name().parse::<usize>().is_ok()
             && key.is_below(&verdict.directory)
             && view.get(key).is_err()
-            && and_above(key).any(|key| deleted.contains(&key))
+            && key_and_ancestors(key).any(|key| deleted.contains(&key))
     };
-    let from_file = overview.keys.iter().filter(|(_, origins)| origins.contains_key("file"));
-    let items: BTreeSet<_> = from_file.filter_map(|(key, _)| and_above(key).find(is_deleted_item)).collect();
+    let mut items = BTreeSet::new();
+    for (key, origins) in &overview.keys {
+        if origins.contains_key("file")
+            && let Some(item) = key_and_ancestors(key).find(is_deleted_item)
+        {
+            items.insert(item);
+        }
+    }
     verdict.from_file = items.into_iter().collect();
 }
 
-/// Returns the directories of settings at, above and below `key`, sorted, including those whose replicas have stopped.
+/// Returns the directories of settings at, above and below `key`, sorted, including those whose replicas have
+/// stopped.
 pub(crate) fn directories_near(store: &Store, key: &Key) -> Vec<Key> {
     let mut directories = mirror_reporter::pending_directories(store);
     for parent in [RECORDS, MARKS] {
@@ -245,11 +275,12 @@ pub(crate) fn watch_reports(store: &Store) -> Result<Watch, Error> {
     store.watch(RECORDS).recursive().start()
 }
 
-/// Numbers of the running replicas in the whole cluster. A replica counts once for each directory that it follows.
+/// How many running replicas in the whole cluster follow settings. A replica is counted once for each
+/// directory that it follows.
 #[derive(Default)]
 pub(crate) struct ReplicaCounts {
     pub(crate) following: u64,
-    /// Replicas that refuse the content of the store, or an edit of their file.
+    /// How many of the replicas refuse the store's current content, or an edit of their settings file.
     pub(crate) refusing: u64,
 }
 

@@ -1,7 +1,8 @@
-//! [`KeyReport`]: the keys that the type of one replica reads, those that it does not know, and its secrets.
+//! [`KeyReport`]: which keys a replica's settings type reads, which it ignores, and which are secret.
 //!
-//! A report has no values and no indexes. So an edit of a value leaves it as it is, and replicas of one program have
-//! equal ones. A member keeps it in its record, and a mirror sends it to its member.
+//! A report contains no values and no indexes. So editing a value does not change it, and replicas of the
+//! same program produce identical reports. A member stores the report in its record, and a mirror sends it to
+//! its member.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,57 +16,65 @@ use crate::settings::convert::shape::{Kind, Shape};
 use crate::settings::convert::source::{Layer, Source};
 use crate::settings::layers::unknown::LocalKey;
 use crate::settings::live::directory;
-use crate::settings::live::reader::{Reader, Snapshot};
+use crate::settings::live::reader::{CheckedValue, Reader};
 
-/// Version of the encoding, and its first byte. 1 and 2 are those of the record around it.
+/// The first byte of an encoded key report, which identifies its format. The numbers 1 and 2 are taken by the
+/// record that contains the report.
 const FORMAT: u8 = 3;
 
-/// Maximum length of the keys in each list of a report, since a member writes them after each edit.
+/// The maximum total length of the keys in each list of a report. Reports must stay small, because a member
+/// writes one after each edit.
 const LISTED_BYTES_MAX: usize = 16 << 10;
 
-/// Maximum length of the unknown keys of the file and the environment. They have a limit of their own, so that a
-/// large file which several programs share cannot crowd out a typo in the store.
+/// The maximum total length of the reported unknown keys from the settings file and the environment. They are
+/// limited separately, so that a large file shared by several programs cannot crowd out a typo in the store.
 const LOCAL_BYTES_MAX: usize = 4 << 10;
 
-/// Maximum number of paths that are traced for a report.
+/// The maximum number of paths for which one report asks the settings type what it expects there. Each such
+/// query is called a trace.
 const TRACES_MAX: usize = 10_000;
 
-/// Maximum length of a name that is compared with the known ones.
+/// When suggesting a correction for a misspelt name, only this many of its leading bytes are compared.
 const NEAREST_BYTES_MAX: usize = 100;
 
-/// Name in a pattern that stands for each entry of a map or list.
+/// The wildcard in a key pattern. It matches any entry of a map or list, as in `/app/users/*/password`.
 pub(crate) const ANY: &str = "*";
 
+/// Describes how one replica's settings type uses the keys of its directory.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct KeyReport {
-    /// Name of the layer that each value comes from.
+    /// For each key that the type reads, the source of its value, such as `store`, `file` or `default`.
     pub(crate) origins: BTreeMap<Key, String>,
-    /// Keys of the store that the type ignores, with the nearest that it knows.
+    /// The keys in the store that the type ignores, each with the most similar key that it does read, if any.
     pub(crate) unknown: BTreeMap<Key, Option<Key>>,
-    /// The same for the file and the environment. In the encoding, these are a part of `unknown`: see
-    /// [`LocalKey::encode`].
+    /// The keys in the settings file and the environment that the type ignores, each with the most similar
+    /// known key. They are serialized as part of `unknown`: see [`LocalKey::encode`].
     #[serde(skip)]
     pub(crate) unknown_local: BTreeMap<LocalKey, Option<Key>>,
-    /// Patterns of the keys that are or would be read as a [`Secret`](crate::settings::Secret).
+    /// Patterns for the keys that the type reads as a [`Secret`](crate::settings::Secret), whether or not
+    /// they currently exist.
     pub(crate) secrets: BTreeSet<Key>,
+    /// Whether some keys were left out because the report reached a limit.
     pub(crate) is_truncated: bool,
 }
 
 impl KeyReport {
-    /// Returns the encoded report about the `active` value. The unknown keys are those of the `newest` directory, since a
-    /// misspelt key can be the reason why that is refused.
-    pub(crate) fn encode<T>(reader: &Reader<T>, active: &Snapshot<T>, newest: &Node) -> Vec<u8> {
-        let mut report = Walk::run(reader, active, &active.node);
+    /// Builds and encodes the report for the `active` value. Unknown keys are taken from `newest`, the
+    /// directory's latest content, because a misspelt key may be the reason why that content was refused.
+    pub(crate) fn encode<T>(reader: &Reader<T>, active: &CheckedValue<T>, newest: &Node) -> Vec<u8> {
+        let mut report = KeyWalk::run(reader, active, &active.node);
         if !newest.is_same(&active.node) {
-            report.unknown = Walk::run(reader, active, newest).unknown;
+            report.unknown = KeyWalk::run(reader, active, newest).unknown;
         }
         report.pack_local_keys();
         codec::encode(&(FORMAT, report))
     }
 
-    /// Moves `unknown_local` into `unknown`, as far as it fits.
+    /// Prepares the report for encoding by moving the entries of `unknown_local` into `unknown`. Entries
+    /// beyond the size limit are dropped.
     fn pack_local_keys(&mut self) {
-        // Variables come first, because a file can have far more keys that are meant for other programs.
+        // Give environment variables priority, because a shared file can contain many keys meant for other
+        // programs.
         let mut local_keys = Vec::from_iter(std::mem::take(&mut self.unknown_local));
         local_keys.sort_by_key(|(local, _)| local.variable.is_none());
 
@@ -91,12 +100,13 @@ impl KeyReport {
         }
     }
 
-    /// Returns an encoded report that has only `secrets`.
+    /// Encodes a minimal report that lists only the patterns of secret keys.
     pub(crate) fn of_secrets(secrets: BTreeSet<Key>) -> Vec<u8> {
         codec::encode(&(FORMAT, Self { secrets, is_truncated: true, ..Self::default() }))
     }
 
-    /// Decodes reports that follow each other, up to one of a later format.
+    /// Decodes a sequence of concatenated reports. Stops at the first one that it cannot decode, such as one
+    /// in a newer format.
     pub(crate) fn decode_all(mut bytes: &[u8]) -> impl Iterator<Item = Self> {
         std::iter::from_fn(move || {
             let (mut report, length): (Self, _) =
@@ -107,70 +117,107 @@ impl KeyReport {
         })
     }
 
-    /// Returns the secrets of all reports in `bytes`.
+    /// Returns the patterns of secret keys from all the encoded reports in `bytes`.
     pub(crate) fn secrets(bytes: &[u8]) -> BTreeSet<Key> {
         Self::decode_all(bytes).flat_map(|report| report.secrets).collect()
     }
 }
 
-/// Walk over the keys of all layers, and over those that the type could read.
-struct Walk<'a, T> {
+/// Builds a [`KeyReport`] by walking the settings depth first. It visits the keys that exist in any source,
+/// and the keys that the type would read if they existed.
+struct KeyWalk<'a, T> {
     reader: &'a Reader<T>,
-    active: &'a Snapshot<T>,
+    active: &'a CheckedValue<T>,
     /// The directory in the store.
     stored: &'a Node,
-    /// Names from the directory down to the current key, and the visitors of the keys above it.
+    /// The names that lead from the settings directory down to the current key.
     path: Vec<&'a str>,
+    /// The type names of the serde visitors of the current key's ancestors. A repeated name reveals a
+    /// recursive type.
     visitors: Vec<&'static str>,
     report: KeyReport,
-    /// Length of the keys with an origin, and of the unknown ones.
-    listed_bytes: [usize; 2],
+    /// The total length of the keys found so far for `report.origins`.
+    origin_bytes: usize,
+    /// The total length of the keys found so far for `report.unknown`.
+    unknown_bytes: usize,
+    /// How many times the type has been asked what it expects at a path. Limited by [`TRACES_MAX`].
     traces: usize,
 }
 
-impl<'a, T> Walk<'a, T> {
-    fn run(reader: &Reader<T>, active: &Snapshot<T>, node: &Node) -> KeyReport {
+/// The lists of a [`KeyReport`] whose size is tracked while it is built.
+#[derive(Clone, Copy)]
+enum KeyList {
+    Origins,
+    Unknown,
+}
+
+impl<'a, T> KeyWalk<'a, T> {
+    /// Builds the report for `node`, the settings directory in the store.
+    fn run(reader: &Reader<T>, active: &CheckedValue<T>, node: &Node) -> KeyReport {
         let content = reader.with_file(node);
         let source = Source::new(reader.layers(node, &content));
         let exists = source.has_variables() || !directory::is_missing(&content);
-        let source = exists.then_some(source);
-        let (path, visitors, report) = Default::default();
-        let mut walk =
-            Walk { reader, active, stored: node, path, visitors, report, listed_bytes: [0; 2], traces: 0 };
+        let source = if exists { Some(source) } else { None };
+
+        let mut walk = KeyWalk {
+            reader,
+            active,
+            stored: node,
+            path: Vec::new(),
+            visitors: Vec::new(),
+            report: KeyReport::default(),
+            origin_bytes: 0,
+            unknown_bytes: 0,
+            traces: 0,
+        };
         walk.visit(Some(node.key()), node.key(), (reader.trace)(&[]), source);
-        // The reading has found those in content that cannot be traced.
+
+        // The walk cannot see into some types, such as tuples. Add the unknown keys that were found when the
+        // active value was deserialized.
         for key in &active.unknown {
             walk.report.origins.remove(key);
             walk.add_unknown(key, None);
         }
-        // It is better to mask too much than to miss a secret.
+
+        // If the list of secrets is too long or may be incomplete, declare the whole directory secret. It is
+        // better to mask too much than to reveal a secret.
         let has_secrets = !walk.report.secrets.is_empty() || !active.secrets.is_empty();
-        let are_many = codec::encoded_len(&walk.report.secrets) > LISTED_BYTES_MAX;
-        if are_many || (has_secrets && walk.traces >= TRACES_MAX) {
+        let is_too_long = codec::encoded_len(&walk.report.secrets) > LISTED_BYTES_MAX;
+        if is_too_long || (has_secrets && walk.traces >= TRACES_MAX) {
             walk.report.secrets = BTreeSet::from([node.key().clone()]);
         }
         walk.report
     }
 
-    /// Visits the current path. Without a `key`, nothing is listed there, and only secrets are searched for.
+    /// Adds the current path and everything below it to the report.
+    ///
+    /// - `key` is the key to list. If it is `None`, the walk only looks for secrets here.
+    /// - `pattern` is the key with a wildcard in place of each map or list entry.
+    /// - `shape` is what the type expects at this path.
+    /// - `source` is the content at this path, or `None` if there is none.
     fn visit(&mut self, key: Option<&Key>, pattern: &Key, shape: Shape, source: Option<Source<'a>>) {
-        // The trace finds no secret in a buffer or in a text, but the reading has found the key around it.
-        let levels =
-            if shape.kind == Kind::Opaque { usize::MAX } else { usize::from(shape.kind == Kind::Value) };
-        let was_read = |source: Source<'_>| {
-            and_above(source.node.key()).take(levels).any(|key| self.active.secrets.contains(&key))
-        };
-        // The names below a secret are a part of it.
-        let is_secret = shape.kind == Kind::Secret || source.is_some_and(was_read);
-        self.report.secrets.extend(is_secret.then(|| pattern.clone()));
+        let is_secret = self.is_secret(shape.kind, source);
+        if is_secret {
+            self.report.secrets.insert(pattern.clone());
+        }
 
+        // Do not descend into a secret, because the names inside it are secret too. Also stop where a
+        // recursive type runs out of content, or the walk would never end.
         let is_endless = source.is_none() && self.visitors.contains(&shape.visitor);
-        // An option that is `None` is one key.
-        let parent = key.filter(|_| source.is_some() || !shape.is_optional);
-        self.visitors.push(shape.visitor);
-        let has_listed = !is_secret && !is_endless && self.descend(parent, pattern, shape.kind, source);
-        self.visitors.pop();
-        if let Some(key) = key.filter(|key| !has_listed && self.reserve(key, false)) {
+        let mut has_listed_child = false;
+        if !is_secret && !is_endless {
+            // An `Option` that is `None` is listed as a single key, without its fields.
+            let parent = if shape.is_optional && source.is_none() { None } else { key };
+            self.visitors.push(shape.visitor);
+            has_listed_child = self.descend(parent, pattern, shape.kind, source);
+            self.visitors.pop();
+        }
+
+        // Only leaves are listed with their origin.
+        if !has_listed_child
+            && let Some(key) = key
+            && self.reserve(key, KeyList::Origins)
+        {
             let origin = source.map_or("default", |source| match source.layer() {
                 Layer::Environment => "environment",
                 Layer::Store => "store",
@@ -181,65 +228,98 @@ impl<'a, T> Walk<'a, T> {
         }
     }
 
-    /// Visits the children that exist, and then those that could. Returns whether one of them is listed.
+    /// Whether the current path holds a secret. `kind` is what the type expects there.
+    fn is_secret(&self, kind: Kind, source: Option<Source<'_>>) -> bool {
+        // `kind` does not reveal a secret that is parsed out of a string, or out of content that serde
+        // buffers. But deserializing the active value has noted the key that encloses such a secret.
+        let secrets = &self.active.secrets;
+        match (kind, source) {
+            (Kind::Secret, _) => true,
+            (Kind::Value, Some(source)) => secrets.contains(source.node.key()),
+            (Kind::Opaque, Some(source)) => {
+                key_and_ancestors(source.node.key()).any(|key| secrets.contains(&key))
+            }
+            _ => false,
+        }
+    }
+
+    /// Visits the children of the current path: first those that exist, and then those that the type would
+    /// accept. Returns whether any child qualifies to be listed in the report.
     fn descend(&mut self, key: Option<&Key>, pattern: &Key, kind: Kind, source: Option<Source<'a>>) -> bool {
         let known = match kind {
             Kind::Value => return false,
             Kind::Struct(names) | Kind::Enum(names) => names,
-            // Maps with text or numbers as keys accept this name.
+            // Probe a collection with the sample name "0", which is valid both as text and as a number.
             Kind::Map | Kind::List => &["0"],
             _ => &[],
         };
-        let existing = source.map(|source| source.entries(kind));
-        let (is_collection, is_struct) =
-            (matches!(kind, Kind::Map | Kind::List), matches!(kind, Kind::Struct(_)));
-        let existing = existing.into_iter().flatten().map(|(name, source)| (name, Some(source)));
-        let (mut has_listed, mut read_fields) = (false, BTreeSet::new());
-        let below = |name: &str| key?.join(name).ok();
-        for (name, source) in existing.chain(known.iter().map(|name| (*name, None))) {
-            self.report.is_truncated |= self.traces >= TRACES_MAX;
-            // An entry that cannot be listed any more matters only for its secrets.
-            let is_entry = source.is_some() && (is_collection || kind == Kind::Opaque);
-            let is_needless = is_entry && self.report.is_truncated && self.active.secrets.is_empty();
-            let node_name = if source.is_some() { name.into() } else { names::encode(name) };
-            let Ok(pattern) = pattern.join(if is_collection { ANY } else { &node_name }) else { continue };
-            if self.traces >= TRACES_MAX || is_needless {
+        let is_collection = matches!(kind, Kind::Map | Kind::List);
+        let is_struct = matches!(kind, Kind::Struct(_));
+
+        let entries = source.map(|source| source.entries(kind)).unwrap_or_default();
+        let existing = entries.into_iter().map(|(name, source)| (name, Some(source)));
+        let possible = known.iter().map(|name| (*name, None));
+        let child_key = |name: &str| key?.join(name).ok();
+
+        let mut has_listed = false;
+        let mut existing_fields = BTreeSet::new();
+        for (name, source) in existing.chain(possible) {
+            if self.traces >= TRACES_MAX {
+                self.report.is_truncated = true;
+                break;
+            }
+
+            // Once the report is full, further entries of a collection matter only if they may contain
+            // secrets.
+            let exists = source.is_some();
+            let is_entry = exists && (is_collection || kind == Kind::Opaque);
+            if is_entry && self.report.is_truncated && self.active.secrets.is_empty() {
                 continue;
             }
+
+            let node_name = if exists { name.into() } else { names::encode(name) };
+            let Ok(pattern) = pattern.join(if is_collection { ANY } else { &node_name }) else { continue };
+            let child = child_key(&node_name);
+
+            // Ask the type what it expects at this child.
             self.traces += 1;
             self.path.push(name);
-            let (shape, child) = ((self.reader.trace)(&self.path), below(&node_name));
-            // With `deny_unknown_fields`, the trace fails at the name.
+            let shape = (self.reader.trace)(&self.path);
+
+            // A struct with `deny_unknown_fields` fails on an unknown name instead of ignoring it, so the
+            // name shows up as opaque.
             let is_denied =
                 is_struct && shape.kind == Kind::Opaque && !known.contains(&&*names::decode(name));
             if shape.kind != Kind::Ignored && !is_denied {
-                // A field has no default if it exists, also under an alias.
-                let is_default = is_struct && !read_fields.contains(&shape.field);
-                read_fields.extend(source.map(|_| shape.field));
-                let child = child.filter(|_| source.is_some() || is_default);
-                has_listed |= child.is_some();
-                self.visit(child.as_ref(), &pattern, shape, source);
-            } else if let Some(child) = child
-                && source.is_some()
-            {
-                self.add_unknown(&child, nearest(name, known).and_then(below));
+                // A field takes its default only if it exists under neither its name nor an alias.
+                if exists {
+                    existing_fields.insert(shape.field);
+                }
+                let is_default = is_struct && !existing_fields.contains(&shape.field);
+                let listed_key = if exists || is_default { child.as_ref() } else { None };
+                has_listed |= listed_key.is_some();
+                self.visit(listed_key, &pattern, shape, source);
+            } else if exists && let Some(child) = child {
+                self.add_unknown(&child, nearest(name, known).and_then(child_key));
             }
             self.path.pop();
         }
         has_listed
     }
 
-    /// Lists a key that the type ignores, once for each layer that contains it. An earlier entry is kept.
+    /// Reports `key` as ignored by the type, once for each source that defines it. `nearest` is the suggested
+    /// correction. If the key is already listed, the existing entry is kept.
     fn add_unknown(&mut self, key: &Key, nearest: Option<Key>) {
         let dir = self.stored.key();
         let is_stored = key::below(key, dir).is_some_and(|path| self.stored.descendant(path).is_some());
-        if is_stored && !self.report.unknown.contains_key(key) && self.reserve(key, true) {
+        if is_stored && !self.report.unknown.contains_key(key) && self.reserve(key, KeyList::Unknown) {
             self.report.unknown.insert(key.clone(), nearest.clone());
         }
 
         let listed = &mut self.report.unknown_local;
         for local in LocalKey::find_all(self.reader, dir, key) {
-            // The key of a variable is found both in lower case and as the type spells it.
+            // List each environment variable only once. Its key can be found twice: in lower case, and as the
+            // type spells it.
             let is_listed =
                 local.variable.is_some() && listed.keys().any(|other| other.variable == local.variable);
             if !is_listed {
@@ -248,9 +328,13 @@ impl<'a, T> Walk<'a, T> {
         }
     }
 
-    /// Counts a key that is to be listed. Returns whether there is space for it.
-    fn reserve(&mut self, key: &Key, is_unknown: bool) -> bool {
-        let bytes = &mut self.listed_bytes[usize::from(is_unknown)];
+    /// Charges `key` against the size limit of `list`. If the key does not fit, marks the report as truncated
+    /// and returns `false`.
+    fn reserve(&mut self, key: &Key, list: KeyList) -> bool {
+        let bytes = match list {
+            KeyList::Origins => &mut self.origin_bytes,
+            KeyList::Unknown => &mut self.unknown_bytes,
+        };
         *bytes += key.len();
         self.report.is_truncated |= *bytes > LISTED_BYTES_MAX;
         *bytes <= LISTED_BYTES_MAX
@@ -258,24 +342,34 @@ impl<'a, T> Walk<'a, T> {
 }
 
 /// Returns `key` and the directories above it.
-pub(crate) fn and_above(key: &Key) -> impl Iterator<Item = Key> {
+pub(crate) fn key_and_ancestors(key: &Key) -> impl Iterator<Item = Key> {
     std::iter::successors(Some(key.clone()), Key::parent)
 }
 
-/// Returns the one of `known` with the smallest edit distance from `name`, unless more than half of it differs.
+/// Suggests a correction for the misspelt `name`: the `known` name with the smallest edit distance. Returns
+/// `None` if even that one differs in more than half of its bytes.
 fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
-    let distance = |known: &str| {
-        let mut row: Vec<usize> = (0..=known.len()).collect();
-        for (done, byte) in name.bytes().take(NEAREST_BYTES_MAX).enumerate() {
-            let mut diagonal = std::mem::replace(&mut row[0], done + 1);
-            for (at, other) in known.bytes().enumerate() {
-                let replaced = diagonal + usize::from(!byte.eq_ignore_ascii_case(&other));
-                diagonal = row[at + 1];
-                row[at + 1] = replaced.min(row[at] + 1).min(diagonal + 1);
-            }
+    let (distance, nearest) = known.iter().map(|known| (edit_distance(name, known), *known)).min()?;
+    let is_similar = 2 * distance <= name.len().max(nearest.len());
+    if is_similar { Some(nearest) } else { None }
+}
+
+/// Returns the Levenshtein distance in bytes, ignoring ASCII case. Only the first [`NEAREST_BYTES_MAX`] bytes
+/// of `name` are considered.
+fn edit_distance(name: &str, known: &str) -> usize {
+    // `row[n]` is the distance between the part of `name` processed so far and the first `n` bytes of
+    // `known`.
+    let mut row: Vec<usize> = (0..=known.len()).collect();
+    for (done, byte) in name.bytes().take(NEAREST_BYTES_MAX).enumerate() {
+        let mut diagonal = row[0];
+        row[0] = done + 1;
+        for (at, other) in known.bytes().enumerate() {
+            let substitution = diagonal + usize::from(!byte.eq_ignore_ascii_case(&other));
+            let insertion = row[at] + 1;
+            let deletion = row[at + 1] + 1;
+            diagonal = row[at + 1];
+            row[at + 1] = substitution.min(insertion).min(deletion);
         }
-        row[known.len()]
-    };
-    let (distance, nearest) = known.iter().map(|known| (distance(known), *known)).min()?;
-    (2 * distance <= name.len().max(nearest.len())).then_some(nearest)
+    }
+    row[known.len()]
 }

@@ -1,4 +1,5 @@
-//! State of settings on all members: [`Live::members`] and [`Live::applied`].
+//! Lets a program see which edits the other replicas have applied ([`Live::members`]), and wait until all
+//! have applied a given one ([`Live::applied`]).
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -21,8 +22,9 @@ use crate::store::{Store, Waiter};
 pub struct Applied {
     /// Name of the member, or its id if it has none.
     pub member: String,
-    /// Number of the member's mirrors that this row sums up; 0 in the row of the member itself. Such a row has their
-    /// smallest index and their newest problem, and has a guard if all of them have one.
+    /// The number of mirrors that this row summarizes, or 0 if the row describes the member itself. A row for
+    /// mirrors shows their smallest index and their newest problem, and `has_guard` is true only if all of
+    /// them use a guard.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub mirrors: u64,
     /// Index of the member's active value. All changes up to it are included.
@@ -31,17 +33,19 @@ pub struct Applied {
     pub problem: Option<Problem>,
     /// Whether the member refuses bad edits: see [`SettingsBuilder::guard`](crate::SettingsBuilder::guard).
     pub has_guard: bool,
-    /// Whether this member is connected to it.
+    /// Whether the member that produced this list can currently reach the member in this row.
     pub is_reachable: bool,
 }
 
-/// The rows of members stay as version 0.2 wrote them.
+/// Lets serde omit a mirror count of zero, so that a member's own row is serialized exactly as in version
+/// 0.2.
 pub(crate) fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 
 impl<T: Send + Sync + 'static> Live<T> {
-    /// Returns the state of the settings on all members that use them, and a row for the mirrors of each member.
+    /// Returns the state of the settings on all members that use them, and a row for the mirrors of each
+    /// member.
     ///
     /// On a mirror, this blocks for one round trip to its member.
     ///
@@ -69,17 +73,22 @@ impl<T: Send + Sync + 'static> Live<T> {
 
     /// Waits until all reachable members that follow the settings have applied the change `index`.
     ///
-    /// A member stops following them when its program drops the last [`Live`]. A member that reports nothing for
-    /// 30 seconds is not awaited any longer: it has failed, or runs a version of the program without these
-    /// settings. A member that only needs longer than that can still have the old value. So can one that was forgotten and
-    /// has joined anew while it runs: it counts again once it has applied an edit.
+    /// A member stops following the settings when its program drops the last [`Live`]. If a member reports
+    /// nothing for 30 seconds, this call stops waiting for it, on the assumption that it has failed or runs a
+    /// version of the program without these settings.
     ///
-    /// The mirrors of those members count in the same way. A member sums them up five times per second, so a mirror
-    /// does not count just after it has started, nor while it changes to another member.
+    /// So a member that is merely very slow may still use the old value when this call returns. The same goes
+    /// for a running member that the cluster has forgotten and that has rejoined: it is awaited again only
+    /// after it has applied an edit.
+    ///
+    /// The call also waits for the mirrors of those members. A member publishes its mirrors' status at most
+    /// five times per second, so a mirror is missed just after it has started, and while it switches to
+    /// another member.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`] as soon as a member does not apply the change, with its name and the reason.
+    /// [`Error::Refused`] as soon as a member refuses the change. The error contains the member's name and
+    /// its reason.
     pub fn applied(&self, index: Index) -> Waiter<()> {
         let shared = Arc::clone(&self.0);
         Waiter::new(async move {
@@ -93,18 +102,25 @@ impl<T: Send + Sync + 'static> Live<T> {
     }
 }
 
-/// Runs [`Live::applied`] on a member.
+/// Waits until all reachable replicas of `dir` have applied the change `index`. This implements
+/// [`Live::applied`] on a member.
 pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), Error> {
     let watch = store.watch(record::directory_of(&dir)).recursive().start()?;
-    // This member may be behind the one that has made the change.
+
+    // Replicas report only when `dir` changes, so wait for its last change up to `index`. Catch up before
+    // looking for that change, because this member may lag behind the one that made it.
     let has_change = store.latest().await.is_ok_and(|view| view.index() >= index);
     let index = if has_change { last_change(&store, &dir, index) } else { index };
+
     'changes: loop {
         let mut behind = records_behind(&store, &dir, index)?;
         if !are_mirrors_behind(&store, &dir, index)? && behind.is_empty() {
             return Ok(());
         }
-        // This member knows which settings it follows.
+
+        // Put a TTL on the records that lag behind, so that a member that never reports again cannot block
+        // this call forever. Local records are exempt, because this member knows that it still follows those
+        // settings.
         behind.retain(|stored| stored.member != store.engine().identity().member);
         for stored in behind {
             match stored.let_expire(&store, &dir).await {
@@ -113,22 +129,26 @@ pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), 
                 Ok(()) => {}
             }
         }
+
         poll_fn(|context| watch.poll_recv(context)).await.ok_or(Error::Closed)?;
     }
 }
 
-/// Returns the records of reachable members that lack the edit `index`. Fails if one of them refuses it.
+/// Returns the records of the reachable members that have not applied the edit `index` yet. Fails if one of
+/// them refuses it.
 fn records_behind(store: &Store, dir: &Key, index: Index) -> Result<Vec<StoredRecord>, Error> {
     let mut behind = Vec::new();
     for stored in record::read_all(store, dir) {
-        let Some((name, true)) = name_of(store, stored.member) else { continue };
+        let Some((name, true)) = name_and_reachability(store, stored.member) else { continue };
         if stored.record.index >= index || !stored.is_followed(store) {
             continue;
         }
-        // A bad edit does not matter to the active changes before it.
-        if let Some(Problem { key, reason, .. }) =
-            stored.record.problem.as_ref().filter(|problem| problem.index >= index)
+
+        // A problem from before `index` is not a refusal of this edit, which the member has yet to read.
+        if let Some(problem) = &stored.record.problem
+            && problem.index >= index
         {
+            let Problem { key, reason, .. } = problem;
             return Err(Error::Refused { key: key.clone(), reason: format!("member {name}: {reason}") });
         }
         behind.push(stored);
@@ -136,11 +156,12 @@ fn records_behind(store: &Store, dir: &Key, index: Index) -> Result<Vec<StoredRe
     Ok(behind)
 }
 
-/// Whether a mirror of a reachable member lacks the edit `index`. Fails if one refuses it.
+/// Whether any mirror of a reachable member has not applied the edit `index` yet. Fails if a mirror refuses
+/// it.
 fn are_mirrors_behind(store: &Store, dir: &Key, index: Index) -> Result<bool, Error> {
     let mut is_behind = false;
     for (member, summary) in Summary::read_all(store, dir) {
-        let Some((_, true)) = name_of(store, member) else { continue };
+        let Some((_, true)) = name_and_reachability(store, member) else { continue };
         if let Some(Problem { key, reason, .. }) = summary.refusal(index) {
             return Err(Error::Refused { key, reason });
         }
@@ -149,21 +170,22 @@ fn are_mirrors_behind(store: &Store, dir: &Key, index: Index) -> Result<bool, Er
     Ok(is_behind)
 }
 
-/// Returns the index of the last change of `dir` up to `index`. Changes elsewhere do not make a member read its
-/// settings again, so its record keeps the earlier index.
+/// Returns the index of the last change to `dir` at or before `index`. This is the index to wait for, because
+/// changes elsewhere in the store do not make replicas reread their settings or report again.
 pub(crate) fn last_change(store: &Store, dir: &Key, index: Index) -> Index {
     Timeline::read(store, dir, index, index).last_change()
 }
 
-/// Returns the state of all members that follow the settings, and then of their mirrors. A member that was removed
-/// from the cluster is omitted.
+/// Returns the state of all members that follow the settings, and then of their mirrors. A member that was
+/// removed from the cluster is omitted.
 pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
     let mut members: Vec<(MemberId, Applied)> = Vec::new();
     for stored in record::read_all(store, dir).into_iter().filter(|stored| stored.is_followed(store)) {
-        let Some((member, is_reachable)) = name_of(store, stored.member) else { continue };
+        let Some((member, is_reachable)) = name_and_reachability(store, stored.member) else { continue };
         let Record { index, problem, has_guard, .. } = stored.record;
         match members.iter_mut().find(|(id, _)| *id == stored.member) {
-            // A program can follow the directory more than once. An edit is applied when all have it.
+            // A program can follow the same directory more than once. Merge those records into one row, in
+            // which an edit counts as applied only when all of them include it.
             Some((_, state)) => {
                 state.index = state.index.min(index);
                 state.problem = state.problem.take().or(problem);
@@ -175,29 +197,33 @@ pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
             )),
         }
     }
-    let mirrors = Summary::read_all(store, dir).into_iter().filter_map(|(id, summary)| {
-        let ((member, is_reachable), problem) = (name_of(store, id)?, summary.problem());
+
+    let mut rows: Vec<Applied> = members.into_iter().map(|(_, row)| row).collect();
+    for (id, summary) in Summary::read_all(store, dir) {
+        let Some((member, is_reachable)) = name_and_reachability(store, id) else { continue };
+        let problem = summary.problem();
         let Summary { mirrors, index, has_guard, .. } = summary;
-        Some(Applied { member, mirrors, index, problem, has_guard, is_reachable })
-    });
-    members.into_iter().map(|(_, state)| state).chain(mirrors).collect()
+        rows.push(Applied { member, mirrors, index, problem, has_guard, is_reachable });
+    }
+    rows
 }
 
-/// Cleans up the records of earlier processes of this member. If the current values are good, also deletes those of
-/// members that have left the cluster. This member must know the current members.
+/// Marks the records left by this member's earlier processes as ended. If `is_good` says that the current
+/// settings are valid, also deletes the records of members that have left the cluster. Call this only when
+/// the local view of the membership is up to date.
 pub(crate) fn clean_up_records(store: &Store, dir: &Key, is_good: bool) {
     for stored in record::read_all(store, dir) {
-        if name_of(store, stored.member).is_some() {
-            stored.end_old(store);
+        if name_and_reachability(store, stored.member).is_some() {
+            stored.end_if_abandoned(store);
         } else if is_good {
-            // The next start tries again.
+            // The result can be ignored, because the next start retries a failed deletion.
             drop(store.remove(stored.node.key()).submit());
         }
     }
 }
 
-/// Returns the name of a member, and whether it is reachable. `None` if it is no member any more.
-pub(crate) fn name_of(store: &Store, id: MemberId) -> Option<(String, bool)> {
+/// Returns the name of a member, and whether it is reachable. Returns `None` if it has left the cluster.
+pub(crate) fn name_and_reachability(store: &Store, id: MemberId) -> Option<(String, bool)> {
     #[cfg(feature = "cluster")]
     if let Some(cluster) = store.cluster() {
         let member = cluster.members().into_iter().find(|member| member.id == id)?;

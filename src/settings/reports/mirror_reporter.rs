@@ -1,6 +1,10 @@
-//! [`MirrorReporter`]: takes the reports of a mirror on its member, and has the thread that writes their summaries.
+//! Receives the settings reports that mirrors send to this member, and writes summaries of them to the store.
 //!
-//! The thread runs only while a mirror follows settings. A summary has a TTL, so that of a crashed member disappears.
+//! Each connection passes its reports through a [`MirrorReporter`] into one [`Tally`] per directory. A
+//! background thread turns the tallies into writes, at a limited rate.
+//!
+//! The thread runs only while some mirror follows settings. Summaries are written with a TTL, so that they
+//! disappear if the member crashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +15,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::fleet::{self, mark};
 use super::mirror_writes::{self, DIRECTORIES_MAX, MirrorWrites};
-use super::tally::{self, State, Tally};
+use super::tally::{self, MirrorReport, Tally};
 use crate::base::model::key::Key;
 use crate::base::os::threads::spawn;
 use crate::engine::Moment;
@@ -20,26 +24,31 @@ use crate::error::Error;
 use crate::settings::Problem;
 use crate::store::{Service, Store};
 
-/// Minimum interval between two writes of a summary, so that reports cannot empty the history.
+/// The minimum pause between two rounds of summary writes. Without it, frequent reports could push all other
+/// changes out of the watch history.
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Maximum number of summaries that are written together. The directories take turns, so a user who may only read, but
-/// reports about many of them, causes 40 summaries per second at most.
+/// The maximum number of summaries written in one round. Directories take turns, so even a read-only user who
+/// sends reports about many directories causes at most 40 summary writes per second.
 const WRITES_PER_ROUND_MAX: usize = 8;
 
 /// Maximum number of directories about which one mirror reports.
 const DIRECTORIES_PER_MIRROR_MAX: usize = 64;
 
-/// Maximum length of such a directory's key, and of the key and the reason of a problem.
+/// The maximum length of each text in a mirror's report: the directory's key, and the key and reason of a
+/// problem.
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
-/// Receiver of the reports on one connection. Dropping it withdraws them.
+/// Receives the settings reports from one mirror's connection. Dropping it removes that mirror from the
+/// summaries.
 pub(crate) struct MirrorReporter<'a> {
     store: &'a Store,
     name: Arc<str>,
     prefixes: &'a Prefixes,
-    /// The writer and the number of this connection, from the first report on.
-    writer: Option<(Arc<Writer>, u64)>,
+    /// The store's summary writer, and the number that it assigned to this connection. `None` until the first
+    /// report.
+    writer: Option<(Arc<SummaryWriter>, u64)>,
+    /// The directories whose settings the mirror currently follows.
     directories: BTreeSet<Key>,
 }
 
@@ -48,23 +57,28 @@ impl<'a> MirrorReporter<'a> {
         Self { store, name: name.as_str().into(), prefixes, writer: None, directories: BTreeSet::new() }
     }
 
-    /// Records a report, and never waits for a write. A report is ignored if it is beyond the limits, is about a directory
-    /// that is not mirrored, or claims an index that the store has not reached.
+    /// Records a report, and never waits for a write. A report is ignored if it is beyond the limits, is
+    /// about a directory that is not mirrored, or claims an index that the store has not reached.
     pub(crate) fn report(&mut self, Report { directory, state }: Report) {
         if state.as_ref().is_some_and(|state| state.index > self.store.index()) {
             return;
         }
+
+        // A report without a state means that the mirror has stopped following the directory.
         let was_known = self.directories.remove(&directory);
         let is_allowed = self.prefixes.contains(&directory)
             && directory.len() <= TEXT_BYTES_MAX
             && self.directories.len() < DIRECTORIES_PER_MIRROR_MAX;
         match state {
-            Some(_) if is_allowed => _ = self.directories.insert(directory.clone()),
+            Some(_) if is_allowed => {
+                self.directories.insert(directory.clone());
+            }
             None if was_known => {}
             _ => return,
         }
+
         if self.writer.is_none() {
-            let Ok(reports) = self.store.service(|| Reports::new(self.store)) else { return };
+            let Ok(reports) = self.store.service(|| SummaryService::new(self.store)) else { return };
             self.writer = Some((Arc::clone(&reports.0), reports.0.next_connection()));
         }
         let Some((writer, connection)) = &self.writer else { return };
@@ -72,14 +86,16 @@ impl<'a> MirrorReporter<'a> {
         writer.report(directory, *connection, state);
     }
 
-    /// Cuts what exceeds the limits. The directory stands for a key that is too long.
+    /// Truncates a mirror's report to the size limits. If the key of its problem is too long, `directory` is
+    /// named instead.
     fn shortened(
         &self,
         Followed { index, mut problem, has_guard, keys }: Followed,
         directory: &Key,
-    ) -> State {
+    ) -> MirrorReport {
         if let Some(Problem { key, index, reason }) = &mut problem {
-            // Otherwise, one report could refuse all future edits.
+            // Cap the index at the store's current one. Otherwise, a single report could refuse all future
+            // edits.
             *index = self.store.index().min(*index);
             let end = (0..=TEXT_BYTES_MAX).rfind(|end| reason.is_char_boundary(*end));
             *reason = reason[..end.unwrap_or_default()].to_owned();
@@ -88,7 +104,7 @@ impl<'a> MirrorReporter<'a> {
             }
         }
         let keys = keys[..keys.len().min(tally::KEYS_BYTES_MAX)].into();
-        State { name: Arc::clone(&self.name), index, problem, has_guard, keys }
+        MirrorReport { name: Arc::clone(&self.name), index, problem, has_guard, keys }
     }
 }
 
@@ -101,43 +117,49 @@ impl Drop for MirrorReporter<'_> {
     }
 }
 
-/// Returns the directories about which the first mirrors of this member have just reported, so that the store does not
-/// show them yet.
+/// Returns the directories that mirrors of this member have just begun to follow, and whose first summary has
+/// not been written to the store yet.
 pub(crate) fn pending_directories(store: &Store) -> BTreeSet<Key> {
-    let Some(reports) = store.running_service::<Reports>() else { return BTreeSet::new() };
+    let Some(reports) = store.running_service::<SummaryService>() else { return BTreeSet::new() };
     let table = reports.0.table.lock();
     table.tallies.iter().filter(|(_, tally)| !tally.is_announced).map(|(dir, _)| dir.clone()).collect()
 }
 
-/// Owner of a store's [`Writer`]. All servers of the store share it, since their summaries have one key.
-struct Reports(Arc<Writer>);
+/// Ties a [`SummaryWriter`] to the lifetime of a store. All HTTP servers of the store share this one writer,
+/// because they would otherwise overwrite each other's summaries.
+struct SummaryService(Arc<SummaryWriter>);
 
-struct Writer {
-    /// Handle that does not keep the store open.
+/// Collects the reports of all mirrors of this member, and writes their summaries from a background thread.
+struct SummaryWriter {
+    /// A background handle to the store, which does not keep it open.
     store: Store,
+    /// The moment from which the times in the tallies are measured.
     origin: Moment,
-    table: Mutex<Table>,
+    table: Mutex<TallyTable>,
+    /// Wakes the background thread when the time of the next write changes, or when it has to stop.
     changed: Condvar,
 }
 
+/// The state that the connections share with the thread that writes summaries.
 #[derive(Default)]
-struct Table {
+struct TallyTable {
     tallies: BTreeMap<Key, Tally>,
+    /// A counter that gives each reporting connection a unique number.
     connections: u64,
-    /// `None` while there are no tallies.
+    /// The thread that writes the summaries. It is `None` while there are no tallies.
     thread: Option<JoinHandle<()>>,
     is_closed: bool,
 }
 
-impl Reports {
+impl SummaryService {
     fn new(store: &Store) -> Result<Self, Error> {
         let store = store.downgrade().upgrade_in_background().ok_or(Error::Closed)?;
         let origin = store.engine().moment();
-        Ok(Self(Arc::new(Writer { store, origin, table: Mutex::default(), changed: Condvar::new() })))
+        Ok(Self(Arc::new(SummaryWriter { store, origin, table: Mutex::default(), changed: Condvar::new() })))
     }
 }
 
-impl Service for Reports {
+impl Service for SummaryService {
     fn close(&self) {
         let store = &self.0.store;
         for (dir, tally) in self.0.stop() {
@@ -149,25 +171,32 @@ impl Service for Reports {
     }
 }
 
-impl Drop for Reports {
+impl Drop for SummaryService {
     fn drop(&mut self) {
         self.0.stop();
         let thread = self.0.table.lock().thread.take();
-        // A task that the thread has woken may have had the last handle of the store. It cannot join itself.
-        if let Some(thread) = thread.filter(|thread| thread.thread().id() != std::thread::current().id()) {
+
+        // This destructor can run on the writer thread itself, if a task woken by that thread dropped the
+        // last handle to the store. A thread cannot join itself.
+        if let Some(thread) = thread
+            && thread.thread().id() != std::thread::current().id()
+        {
             let _ = thread.join();
         }
     }
 }
 
-impl Writer {
+impl SummaryWriter {
     fn next_connection(&self) -> u64 {
         let mut table = self.table.lock();
         table.connections += 1;
         table.connections
     }
 
-    fn report(self: &Arc<Self>, dir: Key, connection: u64, state: Option<State>) {
+    /// Adds a mirror's report to the tally of `dir`, and starts the background thread if necessary. A `state`
+    /// of `None` withdraws the mirror's report.
+    fn report(self: &Arc<Self>, dir: Key, connection: u64, state: Option<MirrorReport>) {
+        // Directories that do not exist may fill only half of the table, which leaves room for real ones.
         let limit = if self.store.get(&dir).is_ok() { DIRECTORIES_MAX } else { DIRECTORIES_MAX / 2 };
         let now = self.now();
         let mut table = self.table.lock();
@@ -175,20 +204,23 @@ impl Writer {
         if !may_add && !table.tallies.contains_key(&dir) {
             return;
         }
+
+        // Wake the thread only if the report changes when the next write is due.
         let was_due = table.tallies.get(&dir).map(|tally| tally.due);
         let tally = table.tallies.entry(dir).or_default();
         tally.report(now, connection, state);
         if was_due != Some(tally.due) {
             self.changed.notify_one();
         }
+
         if table.thread.is_none() {
-            // If the system has no thread left, the next report tries again.
+            // If the thread cannot be spawned, the next report tries again.
             let writer = Arc::clone(self);
             table.thread = spawn("spinney-reports", move || writer.run()).ok();
         }
     }
 
-    /// Ends the thread, and returns the tallies that were left.
+    /// Tells the background thread to stop, and returns the remaining tallies.
     fn stop(&self) -> BTreeMap<Key, Tally> {
         let mut table = self.table.lock();
         table.is_closed = true;
@@ -196,10 +228,14 @@ impl Writer {
         std::mem::take(&mut table.tallies)
     }
 
-    /// Writes summaries until no tally is left.
+    /// The main loop of the background thread. It writes summaries as they become due, and exits when no
+    /// directory is tracked any more.
     fn run(&self) {
-        let (mut table, mut pause_end) = (self.table.lock(), Duration::ZERO);
-        // A tally that is done outlasts the pause, or a mirror that comes and goes would start a thread each time.
+        let mut table = self.table.lock();
+        let mut pause_end = Duration::ZERO;
+
+        // A finished tally is removed only after the pause between rounds. Otherwise, a mirror that keeps
+        // connecting and disconnecting would start a new thread each time.
         let due = |tally: &Tally| if tally.is_done() { Duration::ZERO } else { tally.due };
         while let Some(due) = table.tallies.values().map(due).min() {
             let now = self.now();
@@ -208,6 +244,7 @@ impl Writer {
                 self.changed.wait_for(&mut table, left);
                 continue;
             }
+
             table.tallies.retain(|_, tally| !tally.is_done());
             let dirs = tally::next_turns(&table.tallies, now, WRITES_PER_ROUND_MAX);
             MutexGuard::unlocked(&mut table, || self.write(&dirs, now));
@@ -223,7 +260,8 @@ impl Writer {
         let member = self.store.engine().identity().member;
         let mut submitted = Vec::new();
         for dir in dirs {
-            // The edits are read under the lock, so that no report can refer to a newer one.
+            // Hold the lock while `prepare` reads the edits, so that no report about a newer edit can arrive
+            // in between.
             let mut table = self.table.lock();
             let Some(tally) = table.tallies.get_mut(dir) else { continue };
             let writes = MirrorWrites::prepare(&self.store, dir, tally, now);
@@ -231,6 +269,7 @@ impl Writer {
             submitted.push((dir, writes.submit(&self.store, dir, member)));
         }
 
+        // Wait only after everything is submitted, so that the summaries can share a commit.
         for (dir, writes) in submitted {
             let outcome = writes.wait();
             if let Some(tally) = self.table.lock().tallies.get_mut(dir) {

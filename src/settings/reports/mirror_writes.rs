@@ -1,4 +1,7 @@
-//! [`MirrorWrites`]: what a member writes about its mirrors of one directory: the mark, copies, the summary and the counts.
+//! Performs the writes that a member makes on behalf of the mirrors that follow one settings directory.
+//!
+//! These are the [`mark`] of the newest applied edit, [`copies`] of the last good settings, and the mirrors'
+//! [`Summary`] and [`Counts`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +12,7 @@ use super::fleet::{copies, mark};
 use super::keys::KeyReport;
 use super::record::{self, EXPIRY};
 use super::summary::Summary;
-use super::tally::{self, Tally, Write};
+use super::tally::{self, SummaryWrite, Tally};
 use crate::base::model::codec;
 use crate::base::model::event::Change;
 use crate::base::model::ids::{Index, MemberId};
@@ -17,21 +20,24 @@ use crate::base::model::key::Key;
 use crate::engine::Pending;
 use crate::store::{Store, block_on};
 
-/// Maximum number of directories with a summary: each still gets its turn long before its summary expires. Reports
-/// about further directories are ignored. One that does not exist gets a summary only while half of them are free.
+/// The maximum number of directories for which a member summarizes its mirrors. It is low enough that every
+/// summary is renewed long before it expires. Reports about further directories are ignored. A directory that
+/// does not exist is accepted only while less than half of the limit is used.
 pub(crate) const DIRECTORIES_MAX: usize = 256;
 
-/// The writes that bring the store up to date with a [`Tally`]. They run without its lock, so that no report waits for a commit.
+/// The writes that bring the store up to date with a [`Tally`] of mirror reports. They are performed without
+/// holding the tally's lock, so that incoming reports never wait for a commit.
 pub(crate) struct MirrorWrites {
     timeline: Timeline,
-    /// The index to which the mark has to rise.
+    /// The newest index that a mirror has applied, if it still has to be saved in the directory's mark.
     applied: Option<Index>,
-    /// The states that need a copy.
+    /// The indexes of the earlier states that mirrors still run with because they refuse an edit. A copy of
+    /// each is saved.
     kept: Vec<Index>,
-    summary: Option<Write>,
+    summary: Option<SummaryWrite>,
 }
 
-/// [`MirrorWrites`] whose summary is on its way.
+/// [`MirrorWrites`] whose summary has been submitted, but may not be committed yet.
 pub(crate) struct SubmittedWrites {
     summary: Option<Pending<Vec<Arc<Change>>>>,
     outcome: WriteOutcome,
@@ -39,15 +45,16 @@ pub(crate) struct SubmittedWrites {
 
 /// The result of [`MirrorWrites`].
 pub(crate) struct WriteOutcome {
-    /// The index to which the mark was raised. `None` if there was none, or if that has failed.
+    /// The applied index that the directory's mark now covers. `None` if there was nothing to save, or if the
+    /// write failed.
     marked: Option<Index>,
-    /// Whether the writes have described any mirrors.
+    /// False if the writes deleted the summary because no mirrors were left.
     had_mirrors: bool,
     has_failed: bool,
 }
 
 impl MirrorWrites {
-    /// Makes a step of `tally`, and returns the writes that follow from it.
+    /// Advances `tally` to the time `now`, and returns the writes that it requires.
     pub(crate) fn prepare(store: &Store, dir: &Key, tally: &mut Tally, now: Duration) -> Self {
         let index = store.index();
         let timeline = Timeline::read(store, dir, tally.oldest_active().unwrap_or(index), index);
@@ -55,11 +62,12 @@ impl MirrorWrites {
         Self { timeline, applied: tally.unmarked, kept: tally.kept_states(), summary }
     }
 
-    /// Writes the mark and the copies, which is rarely needed, and submits the summary of `member`. The caller can submit
-    /// those of other directories before it waits, so that they share a commit.
+    /// Writes the mark and the copies if necessary, which is rare, and then submits the summary of `member`
+    /// without waiting for it. This lets the caller submit the summaries of several directories, so that they
+    /// share a commit.
     pub(crate) fn submit(self, store: &Store, dir: &Key, member: MemberId) -> SubmittedWrites {
-        // The mark comes first. Once a verdict says that an edit is applied, no start may go behind it, even if this
-        // member crashes and its summary expires.
+        // Write the mark before the summary. Once a client has been told that its edit is applied, no
+        // replica may start with older values, even if this member crashes and its summary expires.
         let mut marked = self.applied;
         if let Some(applied) = self.applied {
             let mut raise = std::pin::pin!(mark::raise(store, dir, applied));
@@ -69,16 +77,19 @@ impl MirrorWrites {
         }
 
         for kept in self.kept {
-            // The edit log has the state for a long time yet, and the next step tries again.
+            // An error can be ignored, because the next round retries, and the edit log keeps the state for
+            // much longer than that.
             let _ = copies::save(store, dir, &self.timeline, kept);
         }
 
-        let had_mirrors = self.summary != Some(Write::Delete);
+        let had_mirrors = self.summary != Some(SummaryWrite::Delete);
         let summary = match self.summary {
-            Some(Write::Put(summary, counts)) => Some(put_summary(store, dir, member, summary, counts)),
-            Some(Write::Renew) => Some(renew_summary(store, dir, member)),
-            Some(Write::OnlyCounts(counts)) => Some(put_only_counts(store, dir, member, counts)),
-            Some(Write::Delete) => {
+            Some(SummaryWrite::Put(summary, counts)) => {
+                Some(put_summary(store, dir, member, summary, counts))
+            }
+            Some(SummaryWrite::Renew) => Some(renew_summary(store, dir, member)),
+            Some(SummaryWrite::OnlyCounts(counts)) => Some(put_only_counts(store, dir, member, counts)),
+            Some(SummaryWrite::Delete) => {
                 let _ = delete_summary(store, dir, member).wait();
                 None
             }
@@ -92,6 +103,7 @@ impl MirrorWrites {
 }
 
 impl SubmittedWrites {
+    /// Blocks until the write of the summary has succeeded or failed.
     pub(crate) fn wait(mut self) -> WriteOutcome {
         self.outcome.has_failed |= self.summary.is_some_and(|summary| summary.wait().is_err());
         self.outcome
@@ -99,7 +111,8 @@ impl SubmittedWrites {
 }
 
 impl WriteOutcome {
-    /// Tells `tally` what is written now. Further reports may have arrived meanwhile.
+    /// Updates `tally` with the outcome of the writes, allowing for reports that arrived while they were in
+    /// progress.
     pub(crate) fn record_in(self, tally: &mut Tally, now: Duration) {
         if tally.unmarked <= self.marked {
             tally.unmarked = None;
@@ -108,11 +121,12 @@ impl WriteOutcome {
             tally.is_announced = true;
         }
         if self.has_failed {
-            tally.fail(now);
+            tally.mark_write_failed(now);
         }
     }
 }
 
+/// Submits the summary and the counts in one transaction, both with a TTL.
 fn put_summary(
     store: &Store,
     dir: &Key,
@@ -123,6 +137,7 @@ fn put_summary(
     let key = Summary::key(dir, member);
     keep_secrets(store, dir, &format!("{key}-secrets"), &summary);
 
+    // If the summary does not fit into one value, drop its key reports.
     let bytes_max = store.engine().config().value_bytes;
     if summary.encode().len() > bytes_max {
         summary.keys = vec![(summary.mirrors, Vec::new())];
@@ -143,6 +158,8 @@ fn renew_summary(store: &Store, dir: &Key, member: MemberId) -> Pending<Vec<Arc<
     transaction.submit()
 }
 
+/// Deletes the summary, but writes or renews the counts. This is used when all mirrors are connected but have
+/// stopped reporting.
 fn put_only_counts(store: &Store, dir: &Key, member: MemberId, counts: Counts) -> Pending<Vec<Arc<Change>>> {
     let summary_key = Summary::key(dir, member);
     let mut transaction = store.txn();
@@ -153,27 +170,39 @@ fn put_only_counts(store: &Store, dir: &Key, member: MemberId, counts: Counts) -
     let key = Counts::key(&summary_key);
     let value = counts.encode(store.engine().config().value_bytes);
     let is_unchanged = store.get(&key).is_ok_and(|stored| stored.value() == value);
-    transaction
-        .put(key, |put| if is_unchanged { put.refresh() } else { put.value(value) }.ttl(EXPIRY))
-        .submit()
+    let transaction = transaction.put(key, |put| {
+        let put = if is_unchanged { put.refresh() } else { put.value(value) };
+        put.ttl(EXPIRY)
+    });
+    transaction.submit()
 }
 
-/// Submits the deletion of the summary and the counts that `member` has written about `dir`. If that fails, they expire.
+/// Submits the deletion of the summary and the counts that `member` has written about `dir`. If that fails,
+/// they expire.
 pub(crate) fn delete_summary(store: &Store, dir: &Key, member: MemberId) -> Pending<Arc<Change>> {
     let key = Summary::key(dir, member);
     drop(store.remove(&key).submit());
     drop(store.remove(Counts::key(&key)).submit());
-    // This fails if other members have records or summaries there.
+    // Remove the parent directory too. This fails harmlessly if it still contains other records or summaries.
     store.remove(record::directory_of(dir)).dir().submit()
 }
 
-/// Adds the secrets of `summary` to those at `key`, so that they stay masked while no mirror runs. That key has no TTL,
-/// so only few directories get one, and only those that exist.
+/// Merges the patterns of secret keys in `summary` into the list stored at `key`, so that their values stay
+/// masked even when no mirror is running. Because that list never expires, it is written only for directories
+/// that exist, and only for a limited number of them.
 fn keep_secrets(store: &Store, dir: &Key, key: &str, summary: &Summary) {
     let kept = store.get(key).map(|node| KeyReport::secrets(node.value())).unwrap_or_default();
-    let all = &kept | &summary.keys.iter().flat_map(|(_, keys)| KeyReport::secrets(keys)).collect();
-    let are_few = store.get(record::RECORDS).map_or(0, |all| all.children().count()) <= DIRECTORIES_MAX;
-    if all != kept && are_few && store.get(dir).is_ok() && codec::encoded_len(&all) <= tally::KEYS_BYTES_MAX {
+    let mut all = kept.clone();
+    for (_, keys) in &summary.keys {
+        all.extend(KeyReport::secrets(keys));
+    }
+
+    let directories = store.get(record::RECORDS).map_or(0, |records| records.children().count());
+    if all != kept
+        && directories <= DIRECTORIES_MAX
+        && store.get(dir).is_ok()
+        && codec::encoded_len(&all) <= tally::KEYS_BYTES_MAX
+    {
         drop(store.put(key).value(KeyReport::of_secrets(all)).submit());
     }
 }

@@ -1,4 +1,5 @@
-//! Questions that a mirror asks its member because it has neither records nor summaries, and the member's answers.
+//! A mirror does not receive the reports of other replicas, so it has to ask its member about them. This
+//! module contains both sides of those requests.
 
 use crate::base::model::key::Key;
 #[cfg(feature = "http")]
@@ -17,7 +18,7 @@ use {
     std::pin::pin,
 };
 
-/// Answers the question of a mirror for the members.
+/// Runs on a member, and answers a mirror's request for the status of all replicas that follow `dir`.
 #[cfg(feature = "http")]
 pub(crate) fn member_states(store: &Store, dir: &Key) -> Vec<MemberState> {
     let state = |Applied { member, mirrors, index, problem, has_guard, is_reachable }| {
@@ -27,7 +28,8 @@ pub(crate) fn member_states(store: &Store, dir: &Key) -> Vec<MemberState> {
     super::members::members(store, dir).into_iter().map(state).collect()
 }
 
-/// Answers the question of a mirror for the content of a copy or record.
+/// Runs on a member, and answers a mirror's request for a saved earlier state of `dir`. `Reply::Done` means
+/// that the directory did not exist in that state.
 #[cfg(feature = "http")]
 pub(crate) fn saved_state(store: &Store, dir: &Key, saved: &SavedState) -> Result<Reply, Error> {
     match crate::settings::live::start::on_member::load_saved(store, dir, saved) {
@@ -37,6 +39,7 @@ pub(crate) fn saved_state(store: &Store, dir: &Key, saved: &SavedState) -> Resul
     }
 }
 
+/// Implements [`Live::members`] on a mirror, by asking its member and blocking until the reply arrives.
 #[cfg(feature = "connect")]
 pub(crate) fn members(mirror: &MirrorEngine, dir: &Key) -> Result<Vec<Applied>, Error> {
     let mut reply = pin!(mirror.ask(Ask::Members(dir.clone())));
@@ -45,7 +48,8 @@ pub(crate) fn members(mirror: &MirrorEngine, dir: &Key) -> Result<Vec<Applied>, 
     Ok(members.into_iter().map(Applied::from).collect())
 }
 
-/// Waits as long as on a member, although each question has a deadline.
+/// Implements [`Live::applied`] on a mirror, by asking its member to wait for the change `index`. A request
+/// that times out is repeated, so that the call as a whole has no deadline, just as on a member.
 #[cfg(feature = "connect")]
 pub(crate) async fn applied<T: Send + Sync + 'static>(
     store: &Store,
@@ -58,15 +62,19 @@ pub(crate) async fn applied<T: Send + Sync + 'static>(
             return Err(error);
         }
     }
-    // The summary may not count this mirror yet, but the caller relies on its own value.
+
+    // The member's summary may not include this mirror yet. The caller expects the local value to be up to
+    // date too, so update and check it here.
     live.0.catch_up(store, &store.view());
     let edit = super::members::last_change(store, &live.0.dir, index);
-    match live.problem().filter(|problem| live.load().index() < edit && edit <= problem.index) {
-        Some(Problem { key, reason, .. }) => {
-            Err(Error::Refused { key, reason: format!("this mirror: {reason}") })
-        }
-        None => Ok(()),
+    if let Some(problem) = live.problem()
+        && live.load().index() < edit
+        && edit <= problem.index
+    {
+        let Problem { key, reason, .. } = problem;
+        return Err(Error::Refused { key, reason: format!("this mirror: {reason}") });
     }
+    Ok(())
 }
 
 impl From<MemberState> for Applied {

@@ -1,4 +1,25 @@
-//! Reports of the replicas about their settings, and the verdicts that are computed from them.
+//! Lets replicas tell each other, and the author of an edit, which settings they run with.
+//!
+//! A *replica* is any process that follows settings: a single store, a member or a mirror. After each edit,
+//! it reports the index of its active value, and its *problem* if it refuses the edit. The reports are stored
+//! as keys below `/_spinney`. Start reading in [`fleet`], which shows their layout.
+//!
+//! # Writing reports
+//!
+//! - A member writes its own report, called a *record* ([`record`]).
+//! - A mirror sends its report to its member (`mirror_reporter`). The member collects these in memory
+//!   (`tally`), and writes one *summary* for all its mirrors ([`summary`], `mirror_writes`).
+//! - Both kinds include a *key report*, which lists the keys that the replica reads, ignores or treats as
+//!   secret ([`keys`]).
+//!
+//! # Reading reports
+//!
+//! - [`members`] lets a program list the replicas, and wait until they have applied an edit. `mirrored` does
+//!   the same on a mirror.
+//! - `judge` computes the *verdict* on an edit: how many replicas have applied it, refused it, or not
+//!   answered. `verdict` defines the result.
+//! - `overview` shows an administrator where each value comes from.
+//! - `outline` finds the directories that hold settings, and the keys whose values must be masked.
 
 pub(super) mod fleet;
 #[cfg(feature = "http")]

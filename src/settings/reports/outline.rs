@@ -1,4 +1,4 @@
-//! [`Outline`]: where a store has settings, and which of their keys are secrets.
+//! [`Outline`]: which directories of a store hold settings, and which of their keys are secret.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +13,13 @@ use crate::settings::convert::names;
 use crate::settings::convert::source::is_variable_for;
 use crate::store::View;
 
-/// Settings at, above and below one key, also those whose replicas have stopped.
+/// The settings directories and secret keys at, above and below one key. It includes settings whose replicas
+/// have all stopped.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Outline {
     pub(crate) directories: Vec<Key>,
-    /// Patterns of keys, in which `*` stands for any name.
+    /// Patterns that match the secret keys. A `*` matches any one name in the path.
     pub(crate) secrets: BTreeSet<Key>,
 }
 
@@ -36,20 +37,24 @@ impl Outline {
         outline
     }
 
-    /// Whether the value at `key` is a secret or a part of one, or a list in JSON that can contain one.
+    /// Whether the value at `key` must be masked: it is a secret, part of a secret, or a list stored as JSON
+    /// whose items can contain a secret.
     pub(crate) fn is_secret(&self, key: &str) -> bool {
-        let is_in_value =
-            |pattern: &str| key::parts(pattern).nth(key::parts(key).count()).is_none_or(|next| next == ANY);
+        // A pattern that is longer than the key applies only if it continues with a wildcard, because the
+        // items of a list can be stored together in one value.
+        let depth = key::parts(key).count();
+        let is_in_value = |pattern: &str| key::parts(pattern).nth(depth).is_none_or(|next| next == ANY);
         self.secrets.iter().any(|pattern| matches(pattern, key) && is_in_value(pattern))
     }
 
-    /// Whether one of two keys is the other one or below it.
+    /// Whether the two keys are equal, or one is an ancestor of the other.
     pub(crate) fn are_nested(left: &str, right: &str) -> bool {
         key::parts(left).zip(key::parts(right)).all(|(left, right)| left == right)
     }
 }
 
-/// Returns the secrets in a record, in a summary, or in the report that outlasts that.
+/// Returns the patterns of secret keys stored in `node`. The node is a member's record, a summary of mirrors,
+/// or the permanent list of secrets that remains after mirrors have stopped.
 fn secrets(node: &Node) -> BTreeSet<Key> {
     match (StoredRecord::decode(node), Summary::decode(node)) {
         (Some(stored), _) => KeyReport::secrets(stored.record.keys()),
@@ -60,7 +65,8 @@ fn secrets(node: &Node) -> BTreeSet<Key> {
     }
 }
 
-/// Whether the names match as far as both go. A pattern can have the spelling of a variable.
+/// Whether `pattern` and `key` match name by name, up to the end of the shorter one. A name in the pattern
+/// may come from an environment variable, so it is compared by the looser rules for variable names.
 fn matches(pattern: &str, key: &str) -> bool {
     key::parts(pattern).zip(key::parts(key)).all(|(part, name)| part == ANY || is_variable_for(part, name))
 }

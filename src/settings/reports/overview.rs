@@ -9,7 +9,7 @@ use crate::settings::Applied;
 use crate::settings::layers::unknown::LocalKey;
 #[cfg(feature = "http")]
 use {
-    super::{keys::KeyReport, keys::and_above, members, outline::Outline, record, summary::Summary},
+    super::{keys::KeyReport, keys::key_and_ancestors, members, outline::Outline, record, summary::Summary},
     crate::store::Store,
     std::collections::BTreeSet,
 };
@@ -19,14 +19,17 @@ use {
 #[serde(default)]
 pub(crate) struct Overview {
     pub(crate) members: Vec<Applied>,
-    /// Replicas by key, and by the origin of its value there.
+    /// For each key, the sources that its value comes from (such as `store` or `file`), and the replicas that
+    /// use each source.
     pub(crate) keys: BTreeMap<Key, BTreeMap<String, Vec<Replicas>>>,
-    /// Keys of the store that no replica knows, with the nearest that one does.
+    /// The keys in the store that no replica reads, each with the most similar key that a replica does read,
+    /// if any.
     pub(crate) unknown: BTreeMap<Key, Option<Key>>,
     /// Keys in files and environment variables that no replica knows. Version 0.3 does not send them.
     pub(crate) unknown_local: Vec<UnknownLocalKey>,
-    /// Replicas without a report. They may know any key.
+    /// The replicas that have not reported which keys they read. They might read any key.
     pub(crate) unreported: Vec<Replicas>,
+    /// Whether some replica left keys out of its report because of a size limit.
     pub(crate) is_truncated: bool,
 }
 
@@ -41,7 +44,8 @@ pub(crate) struct UnknownLocalKey {
     pub(crate) replicas: Vec<Replicas>,
 }
 
-/// A member, or some of its mirrors.
+/// Identifies replicas in an overview: `member` itself if `mirrors` is 0, and otherwise that many of its
+/// mirrors.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Replicas {
     pub(crate) member: String,
@@ -51,48 +55,65 @@ pub(crate) struct Replicas {
 
 #[cfg(feature = "http")]
 impl Overview {
+    /// Combines the key reports of all replicas that follow `dir`.
     pub(crate) fn read(store: &Store, dir: &Key) -> Self {
-        let (mut all, view) =
-            (Self { members: members::members(store, dir), ..Self::default() }, store.view());
-        all.members.sort_by(|a, b| a.member.cmp(&b.member));
-        for (replicas, _, reports) in groups(store, dir) {
-            if reports.is_empty() {
-                replicas.add_to(&mut all.unreported);
-            }
-            for (key, origin) in reports.iter().flat_map(|report| &report.origins).collect::<BTreeSet<_>>() {
-                replicas.add_to(all.keys.entry(key.clone()).or_default().entry(origin.clone()).or_default());
-            }
-            all.add_unknown_local(&replicas, &reports);
-            all.is_truncated |= reports.iter().any(|report| report.is_truncated);
-            for (key, nearest) in reports.into_iter().flat_map(|report| report.unknown) {
-                let known = all.unknown.entry(key).or_default();
-                *known = known.take().or(nearest);
+        let mut overview = Self { members: members::members(store, dir), ..Self::default() };
+        let view = store.view();
+        overview.members.sort_by(|a, b| a.member.cmp(&b.member));
+        for group in groups(store, dir) {
+            overview.add_reports(&group.replicas, group.reports);
+        }
+
+        // So far, a key is listed as unknown if any replica ignores it. Keep it only if all do, including the
+        // replicas that follow a directory above or below this one.
+        for nested in Outline::read(&view, dir).directories {
+            for group in groups(store, &nested) {
+                overview.remove_keys_known_to(&group, &nested);
             }
         }
-        // Settings above or below the directory can know a key, too.
-        for other in Outline::read(&view, dir).directories {
-            for (_, is_reachable, reports) in groups(store, &other) {
-                let ignores = |report: &KeyReport, key: &Key| {
-                    and_above(key).any(|key| report.unknown.contains_key(&key))
-                        // The report of such a replica can be older than the key.
-                        || !is_reachable && !report.origins.keys().any(|read| Outline::are_nested(read, key))
-                };
-                let all_ignore =
-                    |key: &Key| !reports.is_empty() && reports.iter().all(|report| ignores(report, key));
-                all.unknown.retain(|key, _| !Outline::are_nested(key, &other) || all_ignore(key));
+        overview.unknown.retain(|key, _| key.is_below(dir) && view.get(key).is_ok());
+        overview
+    }
 
-                // Several types, or several versions of one, can share a file or a prefix of variables.
-                for report in &reports {
-                    all.unknown_local
-                        .retain(|unknown| !report.origins.keys().any(|read| unknown.local.covers(read)));
+    /// Merges the key reports of `replicas` into the overview.
+    fn add_reports(&mut self, replicas: &Replicas, reports: Vec<KeyReport>) {
+        if reports.is_empty() {
+            replicas.add_to(&mut self.unreported);
+        }
+
+        // The set removes duplicates, so that the replicas are counted once per key and origin.
+        let origins: BTreeSet<_> = reports.iter().flat_map(|report| &report.origins).collect();
+        for (key, origin) in origins {
+            let by_origin = self.keys.entry(key.clone()).or_default();
+            replicas.add_to(by_origin.entry(origin.clone()).or_default());
+        }
+
+        self.add_unknown_local(replicas, &reports);
+        for report in reports {
+            self.is_truncated |= report.is_truncated;
+            for (key, nearest) in report.unknown {
+                let suggestion = self.unknown.entry(key).or_default();
+                if suggestion.is_none() {
+                    *suggestion = nearest;
                 }
             }
         }
-        all.unknown.retain(|key, _| key.is_below(dir) && view.get(key).is_ok());
-        all
     }
 
-    /// Adds the unknown local keys in the `reports` of `replicas`, and keeps the list sorted.
+    /// Removes from the lists of unknown keys every key that `group`, which follows `dir`, may be reading.
+    fn remove_keys_known_to(&mut self, group: &ReportingReplicas, dir: &Key) {
+        self.unknown.retain(|key, _| !Outline::are_nested(key, dir) || group.ignores(key));
+
+        // Several types, or several versions of one type, can share a settings file or a variable prefix. A
+        // key there is not unknown if any of them reads it.
+        for report in &group.reports {
+            self.unknown_local
+                .retain(|unknown| !report.origins.keys().any(|read| unknown.local.covers(read)));
+        }
+    }
+
+    /// Adds the keys that `replicas` found in their settings file or environment but do not read. Keeps
+    /// `unknown_local` sorted.
     fn add_unknown_local(&mut self, replicas: &Replicas, reports: &[KeyReport]) {
         // Replicas count once for a key, even if several of their types report it.
         let keys: BTreeSet<_> = reports.iter().flat_map(|report| report.unknown_local.keys()).collect();
@@ -116,7 +137,8 @@ impl Overview {
 
 #[cfg(feature = "http")]
 impl Replicas {
-    /// Adds these to a sorted list that has each member, and the mirrors of each, once.
+    /// Adds these replicas to the sorted `list`, which contains at most two entries per member: one for the
+    /// member itself, and one with the total of its mirrors.
     fn add_to(&self, list: &mut Vec<Self>) {
         let place = (&self.member, self.mirrors > 0);
         match list.binary_search_by_key(&place, |other| (&other.member, other.mirrors > 0)) {
@@ -126,17 +148,52 @@ impl Replicas {
     }
 }
 
-/// Returns the replicas that follow `dir`, whether they are reachable, and their reports: one for each type.
+/// A member, or several of its mirrors that sent identical key reports, together with those reports.
 #[cfg(feature = "http")]
-fn groups(store: &Store, dir: &Key) -> Vec<(Replicas, bool, Vec<KeyReport>)> {
-    let records = record::read_all(store, dir).into_iter().filter(|stored| stored.is_followed(store));
-    let members = records.map(|stored| (stored.member, 0, stored.record.keys().to_vec()));
-    let mirrors = Summary::read_all(store, dir).into_iter().flat_map(|(member, summary)| {
-        summary.keys.into_iter().map(move |(mirrors, keys)| (member, mirrors, keys))
-    });
-    let group = |(id, mirrors, keys): (_, _, Vec<u8>)| {
-        let (member, is_reachable) = members::name_of(store, id)?;
-        Some((Replicas { member, mirrors }, is_reachable, KeyReport::decode_all(&keys).collect()))
+struct ReportingReplicas {
+    replicas: Replicas,
+    is_reachable: bool,
+    /// One report for each Rust type as which the replicas read the directory.
+    reports: Vec<KeyReport>,
+}
+
+#[cfg(feature = "http")]
+impl ReportingReplicas {
+    /// Whether the reports show that these replicas do not read `key`. False if there are no reports.
+    fn ignores(&self, key: &Key) -> bool {
+        let is_ignored_in = |report: &KeyReport| {
+            if key_and_ancestors(key).any(|key| report.unknown.contains_key(&key)) {
+                return true;
+            }
+            // The report of an unreachable replica may predate the key, and then cannot list it as unknown.
+            // Go by the keys that the replica does read instead.
+            !self.is_reachable && !report.origins.keys().any(|read| Outline::are_nested(read, key))
+        };
+        !self.reports.is_empty() && self.reports.iter().all(is_ignored_in)
+    }
+}
+
+/// Reads the key reports of the members that follow `dir`, and then of the mirrors.
+#[cfg(feature = "http")]
+fn groups(store: &Store, dir: &Key) -> Vec<ReportingReplicas> {
+    let records = record::read_all(store, dir);
+    let summaries = Summary::read_all(store, dir);
+
+    let mut groups = Vec::new();
+    let mut add_group = |id, mirrors, keys: &[u8]| {
+        let Some((member, is_reachable)) = members::name_and_reachability(store, id) else { return };
+        let reports = KeyReport::decode_all(keys).collect();
+        groups.push(ReportingReplicas { replicas: Replicas { member, mirrors }, is_reachable, reports });
     };
-    members.chain(mirrors).filter_map(group).collect()
+    for stored in records {
+        if stored.is_followed(store) {
+            add_group(stored.member, 0, stored.record.keys());
+        }
+    }
+    for (member, summary) in summaries {
+        for (mirrors, keys) in summary.keys {
+            add_group(member, mirrors, &keys);
+        }
+    }
+    groups
 }

@@ -1,15 +1,19 @@
-//! Records of the members about settings: the active values of each, and the problem with newer ones.
+//! The *record* in which a member publishes the status of its settings: the values that it runs with, and its
+//! reason for refusing newer ones, if any.
 //!
 //! ```text
 //!   /_spinney/settings/DIR/MEMBER      DIR is percent-encoded, MEMBER an id
 //!   /_spinney/settings/DIR/MEMBER-1    if a program follows DIR more than once
 //! ```
-//! A record raises the floor for later [starts](crate::settings::live::start). It also supplies its values to a start after a bad edit, if
-//! the history of the store no longer reaches back to them.
 //!
-//! A record has the values that the type of the settings reads as text, numbers and so on. Of secrets, and of
-//! keys that the type does not use, it has the keys only: a newer version of the type may read a secret there.
-//! Their values come from the history of the store, or else from its current content.
+//! Records matter when a replica [starts](crate::settings::live::start) after a bad edit. Their indexes limit
+//! how far it may fall back, and they supply the last good values if the store's history no longer contains
+//! them.
+//!
+//! A record contains only the values that the settings type reads as plain text, numbers and so on. For
+//! secrets it stores just the keys. The same goes for keys that the type does not use, because a newer
+//! version of the type may read them as secrets. When a record is restored, the omitted values are taken from
+//! the store's history, or else from its current content.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -34,42 +38,49 @@ use crate::settings::secret::REDACTED;
 use crate::state::tree::Value;
 use crate::store::Store;
 
-/// Directory of all records. HTTP clients cannot reach it.
+/// The directory in which members publish the status of their settings. HTTP clients cannot reach it.
 pub(crate) const RECORDS: &str = "/_spinney/settings";
 
-/// Key of the last value in a record, which is the encoded [`KeyReport`]. Version 0.2 would skip
-/// a record of another format: it would neither await the member nor use its values. A hidden value it ignores.
+/// The hidden key under which the encoded [`KeyReport`] is appended to a record's values.
+///
+/// A new field would have required a new record format. Version 0.2 skips records in unknown formats, so it
+/// would neither wait for the member nor use its values. An extra hidden key, however, is simply ignored.
 const KEYS: &str = "/_spinney/keys";
 
-/// Version of the encoding.
+/// The format of a normal record, which contains values and whose member still follows the settings.
 const FORMAT: u8 = 1;
 
-/// Format of a record whose member does not follow the settings any more. Its values are for the next start.
-/// Earlier versions skip it.
+/// The format of a record whose member no longer follows the settings. The record is kept so that the next
+/// start can use its values. Earlier versions skip this format.
 const FORMAT_ENDED: u8 = 2;
 
-/// The same two formats for a record whose values are too large to be stored. Earlier versions must skip such a record,
-/// because they would take it for that of an empty directory.
+/// Replaces [`FORMAT`] if the values are too large to be stored. A separate number makes earlier versions
+/// skip the record, which they would otherwise take to describe an empty directory.
 const FORMAT_WITHOUT_VALUES: u8 = 4;
+/// Replaces [`FORMAT_ENDED`] if the values are too large to be stored.
 const FORMAT_ENDED_WITHOUT_VALUES: u8 = 5;
 
-/// Time after which a record expires if its member does not write it again.
+/// The TTL for reports that should disappear unless they are written again, such as a summary of mirrors, or
+/// the record of a member that has stopped reporting.
 pub(crate) const EXPIRY: Duration = Duration::from_secs(30);
 
-/// State of the settings of one directory on one member.
+/// What one member publishes about the settings in one directory: its active values, and why it refuses newer
+/// ones, if it does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     format: u8,
-    /// Index of the values.
+    /// The index of the store at which the active values were read.
     pub(crate) index: Index,
     pub(crate) problem: Option<Problem>,
     pub(crate) has_guard: bool,
-    /// Files, and directories as `None`. A value that is left out is [`REDACTED`].
+    /// The content of the directory: files with their values, and subdirectories with `None`. A value that
+    /// may be secret is replaced by [`REDACTED`].
     values: Vec<(Key, Option<Value>)>,
 }
 
 impl Record {
-    /// `plain` are the keys in `values` whose content is recorded.
+    /// Creates a record of the directory `values`. Only the keys in `plain` keep their values. All other
+    /// values are redacted, because they may be secret.
     pub(crate) fn new(
         values: &Node,
         plain: &HashSet<Key>,
@@ -86,7 +97,8 @@ impl Record {
         Self { format: FORMAT, index, problem, has_guard, values }
     }
 
-    /// Returns the values as a directory.
+    /// Rebuilds the directory from the recorded values. A redacted value is looked up in the store's history,
+    /// or else in its current content. If neither contains it, the key is omitted.
     pub(crate) fn node(mut self, store: &Store, dir: &Key) -> Node {
         let contents = [store.get_at(dir, self.index).ok().flatten(), store.get(dir).ok()];
         let value_of = |key: &Key| {
@@ -94,6 +106,7 @@ impl Record {
             let mut nodes = contents.iter().flatten().filter_map(|content| content.descendant(path));
             nodes.find(|node| !node.is_dir()).map(|node| Value::new(node.value()))
         };
+
         self.values.retain_mut(|(key, value)| {
             let is_redacted = value.as_ref().is_some_and(|value| *value.0 == *REDACTED.as_bytes());
             if is_redacted {
@@ -104,7 +117,7 @@ impl Record {
         directory::build(dir, self.values, self.index)
     }
 
-    /// Returns the record for the time after the settings were followed.
+    /// Returns this record, marked to say that its member no longer follows the settings.
     pub(crate) fn ended(self) -> Self {
         let format = if self.has_values() { FORMAT_ENDED } else { FORMAT_ENDED_WITHOUT_VALUES };
         Self { format, ..self }
@@ -118,15 +131,18 @@ impl Record {
         matches!(self.format, FORMAT | FORMAT_ENDED)
     }
 
-    /// Returns the report about keys. It is empty in a record of version 0.2.
+    /// Returns the encoded [`KeyReport`], or an empty slice if the record contains none, as in version 0.2.
     #[cfg(any(feature = "http", feature = "client"))]
     pub(crate) fn keys(&self) -> &[u8] {
-        let last = self.values.last().filter(|(key, _)| *key == KEYS);
-        last.and_then(|(_, keys)| keys.as_ref()).map_or(&[], |keys| &keys.0)
+        match self.values.last() {
+            Some((key, Some(report))) if *key == KEYS => &report.0,
+            _ => &[],
+        }
     }
 
-    /// Submits the record about `dir` to `key`, with the report `keys`. To fit into one value, the record leaves out its
-    /// values if they are too large, and reduces the report to its secrets.
+    /// Submits a write of this record about `dir` to `key`, with the encoded key report `keys` attached. The
+    /// result must fit into one value of the store. If necessary, the record's values are dropped, and the
+    /// key report is reduced to its list of secrets.
     pub(crate) fn submit(mut self, store: &Store, dir: &Key, key: &str, keys: &[u8]) -> Pending<Arc<Change>> {
         let limit = store.engine().config().value_bytes;
         if codec::encoded_len(&self) > limit {
@@ -134,15 +150,19 @@ impl Record {
             self.values.clear();
         }
 
-        // The lengths in a further value take less space than its key.
+        // Attaching the report also costs its key and some length prefixes. The prefixes are shorter than the
+        // key, so reserving twice the key's length is enough.
         let space = limit.saturating_sub(codec::encoded_len(&self) + 2 * KEYS.len());
         let keys =
             if keys.len() > space { KeyReport::of_secrets(KeyReport::secrets(keys)) } else { keys.to_vec() };
-        self.values
-            .extend((keys.len() <= space).then(|| (Key::from_canonical(KEYS), Some(Value::new(keys)))));
+        if keys.len() <= space {
+            self.values.push((Key::from_canonical(KEYS), Some(Value::new(keys))));
+        }
+
         let value = codec::encode(&self);
         if value.len() > limit {
-            // Not even the problem fits. The previous record is not true any more, so only the mark can keep the index.
+            // Even without values, the record is too large. Delete the previous record, which is now stale,
+            // and save the applied index in the directory's mark instead.
             drop(mark::submit(store, dir, self.index));
             return store.remove(key).submit();
         }
@@ -150,23 +170,29 @@ impl Record {
     }
 }
 
-/// Key of the record that one [`Live`](crate::settings::Live) writes. On a mirror, it only identifies the reports.
-pub(crate) struct OwnKey {
+/// Reserves the key at which one [`Live`](crate::settings::Live) writes its record, until this is dropped. A
+/// mirror writes no record, and uses the key only to tell its reports apart.
+pub(crate) struct OwnRecordKey {
     directory: String,
-    /// End of the key, after the id of the member. That id changes if the member joins its cluster anew.
+    /// The part of the key after the member's id: empty, `-1`, `-2` and so on. The id itself is not stored
+    /// here, because it changes if the member rejoins its cluster.
     suffix: String,
-    /// 0 for the first settings that follow the directory, 1 for the second, and so on.
+    /// Distinguishes several `Live` values of one store that follow the same directory: 0 for the first, 1
+    /// for the second, and so on.
     #[cfg_attr(not(feature = "connect"), expect(dead_code, reason = "only the cache of a mirror needs it"))]
     pub(crate) number: u32,
-    /// Keys that all settings of the store use, without that id.
+    /// The record keys currently reserved by all settings of this store, with the member's id left out.
     in_use: Arc<Mutex<BTreeSet<String>>>,
 }
 
-impl OwnKey {
+impl OwnRecordKey {
     /// Reserves the first key that no other settings of this store use.
     pub(crate) fn reserve(store: &Store, dir: &Key) -> Self {
-        let (in_use, directory) = (Arc::clone(store.engine().settings_records()), directory_of(dir));
-        let (mut suffix, mut number) = (String::new(), 0);
+        let in_use = Arc::clone(store.engine().settings_records());
+        let directory = directory_of(dir);
+
+        let mut suffix = String::new();
+        let mut number = 0;
         while !in_use.lock().insert(format!("{directory}/{suffix}")) {
             number += 1;
             suffix = format!("-{number}");
@@ -179,12 +205,13 @@ impl OwnKey {
     }
 }
 
-impl Drop for OwnKey {
+impl Drop for OwnRecordKey {
     fn drop(&mut self) {
         self.in_use.lock().remove(&format!("{}/{}", self.directory, self.suffix));
     }
 }
 
+/// A [`Record`] read from the store, with the node that holds it and the member that wrote it.
 pub(crate) struct StoredRecord {
     pub(crate) node: Node,
     pub(crate) member: MemberId,
@@ -192,6 +219,7 @@ pub(crate) struct StoredRecord {
 }
 
 impl StoredRecord {
+    /// Returns `None` if `node` is not a record, or is in a format that this version does not know.
     pub(crate) fn decode(node: &Node) -> Option<Self> {
         let member = node.name().split('-').next()?;
         let member = MemberId::new(u64::from_str_radix(member, 16).ok()?);
@@ -200,42 +228,52 @@ impl StoredRecord {
             record.format,
             FORMAT | FORMAT_ENDED | FORMAT_WITHOUT_VALUES | FORMAT_ENDED_WITHOUT_VALUES
         );
-        is_known.then(|| Self { node: node.clone(), member, record })
+        if !is_known {
+            return None;
+        }
+        Some(Self { node: node.clone(), member, record })
     }
 
-    /// Whether the member follows the settings, as far as this one knows.
+    /// Whether the record's author still follows the settings, as far as the local member can tell.
     pub(crate) fn is_followed(&self, store: &Store) -> bool {
-        !self.record.has_ended() && !self.is_old(store)
+        !self.record.has_ended() && !self.is_abandoned(store)
     }
 
-    /// Whether an earlier process of this member has written the record.
-    fn is_old(&self, store: &Store) -> bool {
+    /// Whether the record belongs to the local member but to none of its running settings, for example
+    /// because an earlier process wrote it.
+    fn is_abandoned(&self, store: &Store) -> bool {
         let is_local = self.member == store.engine().identity().member;
         let (directory, name) = self.node.key().rsplit_once('/').unwrap_or_default();
         let suffix = name.find('-').map_or("", |at| &name[at..]);
         is_local && !store.engine().settings_records().lock().contains(&format!("{directory}/{suffix}"))
     }
 
-    /// Tells the other members that an earlier process has ended, if it has not done so itself.
-    pub(crate) fn end_old(self, store: &Store) {
-        if !self.record.has_ended() && self.is_old(store) {
+    /// If an earlier process of this member left the record behind without marking it as ended, does so now,
+    /// so that other members stop waiting for it.
+    pub(crate) fn end_if_abandoned(self, store: &Store) {
+        if !self.record.has_ended() && self.is_abandoned(store) {
             let put = store.put(self.node.key()).value(codec::encode(&self.record.ended()));
             drop(put.if_index(self.node.modified()).submit());
         }
     }
 
-    /// Sets a TTL on the record, unless it has one. A member that still follows the settings writes its record
-    /// again after each change, without a TTL.
+    /// Sets a TTL on the record, unless it already has one, so that it disappears if its member has stopped
+    /// reporting. A member that still follows the settings rewrites its record after each change, which
+    /// clears the TTL.
     pub(crate) async fn let_expire(&self, store: &Store, dir: &Key) -> Result<(), Error> {
         if self.node.deadline().is_some() {
             return Ok(());
         }
-        // The record's index must still count for the floor after it has expired.
+
+        // Save the record's index in the directory's mark first, so that no replica starts with older values
+        // after the record has expired.
         match mark::raise(store, dir, self.record.index).await {
-            // A full store takes no new key. That must not keep the caller waiting for a member that is gone.
+            // A full store cannot create the mark. Carry on anyway, or the caller would wait forever for a
+            // member that is gone.
             Ok(()) | Err(Error::NoSpace { .. }) => {}
             Err(error) => return Err(error),
         }
+
         let renewal = store.put(self.node.key()).ttl(EXPIRY).refresh().if_index(self.node.modified());
         match renewal.submit().await {
             // The member has written its record meanwhile.
@@ -245,7 +283,7 @@ impl StoredRecord {
     }
 }
 
-/// Returns the records of all members: those of this member first, and then the others from the newest on.
+/// Returns all members' records about `dir`: the local member's first, and then the others, newest first.
 pub(crate) fn read_all(store: &Store, dir: &Key) -> Vec<StoredRecord> {
     let local = store.engine().identity().member;
     let nodes = store.list(directory_of(dir)).unwrap_or_default();
@@ -254,9 +292,11 @@ pub(crate) fn read_all(store: &Store, dir: &Key) -> Vec<StoredRecord> {
     records
 }
 
-/// Whether a write has failed for lack of a leader or a member. It has then lasted for `request_timeout`.
+/// Whether a write failed because no leader or member could be reached. Such a write has already waited for
+/// `request_timeout`, so it can be retried without a pause.
 pub(crate) fn had_no_leader(error: &Error) -> bool {
-    matches!(error, Error::Unavailable { cause, .. } if matches!(**cause, Error::NoLeader | Error::TimedOut | Error::NotConnected { .. }))
+    let Error::Unavailable { cause, .. } = error else { return false };
+    matches!(**cause, Error::NoLeader | Error::TimedOut | Error::NotConnected { .. })
 }
 
 /// Returns the directory of the records about the settings in `dir`.

@@ -1,11 +1,13 @@
 //! [`Summary`]: the state of settings on all mirrors of one member.
 //!
 //! ```text
-//!   /_spinney/settings/DIR/mirrors-MEMBER           beside the records of the members
-//!   /_spinney/settings/DIR/mirrors-MEMBER-secrets   all secrets that they have reported; it stays when they stop
+//!   /_spinney/settings/DIR/mirrors-MEMBER           the summary, next to the members' own records
+//!   /_spinney/settings/DIR/mirrors-MEMBER-secrets   which keys are secret; remains after the mirrors stop
 //! ```
-//! A mirror writes no record: one edit would cause 10,000 writes, and empty the history. Its member writes a summary
-//! instead. Version 0.2 skips this key, because the name does not begin with an id.
+//!
+//! Mirrors do not write records of their own, because with 10,000 mirrors, one edit would cause 10,000 writes
+//! and push everything else out of the watch history. Instead, each member writes one summary for all its
+//! mirrors. Version 0.2 skips this key, because its name does not begin with a member id.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,23 +19,24 @@ use crate::base::node::Node;
 use crate::settings::Problem;
 use crate::store::Store;
 
-/// Beginning of the name of a summary.
+/// The name of a summary's node is this prefix, followed by the member's id.
 const NAME_PREFIX: &str = "mirrors-";
 
-/// Version of the encoding. It is the first byte.
+/// The first byte of an encoded summary, which identifies its format.
 const FORMAT: u8 = 2;
 
 /// State of the settings of one directory on the mirrors of one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Summary {
     pub(crate) mirrors: u64,
-    /// Smallest index of an active value.
+    /// The index of the oldest active value among the mirrors. All of them have applied the edits up to it.
     pub(crate) index: Index,
     /// Whether all of the mirrors refuse bad edits.
     pub(crate) has_guard: bool,
     /// The newest few problems, newest first.
     pub(crate) problems: Vec<MirrorProblem>,
-    /// Each distinct [`KeyReport`](super::keys::KeyReport) with the number of its mirrors. It is empty if it is left out.
+    /// The distinct encoded [`KeyReport`](super::keys::KeyReport)s, each preceded by the number of mirrors
+    /// that sent it. The bytes are empty if the report was dropped to save space.
     pub(crate) keys: Vec<(u64, Vec<u8>)>,
 }
 
@@ -41,7 +44,7 @@ pub(crate) struct Summary {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MirrorProblem {
     pub(crate) mirror: String,
-    /// Index of the value that stays active there.
+    /// The index of the value that the mirror keeps running with.
     pub(crate) active: Index,
     pub(crate) problem: Problem,
 }
@@ -63,6 +66,8 @@ impl Summary {
         u64::from_str_radix(name.strip_prefix(NAME_PREFIX)?, 16).ok().map(MemberId::new)
     }
 
+    /// Returns the member that wrote the summary in `node`, and the summary. Returns `None` if the node holds
+    /// something else.
     pub(crate) fn decode(node: &Node) -> Option<(MemberId, Self)> {
         let member = Self::member_of(node.name())?;
         let summary = codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()?;
@@ -74,20 +79,21 @@ impl Summary {
         store.list(record::directory_of(dir)).unwrap_or_default().iter().filter_map(Self::decode).collect()
     }
 
-    /// Returns the problem of a mirror that refuses the edit `index`. A bad edit does not matter to the active
-    /// changes before it.
+    /// Returns the problem of a mirror that refuses the edit `index`, if there is one. A mirror that has
+    /// applied this edit and refuses only a later one does not count.
     pub(crate) fn refusal(&self, index: Index) -> Option<Problem> {
         let refuses = |mirror: &&MirrorProblem| mirror.active < index && index <= mirror.problem.index;
-        self.problems.iter().find(refuses).map(|first| self.named(first))
+        self.problems.iter().find(refuses).map(|first| self.with_mirror_names(first))
     }
 
     /// Returns the newest problem.
     pub(crate) fn problem(&self) -> Option<Problem> {
-        self.problems.first().map(|first| self.named(first))
+        self.problems.first().map(|first| self.with_mirror_names(first))
     }
 
-    /// Returns the problem of `first`, with the names of the mirrors that are known to have it.
-    fn named(&self, first: &MirrorProblem) -> Problem {
+    /// Returns the problem of `first`, with its reason prefixed by the names of all listed mirrors that share
+    /// it, as in "mirrors web-1, web-2: too many workers".
+    fn with_mirror_names(&self, first: &MirrorProblem) -> Problem {
         let Problem { key, index, reason } = first.problem.clone();
         let is_same = |other: &&MirrorProblem| other.problem.key == key && other.problem.reason == reason;
         let names: Vec<&str> =

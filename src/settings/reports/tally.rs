@@ -1,5 +1,9 @@
-//! [`Tally`]: the reports of a member's mirrors about one directory, and when their summary is written. It has no
-//! thread, clock or store: times are durations since any fixed moment.
+//! [`Tally`] collects the reports of a member's mirrors about one directory, and decides when to write their
+//! summary.
+//!
+//! It is a state machine without a thread, clock or store. The caller passes in reports with
+//! [`Tally::report`], calls [`Tally::step`] when it is due, and performs the write that the step returns.
+//! Times are durations since an arbitrary fixed moment.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,84 +19,103 @@ use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::Standing;
 use crate::settings::Problem;
 
-/// Time after which a mirror that has not reported an edit is left out. A member's record expires as soon.
+/// A mirror that has not reported on an edit for this long is considered silent, and is left out of the
+/// summary. The record of a silent member expires after the same time.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// Interval between renewals of an unchanged summary. Several can fail before it expires.
+/// How often the TTL of an unchanged summary is renewed. This is short enough that several renewals can fail
+/// before the summary expires.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Interval between tries after a failed write, which `applied` may be waiting for.
+/// The delay before a failed write of a summary is retried. It is short, because a call to `Live::applied`
+/// may be waiting for that write.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum time that a summary waits for the other mirrors after one has reported on an edit. The number of writes is
-/// limited, so writing after the first report would delay the complete verdict.
+/// After one mirror has reported on an edit, wait at most this long for the others before writing the
+/// summary. Writes are rate-limited, so writing a partial summary at once would delay the complete one.
 const GATHERING_MAX: Duration = Duration::from_millis(200);
 
-/// Maximum number of groups in the counts. Each version of a program makes one or two.
+/// The maximum number of groups of mirrors with the same status that a member reports. Each version of a
+/// program typically accounts for one or two groups.
 const GROUPS_MAX: usize = 32;
 
-/// Maximum number of problems in a summary. The mirrors of one program nearly always have the same.
+/// The maximum number of problems in a summary. A few are enough, because mirrors of the same program nearly
+/// always report the same problem.
 const PROBLEMS_MAX: usize = 3;
 
-/// Maximum size of the reports about keys from one mirror, and in a summary, which has the most frequent ones.
+/// The maximum size of the key reports from one mirror, and also of all key reports in a summary. A summary
+/// that would exceed it keeps the most common reports.
 pub(crate) const KEYS_BYTES_MAX: usize = 64 << 10;
 
-/// Reports about one directory.
+/// The latest reports from a member's mirrors about one settings directory, and the schedule for writing
+/// their summary.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     /// Last report of each mirror, by the number of its connection.
-    mirrors: BTreeMap<u64, Mirror>,
-    /// Distinct reports about keys, which the mirrors share.
+    mirrors: BTreeMap<u64, TrackedMirror>,
+    /// The distinct encoded key reports. Mirrors that sent identical ones share a single allocation.
     keys: BTreeSet<Arc<[u8]>>,
-    /// Number of the mirrors that have reported since the last step.
+    /// The number of mirrors that have reported since the last [`Tally::step`].
     fresh_reports: usize,
-    /// The greatest index that a mirror has reported since the mark was last raised. It stays when that mirror leaves.
+    /// The highest index that a mirror has applied and that has not yet been saved in the directory's mark.
+    /// It is kept even if that mirror disconnects.
     pub(crate) unmarked: Option<Index>,
-    /// Whether the first summary has been written, or has failed. Until then, the store shows none of these mirrors.
+    /// Whether the first write of a summary has finished, successfully or not. Until then, readers of the
+    /// store cannot know that these mirrors exist.
     pub(crate) is_announced: bool,
-    /// Summary and counts in the store. `None` if there are none, or if that is not known.
+    /// The summary and counts that were last written. `None` if the store contains no summary, or if its
+    /// content is uncertain after a failed write.
     stored: Option<(Summary, Counts)>,
-    /// Whether the last write was the deletion.
+    /// Whether the last write deleted the summary and the counts.
     is_deleted: bool,
-    /// Time from which `stored` needs a renewal.
+    /// When the TTL of the stored summary has to be renewed.
     renewal: Duration,
     /// Time of the last [`Tally::step`].
     stepped: Duration,
-    /// Time of the next one.
+    /// When [`Tally::step`] should be called next.
     pub(crate) due: Duration,
 }
 
-/// State of the settings on one mirror.
+/// What one mirror has reported about its settings.
 #[derive(Clone, Debug)]
-pub(crate) struct State {
+pub(crate) struct MirrorReport {
     pub(crate) name: Arc<str>,
+    /// The index of the mirror's active value.
     pub(crate) index: Index,
     pub(crate) problem: Option<Problem>,
     pub(crate) has_guard: bool,
-    /// Encoded reports about keys. A mirror sends an empty one if they have not changed.
+    /// The encoded key reports, which list the keys that the mirror reads. A mirror leaves this empty if they
+    /// have not changed since its last report.
     pub(crate) keys: Arc<[u8]>,
 }
 
+/// A mirror's latest report, and how up to date that report is.
 #[derive(Debug)]
-struct Mirror {
-    state: State,
-    /// Time of the first step since its report at which an edit was newer than the report.
+struct TrackedMirror {
+    state: MirrorReport,
+    /// When the tally first noticed an edit that the mirror has not reported on. `None` if it has noticed
+    /// none.
     behind_since: Option<Duration>,
-    /// Whether the report has arrived since the last step.
+    /// Whether the report arrived after the last [`Tally::step`].
     is_fresh: bool,
 }
 
-/// Write that brings the stored summary up to date.
+/// A write that brings the stored summary of a member's mirrors up to date.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Write {
+pub(crate) enum SummaryWrite {
+    /// Store a new summary and new counts.
     Put(Summary, Counts),
+    /// Nothing has changed, so only renew the TTLs.
     Renew,
-    /// All mirrors have long been silent. The summary goes, so that `applied` stops waiting, but the counts stay.
+    /// All mirrors have stopped reporting for a long time. Delete the summary, so that `Live::applied` stops
+    /// waiting for them, but keep the counts, so that verdicts still show them as silent.
     OnlyCounts(Counts),
+    /// No mirrors are left, so delete both the summary and the counts.
     Delete,
 }
 
-/// Returns up to `count` directories whose step is due, those that have waited longest first.
+/// Returns up to `count` directories whose tally is due for a [`Tally::step`], starting with those that have
+/// waited longest.
 pub(crate) fn next_turns(tallies: &BTreeMap<Key, Tally>, now: Duration, count: usize) -> Vec<Key> {
     let mut due: Vec<_> = tallies.iter().filter(|(_, tally)| tally.due <= now).collect();
     due.sort_by_key(|(_, tally)| tally.stepped);
@@ -100,32 +123,35 @@ pub(crate) fn next_turns(tallies: &BTreeMap<Key, Tally>, now: Duration, count: u
 }
 
 impl Tally {
-    /// Records the report of a mirror. `None` stands for one that has left, or no longer follows the settings.
-    pub(crate) fn report(&mut self, now: Duration, connection: u64, state: Option<State>) {
+    /// Records the report of the mirror on `connection`. A `state` of `None` means that the mirror has
+    /// disconnected, or no longer follows the settings.
+    pub(crate) fn report(&mut self, now: Duration, connection: u64, state: Option<MirrorReport>) {
         let joins_or_leaves = state.is_none() || !self.mirrors.contains_key(&connection);
         if state.is_some() && self.mirrors.is_empty() {
             self.is_announced = false;
         }
+
         let previous = match state {
             Some(mut state) => {
-                let previous = self.mirrors.get(&connection).filter(|_| state.keys.is_empty());
-                let keys = previous.map(|mirror| &mirror.state.keys).or_else(|| self.keys.get(&state.keys));
-                state.keys = keys.cloned().unwrap_or(state.keys);
-                self.keys.insert(Arc::clone(&state.keys));
+                state.keys = self.intern_keys(connection, state.keys);
                 self.unmarked = self.unmarked.max(Some(state.index));
                 self.fresh_reports += 1;
-                self.mirrors.insert(connection, Mirror { state, behind_since: None, is_fresh: true })
+                self.mirrors.insert(connection, TrackedMirror { state, behind_since: None, is_fresh: true })
             }
             None => self.mirrors.remove(&connection),
         };
-        if previous.as_ref().is_some_and(|mirror| mirror.is_fresh) {
-            self.fresh_reports -= 1;
-        }
-        // The set has the other reference.
-        if let Some(unused) = previous.filter(|mirror| Arc::strong_count(&mirror.state.keys) == 2) {
-            self.keys.remove(&unused.state.keys);
+        if let Some(previous) = previous {
+            if previous.is_fresh {
+                self.fresh_reports -= 1;
+            }
+            // If only `previous` and the set still refer to the old key report, no mirror uses it any more.
+            if Arc::strong_count(&previous.state.keys) == 2 {
+                self.keys.remove(&previous.state.keys);
+            }
         }
 
+        // The summary is due at once if the set of mirrors has changed, or if all have reported. Otherwise,
+        // give the remaining mirrors a moment to report too.
         if joins_or_leaves || self.fresh_reports == self.mirrors.len() {
             self.due = Duration::ZERO;
         } else {
@@ -133,10 +159,27 @@ impl Tally {
         }
     }
 
-    /// Returns an index for each state that mirrors keep while they refuse an edit, as of the last step.
+    /// Returns the shared allocation for the key report that a mirror has sent. An empty report means
+    /// "unchanged", and resolves to the previous one on the same connection.
+    fn intern_keys(&mut self, connection: u64, sent: Arc<[u8]>) -> Arc<[u8]> {
+        let keys = if sent.is_empty()
+            && let Some(mirror) = self.mirrors.get(&connection)
+        {
+            Arc::clone(&mirror.state.keys)
+        } else if let Some(shared) = self.keys.get(&sent) {
+            Arc::clone(shared)
+        } else {
+            sent
+        };
+        self.keys.insert(Arc::clone(&keys));
+        keys
+    }
+
+    /// Returns the indexes of the earlier states that mirrors still run with because they refuse an edit, as
+    /// of the last [`Tally::step`].
     pub(crate) fn kept_states(&self) -> Vec<Index> {
-        let standings =
-            self.stored.iter().flat_map(|(_, counts)| &counts.groups).map(|group| &group.standing);
+        let Some((_, counts)) = &self.stored else { return Vec::new() };
+        let standings = counts.groups.iter().map(|group| &group.standing);
         standings.filter(|standing| standing.refusal().is_some()).map(|standing| standing.active).collect()
     }
 
@@ -150,48 +193,60 @@ impl Tally {
         self.mirrors.is_empty() && self.is_deleted && self.unmarked.is_none()
     }
 
-    /// Returns the write that is needed at `now`. `timeline` must cover the indexes in all reports.
-    pub(crate) fn step(&mut self, now: Duration, timeline: &Timeline) -> Option<Write> {
+    /// Decides which write is needed at the time `now`, if any, and schedules the next step. The tally
+    /// assumes that the write succeeds unless it is told otherwise. `timeline` must cover the indexes in all
+    /// reports.
+    pub(crate) fn step(&mut self, now: Duration, timeline: &Timeline) -> Option<SummaryWrite> {
         self.stepped = now;
         self.fresh_reports = 0;
+
+        // Start the silence timer of each mirror that has neither applied nor refused the newest edit.
         let edit = timeline.last_change();
-        for Mirror { state, behind_since, is_fresh } in self.mirrors.values_mut() {
+        for TrackedMirror { state, behind_since, is_fresh } in self.mirrors.values_mut() {
             *is_fresh = false;
             let read = state.problem.as_ref().map_or(state.index, |problem| problem.index.max(state.index));
             if read < edit {
                 behind_since.get_or_insert(now);
             }
         }
+
         let summary = self.summary(now).map(|summary| (summary, self.counts(timeline)));
         let write = match &summary {
-            None if !self.mirrors.is_empty() => Write::OnlyCounts(self.counts(timeline)),
+            None if !self.mirrors.is_empty() => SummaryWrite::OnlyCounts(self.counts(timeline)),
             None if self.is_deleted => {
                 self.due = now + RENEWAL_INTERVAL;
                 return None;
             }
-            None => Write::Delete,
-            Some((new, counts)) if summary != self.stored => Write::Put(new.clone(), counts.clone()),
+            None => SummaryWrite::Delete,
+            Some((new, counts)) if summary != self.stored => SummaryWrite::Put(new.clone(), counts.clone()),
             Some(_) if now < self.renewal => {
                 self.due = self.renewal;
                 return None;
             }
-            Some(_) => Write::Renew,
+            Some(_) => SummaryWrite::Renew,
         };
-        (self.stored, self.renewal, self.due) = (summary, now + RENEWAL_INTERVAL, now + RENEWAL_INTERVAL);
-        self.is_deleted = write == Write::Delete;
+
+        self.stored = summary;
+        self.renewal = now + RENEWAL_INTERVAL;
+        self.due = self.renewal;
+        self.is_deleted = write == SummaryWrite::Delete;
         Some(write)
     }
 
-    /// Records that a put or renewal has failed, or has an unknown outcome.
-    pub(crate) fn fail(&mut self, now: Duration) {
-        (self.stored, self.due) = (None, self.due.min(now + RETRY_INTERVAL));
+    /// Records that a write failed or that its outcome is unknown, and schedules a retry that writes the
+    /// whole summary again.
+    pub(crate) fn mark_write_failed(&mut self, now: Duration) {
+        self.stored = None;
+        self.due = self.due.min(now + RETRY_INTERVAL);
     }
 
-    /// Groups all mirrors, also the silent ones, by their active state, their problem and their guard.
+    /// Groups the mirrors by their active settings, their problem, and whether they use a guard. Unlike the
+    /// summary, this includes mirrors that have stopped reporting.
     fn counts(&self, timeline: &Timeline) -> Counts {
-        // One mirror stands for each group. Their indexes differ, because they have read the same state at different times.
-        let mut groups: BTreeMap<_, (u64, &State)> = BTreeMap::new();
-        for Mirror { state, .. } in self.mirrors.values() {
+        // Mirrors that read the same content at different times report different indexes, so group them by
+        // state number instead. Each group stores its size and one representative report.
+        let mut groups: BTreeMap<_, (u64, &MirrorReport)> = BTreeMap::new();
+        for TrackedMirror { state, .. } in self.mirrors.values() {
             let problem = state.problem.as_ref();
             let problem =
                 problem.map(|problem| (timeline.state_number(problem.index), &problem.key, &problem.reason));
@@ -199,9 +254,10 @@ impl Tally {
             let (count, example) = groups.entry(situation).or_insert((0, state));
             *count += 1;
 
-            // States that are older than the timeline end up in one group, so choose the safe index. If the group refuses,
-            // that is the greatest, because a start may go back to it. Otherwise it is the smallest, because a verdict
-            // counts all edits up to it as applied.
+            // All states older than the timeline fall into one group, so choose its representative
+            // conservatively. If the group refuses an edit, take the highest index, because starting replicas
+            // may fall back to it. Otherwise take the lowest, because a verdict counts all edits up to it as
+            // applied.
             let is_safer =
                 if problem.is_some() { state.index > example.index } else { state.index < example.index };
             if is_safer {
@@ -219,34 +275,62 @@ impl Tally {
         Counts { groups: largest.collect(), others }
     }
 
-    /// Sums up the mirrors that are not silent. `None` if there are none.
+    /// Summarizes the mirrors, except those that have not reported on an edit for [`SILENCE_MAX`]. Returns
+    /// `None` if no mirror remains.
     fn summary(&self, now: Duration) -> Option<Summary> {
-        let counts = |mirror: &&Mirror| mirror.behind_since.is_none_or(|since| now < since + SILENCE_MAX);
-        let states = || self.mirrors.values().filter(counts).map(|mirror| &mirror.state);
-        let mut problems: Vec<_> =
-            states().filter_map(|state| Some((state.problem.as_ref()?, state))).collect();
-        problems.sort_by_key(|(problem, state)| (Reverse(problem.index), state.index));
-        let problems = problems.into_iter().take(PROBLEMS_MAX).map(|(problem, state)| MirrorProblem {
-            mirror: state.name.to_string(),
-            active: state.index,
-            problem: problem.clone(),
-        });
-        let mut counts = BTreeMap::new();
-        states().for_each(|state| counts.entry(state.keys.as_ptr()).or_insert((0, &state.keys)).0 += 1);
-        let (mut counts, mut bytes) = (Vec::from_iter(counts.into_values()), 0);
-        counts.sort_by(|a, b| b.cmp(a));
-        let keys = counts.into_iter().map(|(count, keys)| {
-            bytes += keys.len();
-            (count, if bytes <= KEYS_BYTES_MAX { keys.to_vec() } else { Vec::new() })
-        });
+        let is_responsive =
+            |mirror: &&TrackedMirror| mirror.behind_since.is_none_or(|since| now < since + SILENCE_MAX);
+        let reports = || self.mirrors.values().filter(is_responsive).map(|mirror| &mirror.state);
+
+        let oldest_active = reports().map(|report| report.index).min()?;
         Some(Summary {
-            keys: keys.collect(),
-            mirrors: states().count() as u64,
-            index: states().map(|state| state.index).min()?,
-            has_guard: states().all(|state| state.has_guard),
-            problems: problems.collect(),
+            mirrors: reports().count() as u64,
+            index: oldest_active,
+            has_guard: reports().all(|report| report.has_guard),
+            problems: newest_problems(reports()),
+            keys: count_key_reports(reports()),
         })
     }
+}
+
+/// Returns up to [`PROBLEMS_MAX`] problems from `reports`, newest first.
+fn newest_problems<'a>(reports: impl Iterator<Item = &'a MirrorReport>) -> Vec<MirrorProblem> {
+    let mut problems = Vec::new();
+    for report in reports {
+        if let Some(problem) = &report.problem {
+            problems.push((problem, report));
+        }
+    }
+    problems.sort_by_key(|(problem, report)| (Reverse(problem.index), report.index));
+
+    let newest = problems.into_iter().take(PROBLEMS_MAX).map(|(problem, report)| MirrorProblem {
+        mirror: report.name.to_string(),
+        active: report.index,
+        problem: problem.clone(),
+    });
+    newest.collect()
+}
+
+/// Returns each distinct key report with the number of mirrors that sent it, most common first. Once their
+/// total size exceeds [`KEYS_BYTES_MAX`], the remaining reports are replaced by empty ones.
+fn count_key_reports<'a>(reports: impl Iterator<Item = &'a MirrorReport>) -> Vec<(u64, Vec<u8>)> {
+    // Identical key reports share one allocation, so comparing their addresses is enough.
+    let mut by_address = BTreeMap::new();
+    for report in reports {
+        let (count, _) = by_address.entry(report.keys.as_ptr()).or_insert((0, &report.keys));
+        *count += 1;
+    }
+    let mut distinct = Vec::from_iter(by_address.into_values());
+    distinct.sort_by(|a, b| b.cmp(a));
+
+    let mut counted = Vec::new();
+    let mut total_bytes = 0;
+    for (count, keys) in distinct {
+        total_bytes += keys.len();
+        let keys = if total_bytes <= KEYS_BYTES_MAX { keys.to_vec() } else { Vec::new() };
+        counted.push((count, keys));
+    }
+    counted
 }
 
 #[cfg(test)]
@@ -255,10 +339,10 @@ mod tests {
 
     use super::*;
 
-    fn state(connection: u64, index: u64, refused: Option<u64>) -> Option<State> {
+    fn state(connection: u64, index: u64, refused: Option<u64>) -> Option<MirrorReport> {
         let problem =
             refused.map(|index| Problem { key: Key::root(), index: index.into(), reason: "bad".into() });
-        Some(State {
+        Some(MirrorReport {
             name: format!("web-{connection}").into(),
             index: index.into(),
             problem,
@@ -273,7 +357,7 @@ mod tests {
 
     fn put(tally: &mut Tally, seconds: u64, edit: u64) -> Summary {
         match tally.step(Duration::from_secs(seconds), &last_edit(edit)) {
-            Some(Write::Put(summary, _)) => summary,
+            Some(SummaryWrite::Put(summary, _)) => summary,
             other => panic!("{other:?}"),
         }
     }
@@ -282,8 +366,9 @@ mod tests {
     fn a_summary_names_three_mirrors_that_refuse_the_edit() {
         let mut tally = Tally::default();
         tally.report(Duration::ZERO, 0, state(0, 20, None));
-        (1..100)
-            .for_each(|connection| tally.report(Duration::ZERO, connection, state(connection, 10, Some(20))));
+        for connection in 1..100 {
+            tally.report(Duration::ZERO, connection, state(connection, 10, Some(20)));
+        }
         let summary = put(&mut tally, 0, 20);
         assert_eq!((summary.mirrors, summary.index.get()), (100, 10));
         assert_eq!(summary.refusal(20.into()).unwrap().reason, "mirrors web-1, web-2, web-3: bad");
@@ -298,7 +383,7 @@ mod tests {
         tally.report(Duration::ZERO, 3, state(3, 15, Some(20)));
         assert_eq!(put(&mut tally, 100, 20).index.get(), 10);
         assert_eq!(tally.step(Duration::from_secs(101), &last_edit(20)), None);
-        assert_eq!(tally.step(Duration::from_secs(129), &last_edit(20)), Some(Write::Renew));
+        assert_eq!(tally.step(Duration::from_secs(129), &last_edit(20)), Some(SummaryWrite::Renew));
         let summary = put(&mut tally, 130, 20);
         assert_eq!((summary.mirrors, summary.index.get()), (2, 15), "a refusal is no silence");
         tally.report(Duration::ZERO, 1, state(1, 20, None));
@@ -306,12 +391,19 @@ mod tests {
     }
 
     proptest! {
-        /// Mirrors come, report and go while writes fail. After each step whose write succeeds, the store has a summary
-        /// that claims no edit which a mirror lacks, unless that mirror has been silent for long.
+        /// Mirrors connect, report and disconnect at random, and some writes fail. After each successful
+        /// write, the stored summary must not claim an edit that some mirror has yet to apply, unless that
+        /// mirror has been silent for a long time.
         #[test]
         fn the_stored_summary_follows_the_reports(actions in prop::collection::vec((0..8_u8, 0..4_u64), 0..200)) {
-            let (mut tally, mut now, mut edit) = (Tally::default(), Duration::ZERO, 1);
-            let (mut mirrors, mut stored) = (BTreeMap::<u64, (u64, Duration)>::new(), None::<(Summary, Duration)>);
+            let mut tally = Tally::default();
+            let mut now = Duration::ZERO;
+            let mut edit = 1;
+            // The index that each mirror last reported, and when it did so.
+            let mut mirrors = BTreeMap::<u64, (u64, Duration)>::new();
+            // The summary in the simulated store, and when it was last written or renewed.
+            let mut stored: Option<(Summary, Duration)> = None;
+
             for (action, n) in actions {
                 match action {
                     0 | 1 => {
@@ -328,18 +420,20 @@ mod tests {
                 if now < tally.due {
                     continue;
                 }
+
                 let write = tally.step(now, &last_edit(edit));
                 prop_assert!(now < tally.due && tally.due <= now + RENEWAL_INTERVAL);
-                if matches!(write, Some(Write::Put(..) | Write::Renew)) && action % 3 == 1 && n < 2 {
-                    tally.fail(now);
+                if matches!(write, Some(SummaryWrite::Put(..) | SummaryWrite::Renew)) && action % 3 == 1 && n < 2 {
+                    tally.mark_write_failed(now);
                     continue;
                 }
                 match write {
-                    Some(Write::Put(summary, _)) => stored = Some((summary, now)),
-                    Some(Write::Renew) => stored.as_mut().unwrap().1 = now,
-                    Some(Write::Delete | Write::OnlyCounts(_)) => stored = None,
+                    Some(SummaryWrite::Put(summary, _)) => stored = Some((summary, now)),
+                    Some(SummaryWrite::Renew) => stored.as_mut().unwrap().1 = now,
+                    Some(SummaryWrite::Delete | SummaryWrite::OnlyCounts(_)) => stored = None,
                     None => prop_assert!(stored.as_ref().is_none_or(|(_, time)| now < *time + RENEWAL_INTERVAL)),
                 }
+
                 let counted = mirrors.values().filter(|(index, time)| *index == edit || now < *time + SILENCE_MAX);
                 let count = stored.as_ref().map_or(0, |(summary, _)| summary.mirrors as usize);
                 prop_assert!((counted.clone().count()..=mirrors.len()).contains(&count));

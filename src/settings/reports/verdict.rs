@@ -1,4 +1,4 @@
-//! [`Verdict`]: how the replicas have received one edit of their settings.
+//! [`Verdict`]: whether the replicas have applied or refused one edit of their settings.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 
-/// How the replicas that follow one directory have received an edit. If all counts are 0, no replica runs, so nothing
-/// has checked the edit.
+/// Tells the author of an edit how many replicas of one settings directory have applied it, refused it, or
+/// not answered. If all counts are 0, no replica is running, so nothing has checked the edit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Verdict {
     /// Directory of the settings.
@@ -19,7 +19,7 @@ pub(crate) struct Verdict {
     pub(crate) previous: Index,
     /// Number of replicas whose active value includes the edit.
     pub(crate) applied: u64,
-    /// Number of replicas that have read the edit, and keep an earlier value.
+    /// Number of replicas that have read the edit but refuse it, and keep running with an earlier value.
     pub(crate) refusing: u64,
     /// Number of replicas that have not reported on the edit, because they are slow or cannot be reached.
     pub(crate) silent: u64,
@@ -27,19 +27,22 @@ pub(crate) struct Verdict {
     pub(crate) is_final: bool,
     /// The reasons of the replicas that refuse, the most frequent first.
     pub(crate) refusals: Vec<Objection>,
-    /// Index of the newest values that were active, if no replica has applied the edit or the content just before it. Undoing only this
-    /// edit may then restore other bad content.
+    /// The index to revert to in order to restore the last values that a replica applied. It is set only if
+    /// no replica applied this edit or the content just before it, because undoing only this edit may then
+    /// restore content that is also bad.
     pub(crate) last_good: Option<Index>,
-    /// Whether the directory was changed again after this edit. The counts may then refer to the newer content, and a
-    /// revert would undo that change, too.
+    /// Whether the directory was changed again after this edit. The counts may then refer to the newer
+    /// content, and a revert would undo that change, too.
     pub(crate) is_superseded: bool,
     /// Whether a client that verifies its edits should undo this one, because the replicas' guards refuse it.
     pub(crate) take_back: bool,
     /// Keys that the edit has written and that no replica knows, each with the most similar known key.
     pub(crate) unknown: BTreeMap<Key, Option<Key>>,
-    /// Items of lists that come from a replica's file, now that the edit has deleted items in the store.
+    /// List items that the edit deleted from the store, and that a replica now takes from its settings file
+    /// instead.
     pub(crate) from_file: Vec<Key>,
-    /// Keys of the edit that an environment variable overrides, each with the number of those replicas.
+    /// Keys that the edit wrote but that an environment variable overrides, each with the number of replicas
+    /// on which it does.
     pub(crate) overridden: BTreeMap<Key, u64>,
 }
 
@@ -51,7 +54,7 @@ pub(crate) struct Objection {
     pub(crate) reason: String,
     /// Number of replicas that give this reason.
     pub(crate) replicas: u64,
-    /// Whether these replicas were behind before this edit, and it has not written `key`. The edit is then stored, but not
-    /// active until the problem is corrected.
+    /// Whether the problem predates this edit: the replicas were already behind, and the edit did not write
+    /// `key`. The edit is then stored, but does not become active until the older problem is corrected.
     pub(crate) is_older: bool,
 }

@@ -1,4 +1,5 @@
-//! The bytes of marks, copies and counts, which later versions have to read, and their limits.
+//! Pins the stored encodings of marks, copies and counts, because later versions have to read them, and tests
+//! their size limits.
 
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -13,7 +14,8 @@ fn dir() -> Key {
     Key::parse("/a").unwrap()
 }
 
-/// Writes `value`, replaces it by a typo, and asks for a copy of the state in between. Returns the index of that state.
+/// Writes `value`, replaces it by a typo, and asks for a copy of the state in between. Returns the index of
+/// that state.
 fn save_copy_of(store: &Store, value: &str) -> Index {
     let kept = store.set("/a/b", value).unwrap().index();
     let typo = store.set("/a/b", "typo").unwrap().index();

@@ -1,14 +1,20 @@
-//! The memory and the size of the reports of many mirrors.
+//! Tests that the key reports of many mirrors take a bounded amount of memory, and of space in a summary.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::settings::reports::fleet::timeline::Timeline;
-use crate::settings::reports::tally::{KEYS_BYTES_MAX, State, Tally, Write};
+use crate::settings::reports::tally::{KEYS_BYTES_MAX, MirrorReport, SummaryWrite, Tally};
 
+/// Reports `keys` for one mirror. The returned weak reference shows whether the tally keeps this allocation.
 fn report(tally: &mut Tally, connection: u64, keys: &[u8]) -> std::sync::Weak<[u8]> {
-    let state =
-        State { name: "web".into(), index: 1.into(), problem: None, has_guard: false, keys: keys.into() };
+    let state = MirrorReport {
+        name: "web".into(),
+        index: 1.into(),
+        problem: None,
+        has_guard: false,
+        keys: keys.into(),
+    };
     let copy = Arc::downgrade(&state.keys);
     tally.report(Duration::ZERO, connection, Some(state));
     copy
@@ -16,7 +22,7 @@ fn report(tally: &mut Tally, connection: u64, keys: &[u8]) -> std::sync::Weak<[u
 
 fn summed_keys(tally: &mut Tally) -> Vec<(u64, Vec<u8>)> {
     match tally.step(Duration::ZERO, &Timeline::default()) {
-        Some(Write::Put(summary, _)) => summary.keys,
+        Some(SummaryWrite::Put(summary, _)) => summary.keys,
         other => panic!("{other:?}"),
     }
 }
@@ -27,13 +33,22 @@ fn equal_reports_about_keys_are_kept_once_and_only_while_a_mirror_has_them() {
     let copies: Vec<_> =
         (0..10_000).map(|n| report(&mut tally, n, if n < 9_000 { b"old" } else { b"new" })).collect();
     let kept = || copies.iter().filter(|copy| copy.strong_count() > 0).count();
-    (0..10_000).for_each(|n| drop(report(&mut tally, n, b"")));
+    // An empty report means that the keys are unchanged.
+    for connection in 0..10_000 {
+        report(&mut tally, connection, b"");
+    }
     assert_eq!(summed_keys(&mut tally), [(9_000, b"old".to_vec()), (1_000, b"new".to_vec())]);
     assert_eq!(kept(), 2);
 
-    (0..9_000).for_each(|n| drop(report(&mut tally, n, b"new")));
-    assert_eq!((summed_keys(&mut tally), kept()), (vec![(10_000, b"new".to_vec())], 1));
-    (0..10_000).for_each(|n| tally.report(Duration::ZERO, n, None));
+    for connection in 0..9_000 {
+        report(&mut tally, connection, b"new");
+    }
+    assert_eq!(summed_keys(&mut tally), [(10_000, b"new".to_vec())]);
+    assert_eq!(kept(), 1);
+
+    for connection in 0..10_000 {
+        tally.report(Duration::ZERO, connection, None);
+    }
     assert_eq!(kept(), 0);
 }
 

@@ -1,13 +1,18 @@
-//! Starting settings, also while the store contains a value that the replica cannot read.
+//! Starts settings, even if the store currently contains a value that this process cannot read.
 //!
-//! After a typo, the running replicas keep their values, and a replica that starts should get the same ones. But if a new
-//! version of the program cannot read what all others run with, its start has to fail, so that the deploy stops. One rule
-//! covers both cases:
+//! A *replica* is any process that follows the settings. A *state* is the content of their directory between
+//! two edits.
 //!
-//! **A start takes the newest state that it can read, but none before the *floor*:** the newest index that any replica
-//! has applied. If other replicas refuse the current content for the same reason, the floor is the state that they keep.
+//! After a typo, the running replicas keep their values, and a replica that starts should get the same ones.
+//! But if a new version of the program cannot read what all others run with, its start has to fail, so that
+//! the deploy stops. One rule covers both cases:
 //!
-//! `plan` makes that decision. `on_member` and `on_mirror` collect its inputs, and `search` tries the states that it allows.
+//! **A replica starts with the newest state that it can read, but never with one older than the *floor*.**
+//! The floor is the newest index that any replica has applied. As an exception, if other replicas refuse the
+//! current content for the same reason, the floor is the state that those replicas still run with.
+//!
+//! Start reading in `plan`, which lists the states that this rule allows. `on_member` and `on_mirror` collect
+//! the inputs for the plan, and `search` tries its states one by one.
 
 pub(crate) mod on_member;
 #[cfg(feature = "connect")]
@@ -15,7 +20,7 @@ pub(crate) mod on_mirror;
 pub(crate) mod plan;
 pub(crate) mod search;
 
-use super::builder::{Prepared, SettingsBuilder};
+use super::builder::{PreparedSettings, SettingsBuilder};
 use super::directory;
 use super::handle::Live;
 use crate::base::model::ids::Index;
@@ -27,41 +32,47 @@ use crate::settings::Problem;
 use crate::settings::convert::bad_keys::BadKeys;
 use crate::settings::reports::fleet::{self, mark};
 use crate::settings::reports::members;
-use crate::settings::reports::record::{OwnKey, StoredRecord};
+use crate::settings::reports::record::{OwnRecordKey, StoredRecord};
 use crate::store::{Store, Waiter};
-use search::Search;
+use search::StartSearch;
 
 impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// Reads the settings, and follows them from then on.
     ///
-    /// In a cluster, the values are those of a linearizable read. If no leader answers within
-    /// [`Builder::request_timeout`](crate::Builder::request_timeout), they are those that this member has. A mirror
-    /// whose `connect` has waited for one in vain does not wait again.
+    /// In a cluster, this makes a linearizable read, so the values are up to date. If no leader answers
+    /// within [`Builder::request_timeout`](crate::Builder::request_timeout), it uses the local data instead,
+    /// which may be stale. A mirror that has already timed out waiting for a leader in `connect` does not
+    /// wait a second time.
     ///
-    /// If the store contains a bad value, the settings start with the newest earlier values that are good, and
-    /// [`Live::problem`] has the reason. They never start with older values than another replica has applied, unless they
-    /// join replicas that refuse the same key for the same reason. Finding that out can take up to two seconds.
+    /// If the store contains a bad value, the settings start with the most recent good values, and
+    /// [`Live::problem`] returns the reason. They never start with values older than another replica has
+    /// applied, except to match replicas that refuse the same key for the same reason. Waiting for the other
+    /// replicas' reports can take up to two seconds.
     ///
     /// # Errors
     ///
-    /// [`Error::Unreadable`] if the store contains a bad value, and there are no earlier values that may be used.
-    /// [`Error::NotMirrored`] if the store is a mirror without the directory. [`Error::Unavailable`] if a mirror loses its
-    /// member while it asks for earlier values.
+    /// [`Error::Unreadable`] if the store contains a bad value, and there are no earlier values that may be
+    /// used. [`Error::NotMirrored`] if the store is a mirror that does not include the directory.
+    /// [`Error::Unavailable`] if a mirror loses the connection to its member while it asks for earlier
+    /// values.
     pub fn start(self) -> Waiter<Live<T>> {
         Waiter::new(async move {
-            let Prepared { store, dir, reader, has_guard } = self.prepare()?;
+            let PreparedSettings { store, dir, reader, has_guard } = self.prepare()?;
             let has_leader = catch_up(&store).await?;
 
-            let own = OwnKey::reserve(&store, &dir);
+            let own = OwnRecordKey::reserve(&store, &dir);
             let own_record = own.key(&store);
             let cached = cached_states(&store, &dir);
-            let search = Search { store: &store, dir: &dir, reader: &reader, cached, has_leader };
+            let search = StartSearch { store: &store, dir: &dir, reader: &reader, cached, has_leader };
             let first = search.run(&own_record).await?;
 
-            // The new record replaces that of the previous process, whose index must still count for the floor.
-            if let Some(lost) = newer_recorded_index(&store, &own_record, first.snapshot.version.0) {
+            // This process is about to overwrite the record of the previous one. If that process had applied
+            // newer values, save their index in the directory's mark, so that it still limits how far other
+            // replicas may fall back.
+            if let Some(lost) = newer_recorded_index(&store, &own_record, first.snapshot.version.index) {
                 if has_leader {
-                    // If the store takes no writes, the old record stays, too.
+                    // An error can be ignored: if the store accepts no writes, the old record is not
+                    // overwritten either.
                     let _ = mark::raise(&store, &dir, lost).await;
                 } else {
                     drop(mark::submit(&store, &dir, lost));
@@ -75,12 +86,13 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
             } else if let Some(recorded) = recorded {
                 match recorded.await {
                     Ok(_) => {
-                        // While the store has bad values, the records of former members can have the only good ones.
+                        // While the current values are bad, keep the records of former members, because they
+                        // may contain the only good values.
                         members::clean_up_records(&store, &dir, live.problem().is_none());
                         fleet::clean_up_copies(&store, &dir);
                     }
                     Err(error) if matches!(error.root_cause(), Error::Closed) => return Err(error),
-                    // The store is read-only or full.
+                    // The store is read-only or full. The settings work without a record, so carry on.
                     Err(_) => {}
                 }
             }
@@ -88,16 +100,17 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         })
     }
 
-    /// Checks whether this program accepts the current settings, without following them or leaving a report. A deploy
-    /// pipeline can run this with a new version before it replaces any replica.
+    /// Checks whether this program accepts the current settings, without following them or leaving a report.
+    /// A deploy pipeline can run this with a new version before it replaces any replica.
     ///
-    /// Returns the keys that the type cannot read, up to 32, or else the problem that a [check](SettingsBuilder::check)
-    /// finds. If the list is empty, [`start`](SettingsBuilder::start) would take the current values. serde reports only
-    /// the first missing field of a struct, so check again after a correction.
+    /// Returns the keys that the type cannot read, up to 32, or else the problem that a
+    /// [check](SettingsBuilder::check) finds. If the list is empty, [`start`](SettingsBuilder::start) would
+    /// take the current values. serde reports only the first missing field of a struct, so check again after
+    /// a correction.
     ///
     /// # Errors
     ///
-    /// Those of [`Store::latest`], because values that may be out of date would prove nothing.
+    /// Fails if [`Store::latest`] does, because checking values that may be stale would prove nothing.
     ///
     /// ```
     /// #[derive(serde::Deserialize)]
@@ -115,7 +128,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// ```
     pub fn dry_run(self) -> Waiter<Vec<Problem>> {
         Waiter::new(async move {
-            let Prepared { store, dir, reader, .. } = self.prepare()?;
+            let PreparedSettings { store, dir, reader, .. } = self.prepare()?;
             let view = store.latest().await?;
             let content = directory::find(view.root(), &dir);
             let Err(problem) = reader.snapshot(content.clone(), view.index()) else { return Ok(Vec::new()) };
@@ -133,7 +146,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     }
 }
 
-/// Makes a linearizable read. Returns `false` if no leader answers, so that the store's content may be out of date.
+/// Brings the local store up to date with a linearizable read. Returns `false` if no leader answers, in which
+/// case its content may be stale.
 async fn catch_up(store: &Store) -> Result<bool, Error> {
     if store.engine().has_only_old_content() {
         return Ok(false);
@@ -146,20 +160,27 @@ async fn catch_up(store: &Store) -> Result<bool, Error> {
     }
 }
 
-/// Returns the states of `dir` that a mirror remembers, from this process and from its cache file.
+/// Returns the earlier contents of `dir` that a mirror remembers from this process or its cache file, each
+/// with the status that the settings had then. The list is empty if the store is not a mirror.
 #[cfg_attr(not(feature = "connect"), expect(unused_variables, reason = "only a mirror has a cache"))]
 fn cached_states(store: &Store, dir: &Key) -> Vec<(Standing, Node)> {
     #[cfg(feature = "connect")]
     if let Some(mirror) = store.engine().mirror() {
-        let states = mirror.remembered_settings(dir).into_iter();
-        return states
-            .map(|state| (state.standing, state.content.map_or_else(|| directory::empty(dir), |sent| sent.0)))
-            .collect();
+        let mut states = Vec::new();
+        for cached in mirror.remembered_settings(dir) {
+            let content = match cached.content {
+                Some(sent) => sent.0,
+                None => directory::empty(dir),
+            };
+            states.push((cached.standing, content));
+        }
+        return states;
     }
     Vec::new()
 }
 
-/// Returns the index in the record at the key `own_record`, if it is greater than `active`.
+/// Returns the index that this member's previous process had applied, according to the record at the key
+/// `own_record`. Returns `None` unless that index is newer than `active`.
 pub(crate) fn newer_recorded_index(store: &Store, own_record: &str, active: Index) -> Option<Index> {
     let stored = StoredRecord::decode(&store.get(own_record).ok()?)?;
     (stored.record.index > active).then_some(stored.record.index)

@@ -1,4 +1,5 @@
-//! Finds earlier states in a member's own store, for its own start and for the starts of its mirrors.
+//! Looks up earlier settings in a member's own store, for when the member or one of its mirrors starts and
+//! cannot read the current ones.
 
 use super::plan::{Starter, plan};
 use crate::base::model::key::Key;
@@ -9,20 +10,23 @@ use crate::settings::reports::fleet::{Fleet, copies};
 use crate::settings::reports::record::{self, StoredRecord};
 use crate::store::Store;
 
-/// Answers the question of a mirror that cannot read its settings.
+/// Tells a mirror that cannot read its current settings which earlier states it may start with.
 #[cfg(feature = "http")]
 pub(crate) fn plan_for_mirror(store: &Store, question: &FallbackQuestion) -> FallbackPlan {
     read_plan(store, question, Starter::Mirror, None)
 }
 
-/// Reads the reports and the edits, and plans a start. A member passes the key of its `own_record`.
+/// Reads the replicas' reports from the store, and lists the earlier states that a replica may start with. A
+/// starting member passes the key of its record as `own_record`, so that the report of its previous process
+/// is recognized.
 pub(super) fn read_plan(
     store: &Store,
     question: &FallbackQuestion,
     starter: Starter,
     own_record: Option<&str>,
 ) -> FallbackPlan {
-    // Ask this first: a report that is written meanwhile is then either pending here, or in the fleet below.
+    // Check for unwritten mirror reports before reading the stored ones. In the opposite order, a report
+    // written between the two steps would be missed by both.
     #[cfg(feature = "http")]
     let is_pending =
         crate::settings::reports::mirror_reporter::pending_directories(store).contains(&question.directory);
@@ -35,7 +39,8 @@ pub(super) fn read_plan(
     plan
 }
 
-/// Reads as many edits as the reports of `fleet` refer to, and plans a start.
+/// Lists the earlier states that a replica may start with, given the reports in `fleet`. The directory's
+/// edits are read back to the oldest state that a report or the mirror's cache refers to.
 pub(in crate::settings) fn plan_with(
     store: &Store,
     question: &FallbackQuestion,
@@ -48,12 +53,16 @@ pub(in crate::settings) fn plan_with(
     plan(question, starter, fleet, &timeline)
 }
 
-/// Returns the content of a copy or record of `dir`. Returns `None` if that was replaced or deleted meanwhile.
+/// Loads an earlier state of `dir` from a member's record, or from a copy saved for mirrors. Returns `None`
+/// if it has since been replaced or deleted.
 pub(crate) fn load_saved(store: &Store, dir: &Key, saved: &SavedState) -> Option<Node> {
     let Some(name) = &saved.record else {
         return copies::load(&store.view(), dir, saved.index);
     };
     let records = store.get(record::directory_of(dir)).ok()?;
     let record = StoredRecord::decode(records.child(name)?)?.record;
-    (record.index == saved.index && record.has_values()).then(|| record.node(store, dir))
+    if record.index != saved.index || !record.has_values() {
+        return None;
+    }
+    Some(record.node(store, dir))
 }

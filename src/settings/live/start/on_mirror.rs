@@ -1,4 +1,5 @@
-//! Finds earlier states for a mirror. It does not receive the reports of other replicas, so it asks its member.
+//! Looks up earlier settings for a mirror that starts and cannot read the current ones. A mirror does not
+//! receive the reports of other replicas, so it asks the member that it is connected to.
 
 use super::plan::{Starter, plan};
 use crate::base::model::ids::Index;
@@ -15,13 +16,14 @@ use crate::settings::reports::fleet::timeline::Timeline;
 use crate::settings::reports::fleet::{Fleet, Presence, ReplicaGroup};
 use crate::store::Store;
 
-/// Asks the member which states the mirror may start with.
+/// Asks the mirror's member which earlier states of the settings the mirror may start with.
 pub(super) async fn ask_for_plan(
     store: &Store,
     mirror: &MirrorEngine,
     question: &FallbackQuestion,
 ) -> Result<FallbackPlan, Error> {
-    // The reason of a check can have any length, but a request cannot.
+    // Truncate the reasons, because a check can return a message of any length, and the size of a request is
+    // limited.
     let mut question = question.clone();
     let cached = question.cached.iter_mut().filter_map(|standing| standing.problem.as_mut());
     for problem in cached.chain([&mut question.problem]) {
@@ -36,7 +38,8 @@ pub(super) async fn ask_for_plan(
     }
 }
 
-/// Plans a start with the questions that a member of 0.3 answers. They tell only of the replicas that still run.
+/// Computes the fallback plan on the mirror, because its member runs version 0.3 and cannot do so. Such a
+/// member only lists the replicas that are still running, so stopped replicas are not taken into account.
 async fn plan_with_old_member(
     store: &Store,
     mirror: &MirrorEngine,
@@ -49,7 +52,8 @@ async fn plan_with_old_member(
 
     let mut fleet = Fleet::default();
     for MemberState { mirrors, mut state, is_reachable, .. } in rows {
-        // A row of mirrors has their names before the reason, as in "mirror web-7: too many workers".
+        // The member prefixes a reason from mirrors with their names, as in "mirror web-7: too many workers".
+        // Remove the prefix, so that the reason compares equal to this mirror's own.
         if mirrors > 0
             && let Some(problem) = &mut state.problem
             && problem.reason.ends_with(&format!(": {}", own_problem.reason))
@@ -58,9 +62,8 @@ async fn plan_with_old_member(
         }
         let presence = if is_reachable { Presence::Running } else { Presence::Unknown };
         let standing = Standing { active: state.index, problem: state.problem };
-        fleet
-            .groups
-            .push((presence, ReplicaGroup { count: mirrors.max(1), standing, has_guard: state.has_guard }));
+        let group = ReplicaGroup { count: mirrors.max(1), standing, has_guard: state.has_guard };
+        fleet.groups.push((presence, group));
     }
 
     let edits = store.edits(directory).await?;
@@ -69,18 +72,22 @@ async fn plan_with_old_member(
     Ok(plan(question, Starter::Mirror, &fleet, &timeline))
 }
 
-/// Plans a start while no member answers, from the states and the history in the cache.
+/// Lists the earlier states that a mirror may start with while no member answers, using only its cached
+/// settings and history.
 pub(in crate::settings) fn plan_without_member(store: &Store, question: &FallbackQuestion) -> FallbackPlan {
     let timeline = Timeline::read(store, &question.directory, Index::default(), question.problem.index);
     let mut plan = plan(question, Starter::Mirror, &Fleet::default(), &timeline);
-    // The purpose of a cache is that the program starts during an outage as it ran before, even if that was with defaults.
+
+    // During an outage, the program should start as it last ran. So allow a cached state even if the
+    // directory did not exist then, and the program ran with its defaults.
     for candidate in &mut plan.candidates {
         candidate.may_be_missing |= matches!(candidate.source, StateSource::Cache(_));
     }
     plan
 }
 
-/// Asks the member for the content of a copy or record. Returns `None` if the member does not have it any more.
+/// Fetches a saved earlier state of `dir` from the mirror's member. Returns `None` if the member no longer
+/// stores it.
 pub(super) async fn load_saved(
     mirror: &MirrorEngine,
     dir: &Key,

@@ -1,4 +1,4 @@
-//! [`Search`]: finds the values that settings start with, by carrying out a [plan](super::plan).
+//! [`StartSearch`]: finds the values that settings start with, by carrying out a [plan](super::plan).
 
 use std::time::Duration;
 
@@ -17,32 +17,35 @@ use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::live::directory;
 use crate::settings::live::handle::FirstValue;
-use crate::settings::live::reader::{Reader, Snapshot};
+use crate::settings::live::reader::{CheckedValue, Reader};
 use crate::store::Store;
 
 /// Maximum time that a start waits for running replicas to report on the content that it cannot read.
 const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// First pause between two looks at the reports. It doubles, so that many starting mirrors do not flood their member.
+/// The initial delay when polling for the reports of other replicas. It doubles each time, so that many
+/// starting mirrors do not flood their member.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 
 /// Maximum number of times that a failed search is repeated because the directory was edited meanwhile.
 const RETRIES_MAX: usize = 10;
 
-/// The search for the first values of one replica.
-pub(in crate::settings) struct Search<'a, T> {
+/// Searches for the values that a replica starts with: the current ones if they are good, and otherwise
+/// earlier ones.
+pub(in crate::settings) struct StartSearch<'a, T> {
     pub(in crate::settings) store: &'a Store,
     pub(in crate::settings) dir: &'a Key,
     pub(in crate::settings) reader: &'a Reader<T>,
-    /// The states in a mirror's cache, each with its content.
+    /// The earlier settings in a mirror's cache, as pairs of status and directory content. Empty on a member.
     pub(in crate::settings) cached: Vec<(Standing, Node)>,
-    /// Whether a leader has confirmed that the store's content is current. Otherwise no report can arrive.
+    /// Whether a leader has confirmed that the store's content is current. Without a leader, replicas cannot
+    /// write reports, so the search does not wait for any.
     pub(in crate::settings) has_leader: bool,
 }
 
-impl<T> Search<'_, T> {
-    /// Returns the current values, or else the newest earlier ones that the replica may start with. `own_record` is the key
-    /// of the record that a member is going to write.
+impl<T> StartSearch<'_, T> {
+    /// Returns the current values, or else the newest earlier ones that the replica may start with.
+    /// `own_record` is the key of the record that a member is going to write.
     pub(super) async fn run(&self, own_record: &str) -> Result<FirstValue<T>, Error> {
         let deadline = Clock::deadline(REPORT_WAIT_MAX);
         let mut pause = FIRST_PAUSE;
@@ -54,8 +57,9 @@ impl<T> Search<'_, T> {
                 Err(problem) => problem,
             };
 
-            // Right after an edit, the other replicas may be about to report that they have applied it, or that they
-            // refuse it, too. The first forbids going back, and the second allows it.
+            // Right after an edit, the other replicas' reports may still be on their way, so wait for them.
+            // If they applied the edit, this replica must not fall back to older values. If they refuse it
+            // too, it may.
             let plan = self.plan(&self.question(problem.clone()), own_record).await?;
             let time_left = Clock::until(deadline);
             if plan.awaits_reports && self.has_leader && !time_left.is_zero() {
@@ -67,9 +71,11 @@ impl<T> Search<'_, T> {
             if let Some(snapshot) = self.first_readable(&plan).await? {
                 return Ok(FirstValue { snapshot, problem: Some(problem), content, index });
             }
-            // An edit that has arrived meanwhile may be the repair, and may have raised the floor beyond `index`.
+
+            // If the directory was edited during the search, try again. That edit may have repaired the
+            // content, and once other replicas have applied it, all the earlier states are ruled out.
             if self.current_content().0 == content || retries == RETRIES_MAX {
-                return Err(failure(problem, plan.floor));
+                return Err(start_error(problem, plan.floor));
             }
             retries += 1;
         }
@@ -85,13 +91,14 @@ impl<T> Search<'_, T> {
         FallbackQuestion { directory: self.dir.clone(), problem, cached }
     }
 
+    /// Determines which earlier states this replica may start with. A mirror asks its member if it can.
     async fn plan(&self, question: &FallbackQuestion, own_record: &str) -> Result<FallbackPlan, Error> {
         #[cfg(feature = "connect")]
         if let Some(mirror) = self.store.engine().mirror() {
             if self.has_leader {
                 return on_mirror::ask_for_plan(self.store, mirror, question).await;
             }
-            // A member without a leader still knows more than the cache.
+            // Even without a leader, the member knows more than the mirror's cache does, so try it first.
             if self.store.engine().reaches_edits()
                 && let Ok(plan) = on_mirror::ask_for_plan(self.store, mirror, question).await
             {
@@ -106,12 +113,13 @@ impl<T> Search<'_, T> {
     pub(in crate::settings) async fn first_readable(
         &self,
         plan: &FallbackPlan,
-    ) -> Result<Option<Snapshot<T>>, Error> {
+    ) -> Result<Option<CheckedValue<T>>, Error> {
         for candidate in &plan.candidates {
             let content = match self.load(candidate).await {
                 Ok(Some(content)) => content,
                 Err(error) if self.has_leader => return Err(error),
-                // During an outage, a later candidate may be in the cache.
+                // Without a leader, an error does not end the search, because a later candidate may be in the
+                // local cache.
                 Ok(None) | Err(_) => continue,
             };
             if directory::is_missing(&content) && !candidate.may_be_missing {
@@ -124,7 +132,7 @@ impl<T> Search<'_, T> {
         Ok(None)
     }
 
-    /// Returns the content of a candidate, or `None` if its source no longer has it.
+    /// Loads the directory content for `candidate`. Returns `None` if its source no longer stores it.
     async fn load(&self, candidate: &Candidate) -> Result<Option<Node>, Error> {
         match &candidate.source {
             StateSource::History => match self.store.node_at(self.dir, candidate.index).await {
@@ -146,8 +154,8 @@ impl<T> Search<'_, T> {
     }
 }
 
-/// Returns the error of a start that has found no values.
-fn failure(Problem { key, mut reason, .. }: Problem, floor: Option<Index>) -> Error {
+/// Builds the error for a replica that can use neither the current settings nor any earlier ones.
+fn start_error(Problem { key, mut reason, .. }: Problem, floor: Option<Index>) -> Error {
     if let Some(floor) = floor {
         reason += &format!(
             "; a replica has already used the settings of index {floor}, so this one must not start with older values"

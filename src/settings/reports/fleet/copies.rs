@@ -1,10 +1,11 @@
-//! Copies of the states that mirrors keep while they refuse an edit.
+//! Saved copies of the last good settings, which mirrors keep running with while they refuse a bad edit.
 //!
-//! A typo can stay in the store for longer than the edit log reaches back. Members then start from their records, but
-//! mirrors write none. So when mirrors refuse an edit, their member saves the state that they keep. It takes the content
-//! from its own edit log and never from a report, because a user who may only read can send reports.
+//! A typo can stay in the store for so long that the edit log no longer contains the good values. A member
+//! can then restart from the values in its own record, but mirrors write no records. So when mirrors refuse
+//! an edit, their member saves a copy of the state that they still run with. It takes the content from its
+//! own edit log and never from a mirror's report, because even a read-only user can send reports.
 //!
-//! A copy contains secrets, as the edit log does. It is deleted when no start needs it any more.
+//! Like the edit log, a copy contains secrets. It is deleted once no replica needs it in order to start.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,21 +21,23 @@ use crate::store::{Store, View};
 #[cfg(feature = "http")]
 use {super::timeline::Timeline, crate::error::Error};
 
-/// Directory of all copies.
+/// The directory in the store that holds all saved copies of earlier settings.
 const COPIES: &str = "/_spinney/copies";
 
-/// Version of the encoding, and its first byte. The [`Period`] and the [`Entries`] follow.
+/// The first byte of an encoded copy, which identifies its format. The [`Period`] and the [`Entries`] follow.
 const FORMAT: u8 = 1;
 
-/// Maximum number of copies of one directory. During a deploy, each version of a program can keep another state.
+/// The maximum number of saved copies per directory. Several can be needed during a deploy, when each version
+/// of the program may be running with a different earlier state.
 #[cfg(feature = "http")]
 const COPIES_PER_DIRECTORY_MAX: usize = 3;
 
-/// Maximum size of the copies of all directories: as much as the edit log has by default.
+/// The maximum total size of the copies of all directories. It equals the default size limit of the edit log.
 #[cfg(feature = "http")]
 const TOTAL_BYTES_MAX: usize = 32 << 20;
 
-/// Files with their values, and directories. The list is empty if the directory of the settings did not exist.
+/// The content of a copy: files with their values, and directories with `None`. The list is empty if the
+/// settings directory did not exist.
 type Entries = Vec<(Key, Option<Value>)>;
 
 /// The range of indexes in which the directory had the content of a copy. Both ends are included.
@@ -50,9 +53,14 @@ impl Period {
     }
 }
 
-/// Lists the copies of `dir`.
+/// Lists the saved copies of `dir`. Each is identified by the range of indexes in which its content was
+/// current.
 pub(crate) fn list(view: &View, dir: &Key) -> Vec<Period> {
-    let period = |node: &Node| Some(codec::decode_prefix(node.value().strip_prefix(&[FORMAT])?).ok()?.0);
+    let period = |node: &Node| {
+        let encoded = node.value().strip_prefix(&[FORMAT])?;
+        let (period, _length) = codec::decode_prefix(encoded).ok()?;
+        Some(period)
+    };
     view.list(directory_of(dir)).unwrap_or_default().iter().filter_map(period).collect()
 }
 
@@ -63,8 +71,8 @@ pub(crate) fn load(view: &View, dir: &Key, until: Index) -> Option<Node> {
     Some(if entries.is_empty() { directory::empty(dir) } else { directory::build(dir, entries, until) })
 }
 
-/// Saves the state that `dir` had at the index `kept`. Does nothing if that state is saved already, if the store no longer
-/// knows it, or if the copy would exceed a limit.
+/// Saves the state that `dir` had at the index `kept`. Does nothing if that state is saved already, if the
+/// store no longer knows it, or if the copy would exceed a limit.
 #[cfg(feature = "http")]
 pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -> Result<(), Error> {
     let config = store.engine().config();
@@ -72,15 +80,17 @@ pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -
     if let Some(copy) = existing.iter().find(|copy| copy.contains(kept)) {
         return cancel_expiry(store, &key_of(dir, copy.until));
     }
-    // An operator who switches the edit log off may do so to keep replaced secrets off the disk.
+
+    // Save no copy if the edit log is disabled, because the operator may have disabled it to keep old secrets
+    // off the disk.
     if existing.len() >= COPIES_PER_DIRECTORY_MAX || config.edits.edits == 0 {
         return Ok(());
     }
 
     let from = match timeline.state_number(kept) {
-        // The state is older than all that the edits can restore.
+        // The state is too old to be restored from the known edits.
         0 => return Ok(()),
-        // It is the oldest known state, and may have begun long before the timeline.
+        // This is the oldest known state, which may have begun long before the first known edit.
         1 => timeline.last_earlier_write,
         _ => timeline.start_of_state(kept),
     };
@@ -96,6 +106,7 @@ pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -
     if bytes > config.value_bytes || total + bytes > TOTAL_BYTES_MAX || store.get(&key).is_ok() {
         return Ok(());
     }
+
     match store.put(key).value(codec::encode(&copy)).if_absent().send() {
         // Another member has saved the same state for its own mirrors.
         Err(Error::KeyExists { .. }) => Ok(()),
@@ -113,11 +124,13 @@ fn cancel_expiry(store: &Store, key: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Gets rid of the copy whose period ends at `until`, without waiting for the writes.
+/// Deletes the copy of `dir` whose period ends at `until`, or gives it a TTL if it could not be recreated.
+/// Does not wait for the writes.
 pub(crate) fn discard(store: &Store, dir: &Key, until: Index) {
     let key = key_of(dir, until);
-    // The mirrors that keep this state may only be reconnecting. If the edit log has dropped the state, it could not be
-    // saved again, so give them time to return.
+
+    // The copy may look unused only because its mirrors are reconnecting. If the edit log has dropped the
+    // state, the copy could not be saved again, so let it expire later to give them time to return.
     let is_irreplaceable = until < store.engine().state().edits().oldest();
     if is_irreplaceable {
         if store.get(&key).is_ok_and(|copy| copy.deadline().is_none()) {
@@ -127,7 +140,7 @@ pub(crate) fn discard(store: &Store, dir: &Key, until: Index) {
     }
 
     drop(store.remove(key).submit());
-    // This fails while the directory contains other copies.
+    // Remove the parent directory too. This fails harmlessly if it still contains other copies.
     drop(store.remove(directory_of(dir)).dir().submit());
 }
 

@@ -1,7 +1,8 @@
-//! [`Counts`]: how many mirrors of one member are in which situation.
+//! [`Counts`]: how many of a member's mirrors run with which settings, and how many refuse an edit.
 //!
-//! A [`Summary`] tells only the oldest active value and a few problems, and its format must stay readable for 0.3. So the
-//! member writes the counts to a second key, in the same transaction.
+//! A [`Summary`] contains only the oldest active index and a few problems. It cannot be extended, because
+//! version 0.3 must still be able to read it. So the member writes the counts to a second key, in the same
+//! transaction.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,10 +14,11 @@ use crate::base::node::Node;
 use crate::settings::reports::summary::{MirrorProblem, Summary};
 use crate::store::View;
 
-/// Version of the encoding, and its first byte. Smaller numbers belong to the other kinds of values in the same directory.
+/// The first byte of encoded counts, which identifies their format. Smaller numbers are taken by the other
+/// kinds of reports in the same directory.
 const FORMAT: u8 = 6;
 
-/// End of the key, after the key of the summary.
+/// Appending this to the key of a summary gives the key of its counts.
 const KEY_SUFFIX: &str = "-counts";
 
 /// The mirrors of one member that follow one directory, grouped by active state, problem and guard.
@@ -24,7 +26,7 @@ const KEY_SUFFIX: &str = "-counts";
 pub(in crate::settings) struct Counts {
     /// The largest groups, largest first.
     pub(in crate::settings) groups: Vec<ReplicaGroup>,
-    /// Number of the mirrors that are in none of these groups.
+    /// The number of mirrors whose groups were left out of `groups` to limit its size.
     pub(in crate::settings) others: u64,
 }
 
@@ -34,7 +36,8 @@ impl Counts {
         format!("{summary_key}{KEY_SUFFIX}")
     }
 
-    /// Encodes the counts. The smallest groups become `others` until the result fits into `bytes_max`.
+    /// Encodes the counts. While the result would exceed `bytes_max`, the smallest group is dropped, and its
+    /// mirrors are added to `others`.
     #[cfg(feature = "http")]
     pub(in crate::settings) fn encode(mut self, bytes_max: usize) -> Vec<u8> {
         while codec::encoded_len(&(FORMAT, &self)) > bytes_max
@@ -48,15 +51,19 @@ impl Counts {
     /// Returns the counts that were written together with `summary`.
     pub(super) fn read(view: &View, summary: &Node) -> Option<Self> {
         let node = view.get(Self::key(summary.key())).ok()?;
-        // After a rollback to 0.3, a member writes new summaries while its last counts have not expired yet.
+        // Counts that are older than the summary are stale. This happens after a rollback to version 0.3,
+        // which writes summaries but no counts.
         if node.modified() < summary.modified() {
             return None;
         }
         Self::decode(&node)
     }
 
-    /// Returns the counts in `node` with their member, if they have no summary. A summary leaves out mirrors that have long
-    /// been silent, and is deleted if all are. A verdict still has to name those mirrors.
+    /// If `node` holds counts whose summary does not exist, returns the member that wrote them and the
+    /// counts.
+    ///
+    /// A member deletes its summary when all its mirrors have stopped reporting for a long time. It keeps the
+    /// counts, so that the author of an edit can still be told that those mirrors did not answer.
     pub(super) fn without_summary(view: &View, node: &Node) -> Option<(MemberId, Self)> {
         let summary_key = node.key().strip_suffix(KEY_SUFFIX)?;
         if view.get(summary_key).is_ok() {
@@ -69,7 +76,8 @@ impl Counts {
         codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()
     }
 
-    /// Returns as much as a summary tells, for a member that writes no counts.
+    /// Approximates the counts from a summary, for a member that writes no counts, such as one of version
+    /// 0.3.
     pub(super) fn estimate(summary: &Summary) -> Self {
         let has_guard = summary.has_guard;
         if summary.problems.is_empty() {

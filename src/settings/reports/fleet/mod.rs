@@ -1,7 +1,8 @@
 //! [`Fleet`]: what the store knows about all replicas that use the settings in one directory.
 //!
-//! A *replica* is a process that follows settings: a single store, a member or a mirror. Replicas tell each other how far
-//! they are through ordinary keys, which HTTP clients cannot reach and which earlier versions skip:
+//! A *replica* is a process that follows settings: a single store, a member or a mirror. The *fleet* of a
+//! directory consists of all its replicas. They tell each other which edits they have applied through
+//! ordinary keys, which HTTP clients cannot reach and which earlier versions skip:
 //!
 //! ```text
 //!   /_spinney/settings/DIR/MEMBER                  `record`: a member's active values and its problem
@@ -10,8 +11,11 @@
 //!   /_spinney/applied/DIR                          `mark`: the newest edit that was applied; it outlasts the replicas
 //!   /_spinney/copies/DIR/INDEX                     `copies` of the states that mirrors keep during a bad edit
 //! ```
-//! Two decisions are made from these keys: with which state a replica may start (`start::plan`), and how the replicas have
-//! received an edit (`judge`). docs/design/settings.md gives the reasons.
+//!
+//! Start reading at [`Fleet::read`], which collects these keys. [`timeline`] relates the indexes in them to
+//! the directory's edits. The result decides which earlier values a replica may start with
+//! (`live::start::plan`), and whether the replicas have accepted an edit (`reports::judge`).
+//! docs/design/settings.md gives the reasons.
 
 pub(crate) mod copies;
 pub(crate) mod counts;
@@ -32,18 +36,22 @@ use counts::Counts;
 /// The reports of all replicas about one directory, at one moment.
 #[derive(Debug, Default)]
 pub(crate) struct Fleet {
+    /// The index of the newest edit recorded as applied. It persists after the replicas have stopped.
     pub(crate) mark: Option<Index>,
-    /// Whether the store has reached its limit of marks, so that mirrors may have run without leaving one.
+    /// Whether the store has no room for more marks. If so, a missing `mark` does not prove that no mirror
+    /// has ever used the directory.
     pub(crate) are_marks_full: bool,
     pub(crate) groups: Vec<(Presence, ReplicaGroup)>,
-    /// The earlier states in copies and records. Copies come first, because a record leaves some values out.
+    /// The earlier states of the directory that can be loaded from saved copies and from members' records.
+    /// Copies come first, because records omit values that may be secret.
     pub(crate) saved: Vec<SavedState>,
-    /// Whether it is unknown for some mirrors what they have applied and whether they have a guard. That is the case if
-    /// their member runs 0.3, or if they form too many groups.
+    /// True if, for some mirrors, it is unknown which edit they have applied and whether they use a guard.
+    /// This happens if their member runs version 0.3, or if they form more groups than it can report.
     pub(crate) is_inexact: bool,
 }
 
-/// One member, or all mirrors of a member that are in the same situation.
+/// Replicas with the same active settings, problem and use of a guard: either one member, or several mirrors
+/// of one member.
 // The order of the fields is part of the format of `Counts`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReplicaGroup {
@@ -52,23 +60,25 @@ pub(crate) struct ReplicaGroup {
     pub(crate) has_guard: bool,
 }
 
-/// Whether the replicas that have made a report are still there.
+/// Whether the replicas behind a stored report are still running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Presence {
-    /// They run, and will report on each edit.
+    /// The replicas are running, and will report on each edit.
     Running,
-    /// They may run, but no report can be expected from them, for example because their member is not reachable.
+    /// The replicas may be running, but no report can be expected from them, for example because their member
+    /// is unreachable.
     Unknown,
-    /// They have dropped the settings, or their member has left the cluster.
+    /// The replicas no longer follow the settings, or their member has left the cluster.
     Stopped,
     /// The report is from the previous process of the replica that is starting now.
     Predecessor,
 }
 
 impl Fleet {
-    /// Reads the reports about `dir`. A member that is starting its settings passes the key of its `own_record`.
+    /// Reads all replicas' reports about `dir`. A member that is starting its settings passes the key of its
+    /// record as `own_record`, so that the record is attributed to its previous process.
     pub(crate) fn read(store: &Store, dir: &Key, own_record: Option<&str>) -> Self {
-        let of_member = |member| match members::name_of(store, member) {
+        let of_member = |member| match members::name_and_reachability(store, member) {
             Some((_, true)) => Presence::Running,
             Some((_, false)) => Presence::Unknown,
             None => Presence::Stopped,
@@ -85,8 +95,8 @@ impl Fleet {
         Self::from_view(&store.view(), dir, of_record, of_member)
     }
 
-    /// Reads the reports about `dir` in `view`. The functions tell the presence of the replica that has written a record,
-    /// and of the member that has written a summary.
+    /// Reads the reports about `dir` in `view`. The caller decides who is still running: `of_record` is asked
+    /// about each member's own record, and `of_member` about each member that reports for its mirrors.
     pub(crate) fn from_view(
         view: &View,
         dir: &Key,
@@ -109,7 +119,8 @@ impl Fleet {
             }
         }
 
-        // A member of 0.3 passes on any index that a mirror reports, also one that does not exist yet.
+        // Ignore reports that claim a future index. A member of version 0.3 stores whatever index a mirror
+        // reports, without validating it.
         fleet.groups.retain(|(_, group)| group.standing.active <= view.index());
         fleet
     }
@@ -128,7 +139,8 @@ impl Fleet {
         self.groups.extend(groups.into_iter().map(|group| (presence, group)));
 
         if others > 0 {
-            // All that is known about these mirrors is that none is behind the summary's index.
+            // The counts give no details for the remaining mirrors. All that is known is that they have
+            // reached at least the summary's index.
             let standing = Standing { active: summary.index, problem: None };
             let presence = if presence == Presence::Running { Presence::Unknown } else { presence };
             self.groups.push((presence, ReplicaGroup { count: others, standing, has_guard: false }));
@@ -150,11 +162,13 @@ impl Fleet {
         self.groups_that_are(&[Presence::Running]).any(|group| !group.standing.has_read(index))
     }
 
-    /// Deletes the copies that no start needs any more, without waiting. If that fails, the next report tries again.
+    /// Deletes the saved copies of `dir` that newer applied values have superseded and that no running
+    /// replica uses. Does not wait for the writes. A failed deletion is retried after the next report.
     pub(crate) fn delete_unused_copies(&self, store: &Store, dir: &Key) {
         let floor = self.applied_indexes().max().unwrap_or_default();
         for copy in copies::list(&store.view(), dir) {
-            // The record of a dead member stays for ever, and must not keep old secrets on disk for as long.
+            // Consider only running replicas. A dead member's record stays forever, and would otherwise keep
+            // the old secrets in the copy on disk forever too.
             let mut groups = self.groups_that_are(&[Presence::Running]);
             let is_kept = groups.any(|group| copy.contains(group.standing.active));
             if floor > copy.until && !is_kept {
@@ -164,7 +178,8 @@ impl Fleet {
     }
 }
 
-/// Deletes the copies of `dir` that no start needs any more. Call this after a report was written.
+/// Deletes the saved copies of `dir` that no replica needs in order to start. Call this after writing a
+/// report, which may have made a copy obsolete.
 pub(crate) fn clean_up_copies(store: &Store, dir: &Key) {
     if !copies::list(&store.view(), dir).is_empty() {
         Fleet::read(store, dir, None).delete_unused_copies(store, dir);

@@ -1,7 +1,8 @@
 //! [`Timeline`]: the edits of one directory, as far as the store still knows them.
 //!
-//! Between two edits, a directory is in one *state*. Replicas report the index of the whole store at which they have read
-//! it, so two replicas in the same state usually report different indexes. The timeline tells which state an index means.
+//! Between two edits, a directory is in one *state*. Replicas report the index of the whole store at which
+//! they have read it, so two replicas in the same state usually report different indexes. The timeline tells
+//! which state an index means.
 //!
 //! ```text
 //!   index    … 10 … 14 │ 15 16 │ 17 … 30 │ 31 │ 32 …
@@ -24,8 +25,8 @@ use crate::store::Store;
 pub(crate) struct Timeline {
     /// All edits after this index are known. Earlier ones were dropped by the store, or were not asked for.
     pub(crate) known_since: Index,
-    /// The last write before the known edits, taken from the modification indexes of the nodes. A deletion leaves no node
-    /// behind, so there may have been one between this write and `known_since`.
+    /// The index of the last write before the known edits, inferred from the nodes' modification indexes.
+    /// Deletions leave no node behind, so a key may have been deleted between this index and `known_since`.
     pub(crate) last_earlier_write: Index,
     /// The edits, oldest first.
     pub(crate) edits: Vec<DirectoryEdit>,
@@ -49,9 +50,11 @@ impl DirectoryEdit {
 }
 
 impl Timeline {
-    /// Reads the edits of `dir` up to the index `until`, back to the one that has led to the state at the index `from`.
+    /// Reads the edits of `dir` up to the index `until`. It goes back far enough to include the last edit at
+    /// or before the index `from`, if the store still knows that edit.
     pub(crate) fn read(store: &Store, dir: &Key, from: Index, until: Index) -> Self {
-        // A write reaches the tree first. This call waits until the edit log has it, too.
+        // A write becomes visible in the tree before it reaches the edit log. This call waits for the log to
+        // catch up.
         store.view_with_history(Index::new(u64::MAX));
 
         // Writes wait while the log is locked, so take no more edits than are needed.
@@ -73,8 +76,9 @@ impl Timeline {
         Self::with_edits(store, dir, logged, logged_since, until)
     }
 
-    /// Combines the `logged` edits of `dir`, which are complete after the index `logged_since`, with the watch history of
-    /// `store`. The history adds the keys with a TTL, and stands in for the edit log if that is switched off.
+    /// Builds a timeline from two sources: `logged`, which lists all edits of `dir` in the edit log after the
+    /// index `logged_since`, and the watch history of `store`. The history supplies changes to keys with a
+    /// TTL, which the edit log omits, and is the only source if the edit log is disabled.
     pub(crate) fn with_edits(
         store: &Store,
         dir: &Key,
@@ -89,15 +93,19 @@ impl Timeline {
             known_since < change.index() && change.index() <= until && filter.matches(change)
         };
 
-        // Each change comes with the index of its edit, if the log tells that.
-        let from_history = history.changes.into_iter().map(|effect| (effect.change, None));
-        let from_log = logged
-            .into_iter()
-            .flat_map(|edit| edit.changes.into_iter().map(move |change| (change, Some(edit.index))));
+        // Merge both sources by index. The edit log goes second and overwrites duplicates, because only it
+        // knows which edit a change belongs to.
         let mut changes = BTreeMap::new();
-        for (change, edit) in from_history.chain(from_log) {
-            if is_wanted(&change) {
-                changes.insert(change.index(), (change, edit));
+        for effect in history.changes {
+            if is_wanted(&effect.change) {
+                changes.insert(effect.change.index(), (effect.change, None));
+            }
+        }
+        for edit in logged {
+            for change in edit.changes {
+                if is_wanted(&change) {
+                    changes.insert(change.index(), (change, Some(edit.index)));
+                }
             }
         }
         let edits = group_into_edits(&Vec::from_iter(changes.into_values()));
@@ -111,8 +119,9 @@ impl Timeline {
         self.edits.last().map_or(self.last_earlier_write, |edit| edit.index)
     }
 
-    /// Returns a number for the state at `index`, so that indexes can be compared by their states. All states that are
-    /// older than the first known one have the number 0.
+    /// Numbers the directory's states in order, and returns the number of the state at `index`. Two indexes
+    /// get the same number if no edit lies between them. The oldest known state is 1, and all states before
+    /// it are 0.
     pub(crate) fn state_number(&self, index: Index) -> usize {
         if index < self.last_earlier_write { 0 } else { 1 + self.edits_until(index) }
     }
@@ -125,8 +134,8 @@ impl Timeline {
         }
     }
 
-    /// Returns the last index at which the directory was certainly in the same state as at `index`. Returns `None` if it
-    /// still is in that state.
+    /// Returns the last index at which the directory was certainly in the same state as at `index`. Returns
+    /// `None` if it still is in that state.
     pub(crate) fn end_of_state(&self, index: Index) -> Option<Index> {
         if index < self.known_since {
             return Some(index);
@@ -139,6 +148,7 @@ impl Timeline {
         self.edits.get(self.edits_until(index))
     }
 
+    /// Counts the known edits at or before `index`.
     fn edits_until(&self, index: Index) -> usize {
         self.edits.partition_point(|edit| edit.index <= index)
     }
@@ -149,22 +159,29 @@ fn filter_for(dir: &Key) -> Filter {
     Filter { key: dir.clone(), recursive: true, hidden: false }
 }
 
-/// Returns the index after which `history` contains all transactions as a whole. The history drops single changes, so its
-/// oldest transaction may lack its beginning.
+/// Returns the index after which `history` contains only complete transactions. The history evicts changes
+/// one at a time, so the beginning of its oldest transaction may be missing.
 fn complete_since(history: &Recorded) -> Index {
     if history.first.get() <= 1 {
         return Index::default();
     }
-    let oldest = history.changes.chunk_by(|one, next| one.change.time == next.change.time).next();
-    oldest.and_then(<[_]>::last).map_or(history.last, |effect| effect.change.index())
+
+    // Skip the oldest transaction, whose changes all carry the same timestamp.
+    let mut transactions = history.changes.chunk_by(|one, next| one.change.time == next.change.time);
+    match transactions.next() {
+        Some([.., last]) => last.change.index(),
+        _ => history.last,
+    }
 }
 
-/// Groups changes by their transaction. Each comes with the index of its edit, if the edit log contains it.
+/// Groups changes into one edit per transaction. Each change is paired with the index of its edit, or with
+/// `None` if the edit log does not contain it.
 fn group_into_edits(changes: &[(Arc<Change>, Option<Index>)]) -> Vec<DirectoryEdit> {
     let groups = changes.chunk_by(|(one, one_edit), (next, next_edit)| match (one_edit, next_edit) {
         (Some(one_edit), Some(next_edit)) => one_edit == next_edit,
-        // The watch history does not tell where a transaction ends, but all its changes have the same time. This can
-        // join two writes of the same millisecond. It never splits a transaction, which would invent a state.
+        // The watch history does not record where a transaction ends, so group by timestamp. This may merge
+        // two writes from the same millisecond, but it never splits a transaction, which would produce a
+        // state that never existed.
         _ => one.time == next.time,
     });
     let to_edit = |group: &[(Arc<Change>, Option<Index>)]| {
@@ -175,11 +192,13 @@ fn group_into_edits(changes: &[(Arc<Change>, Option<Index>)]) -> Vec<DirectoryEd
     groups.map(to_edit).collect()
 }
 
-/// Returns the newest write up to `index` among the `current` nodes and those that the later `edits` have replaced.
+/// Returns the index of the directory's last write at or before `index`. It looks at the modification indexes
+/// of the `current` nodes, and of the old nodes that `edits` replaced.
 fn last_write_until(index: Index, current: Option<&Node>, edits: &[DirectoryEdit]) -> Index {
     let current = current.into_iter().flat_map(|top| std::iter::once(top).chain(top.descendants()));
     let replaced = edits.iter().flat_map(|edit| &edit.changes).filter_map(|change| change.prev_node.as_ref());
-    // The renewal of a TTL modifies a node, too, although it changes no content.
+    // Ignore nodes with a TTL, because renewing a TTL updates the modification index without changing any
+    // content.
     let permanent = current.chain(replaced).filter(|node| node.deadline().is_none());
     permanent.map(Node::modified).filter(|modified| *modified <= index).max().unwrap_or_default()
 }

@@ -1,4 +1,5 @@
-//! The edits that people make, and invariants 7 to 9.
+//! Simulates the edits that operators make, and checks the resulting verdicts and guard decisions (invariants
+//! 7 to 9 in the parent module).
 
 use super::programs::{HOST_OF_THE_FILE, Version};
 use super::world::{Process, REPLICAS, SERVERS, World, dir};
@@ -14,10 +15,11 @@ use crate::store::Transaction;
 type Edit = Vec<(&'static str, Option<String>)>;
 
 impl World<'_> {
+    /// Picks a random edit. It may be valid for all versions of the program, for some, or for none.
     fn any_edit(&mut self) -> Edit {
         let set = |path, value: &str| (path, Some(value.to_owned()));
         let database = set("database", &format!("db-{}", self.states.len()));
-        let mut edit = match self.below(16) {
+        let mut edit = match self.random_below(16) {
             0 | 1 => vec![set("pool", "20")],
             2 => vec![set("pool", "80")],
             3 => vec![set("pool", "2O")],
@@ -32,19 +34,26 @@ impl World<'_> {
             14 => vec![set("pool", "2O"), set("workers", "many")],
             _ => Vec::new(),
         };
+
+        // Deleting a key that does not exist would make the transaction fail.
         edit.retain(|(path, value)| value.is_some() || self.content().descendant(path).is_some());
         if edit.is_empty() { vec![database] } else { edit }
     }
 
     fn transaction(&self, edit: &Edit) -> Transaction<'_> {
-        edit.iter().fold(self.store.txn(), |transaction, (path, value)| match value {
-            Some(value) => transaction.set(format!("/app/{path}"), value),
-            None => transaction.delete(format!("/app/{path}")),
-        })
+        let mut transaction = self.store.txn();
+        for (path, value) in edit {
+            transaction = match value {
+                Some(value) => transaction.set(format!("/app/{path}"), value),
+                None => transaction.delete(format!("/app/{path}")),
+            };
+        }
+        transaction
     }
 
     fn write(&mut self, edit: &Edit) -> Index {
-        // Without an edit log, only their times tell two edits apart.
+        // Without an edit log, edits are told apart only by their timestamps, so wait for the clock to
+        // advance.
         let before = self.store.now();
         while !self.has_edit_log && self.store.now() == before {
             std::thread::yield_now();
@@ -59,7 +68,8 @@ impl World<'_> {
         self.note(format!("state {}: {cause}", self.current_state()));
     }
 
-    /// Makes an edit that no guard checks, and asks for no verdict.
+    /// Writes a random edit directly, as an operator with curl would: no guard checks it, and nobody waits
+    /// for the replicas' verdict.
     pub(super) fn edit_with_curl(&mut self) {
         let edit = self.any_edit();
         self.write(&edit);
@@ -74,7 +84,7 @@ impl World<'_> {
         self.write(&edit);
     }
 
-    /// Shows several edits to the guard of a replica, and makes the last one that it accepts.
+    /// Offers several random edits to the guard of a replica, and writes the last one that it accepts.
     pub(super) fn edit_through_guard(&mut self, replica: usize) {
         let Some(process) = self.replicas[replica].process.clone() else { return };
         let mut edits: Vec<_> = (0..6).map(|_| self.any_edit()).collect();
@@ -84,7 +94,7 @@ impl World<'_> {
         }
     }
 
-    /// Returns whether the guard of `process` accepts `edit`, and checks that decision.
+    /// Returns whether the guard of `process` accepts `edit`, and asserts that this decision is correct.
     fn check_guard(&mut self, process: &Process, edit: &Edit) -> bool {
         let Process { version, ref active, .. } = *process;
         let program = self.programs.of(version);
@@ -128,22 +138,24 @@ impl World<'_> {
         true
     }
 
-    /// Makes an edit as `spinney set --verify` does. Some replicas are slow, and another writer may interfere.
+    /// Makes an edit as `spinney set --verify` does. Some replicas are slow, and another writer may
+    /// interfere.
     pub(super) fn edit_with_verdict(&mut self) {
         let before = self.content();
         let edit = self.any_edit();
         let index = self.write(&edit);
-        if self.below(5) == 0 {
+        if self.random_below(5) == 0 {
             self.edit_with_curl();
         }
+
         for replica in 0..REPLICAS {
-            if self.below(5) > 0 {
+            if self.random_below(5) > 0 {
                 self.follow(replica);
                 self.deliver_report(replica);
             }
         }
         for server in 0..SERVERS {
-            if self.below(5) > 0 {
+            if self.random_below(5) > 0 {
                 self.write_summary(server);
             }
         }
@@ -160,13 +172,23 @@ impl World<'_> {
         }
     }
 
+    /// Asserts that the verdict on the edit `index` agrees with the reports that the model knows to be
+    /// stored.
     fn check_verdict(&self, verdict: &Verdict, index: Index) {
-        let reports = self.replicas.iter().filter_map(|replica| replica.committed.as_ref());
-        let (applied, others): (Vec<_>, Vec<_>) = reports.partition(|report| report.standing.active >= index);
-        let (refusing, silent): (Vec<&ReplicaGroup>, Vec<_>) = others
-            .iter()
-            .partition(|report| report.standing.problem.as_ref().is_some_and(|one| one.index >= index));
-        let expected = [applied.len(), refusing.len(), silent.len()].map(|count| count as u64);
+        let mut applied: Vec<&ReplicaGroup> = Vec::new();
+        let mut refusing: Vec<&ReplicaGroup> = Vec::new();
+        let mut silent = 0;
+        for replica in &self.replicas {
+            let Some(report) = &replica.committed else { continue };
+            if report.standing.active >= index {
+                applied.push(report);
+            } else if report.standing.problem.as_ref().is_some_and(|problem| problem.index >= index) {
+                refusing.push(report);
+            } else {
+                silent += 1;
+            }
+        }
+        let expected = [applied.len() as u64, refusing.len() as u64, silent];
         assert_eq!(
             [verdict.applied, verdict.refusing, verdict.silent],
             expected,
@@ -177,6 +199,8 @@ impl World<'_> {
             assert!(self.store.get_at(dir(), last_good).is_ok(), "the suggested revert would fail");
         }
 
+        // An edit may be undone only if it is still the newest one, and no replica with a guard has applied
+        // it.
         let state = self.state_at(index);
         let may_take_back = state == self.current_state() && applied.iter().all(|report| !report.has_guard);
         let mut guards = refusing.iter().filter(|report| report.has_guard);
@@ -188,6 +212,7 @@ impl World<'_> {
         }
     }
 
+    /// Undoes a refused edit as a client would, and asserts that this restores the content `before`.
     fn take_back(&mut self, verdict: &Verdict, before: &Node) {
         if !self.store.revert(&verdict.directory, verdict.previous).wait().unwrap().is_empty() {
             self.add_state("taken back");

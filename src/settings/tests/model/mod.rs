@@ -1,23 +1,30 @@
-//! A seeded model of a fleet, and of the people who operate it.
+//! A randomized, reproducible simulation of replicas that share settings, and of the people who operate them.
+//! Start reading at [`run`], which picks the events.
 //!
-//! People make good edits and typos, with and without a guard. They deploy other versions of a program, roll back, and kill
-//! replicas and servers. Reports are delayed and lost, and other writes push the edits out of the history.
+//! People make good edits and typos, with and without a guard. They deploy other versions of a program, roll
+//! back, and kill replicas and servers. Reports are delayed and lost, and other writes push the edits out of
+//! the history.
 //!
-//! The model replaces only threads and connections. The store, the records, the members' writes for their mirrors, the
-//! plan of a start, the guard and the verdict are the real code. The model remembers each state that the directory has
-//! had, and checks these invariants:
+//! The model replaces only threads and connections. The store, the records, the members' writes for their
+//! mirrors, the plan of a start, the guard and the verdict are the real code. The model remembers each state
+//! that the directory has had, and checks these invariants:
 //!
-//! 1. A start takes a state that the directory once had, apart from a value that a record leaves out.
-//! 2. It takes the newest state that it can read, and does not fail while the history has one that it may take.
-//! 3. It never goes behind a state whose report was committed, unless it joins a replica that has its problem.
-//! 4. Once reports have settled, a replica starts if another one with the same program runs.
-//! 5. The mark never decreases. An idle fleet writes only renewals. Copies go when all have applied a repair.
-//! 6. Without a member, a mirror starts with values at least as new as those in its cache.
-//! 7. A verdict counts each replica by its report. Taking back restores the state before, and no other edit is lost.
-//! 8. A guard lets no good key become bad, and accepts each repair and the return to its active state.
-//! 9. A guard lets no item of the file into a list of the store.
+//! 1. A replica starts with content that the directory really had at some time, except for values that a
+//!    member's record omits.
+//! 2. It starts with the newest state that it can read, and does not fail while the history contains a state
+//!    that it is allowed to use.
+//! 3. It never starts with a state older than one that a committed report shows as applied, except to match
+//!    a replica that reports the same problem.
+//! 4. Once all reports have arrived, a replica can start if another one with the same program is running.
+//! 5. The mark (the newest applied index) never decreases. Idle replicas write nothing but TTL renewals.
+//!    Saved copies are discarded once all replicas have applied a repair.
+//! 6. A mirror that reaches no member starts with values at least as new as those in its cache.
+//! 7. A verdict counts each replica according to its report. Undoing a refused edit restores the previous
+//!    state, and loses no other edit.
+//! 8. A guard never lets a good key become bad. It accepts every repair, and a return to its active state.
+//! 9. A guard never lets an item from the settings file slip into a list in the store.
 //!
-//! `SPINNEY_SEED` is the first seed, and `SPINNEY_SEEDS` their number.
+//! Set `SPINNEY_SEED` to choose the first seed, and `SPINNEY_SEEDS` to choose how many seeds to run.
 
 mod edits;
 mod programs;
@@ -33,7 +40,8 @@ use world::{REPLICAS, SERVERS, World};
 
 const STEPS: usize = 150;
 
-/// Situations that the seeds must reach. Otherwise the checks for them would pass without having run.
+/// Situations that must each occur for at least one seed. Otherwise, the assertions about them would pass
+/// without ever having run.
 const SITUATIONS: &[&str] = &[
     "a start goes back",
     "a start fails although an older state is readable",
@@ -70,11 +78,12 @@ fn a_fleet_keeps_the_invariants(default_seeds: u64) {
 
 quick_and_long!(a_fleet_keeps_the_invariants, 15, 500);
 
+/// Runs [`STEPS`] random events, then repairs the settings and checks that all activity stops.
 fn run(world: &mut World<'_>) {
     for _ in 0..STEPS {
-        let replica = world.below(REPLICAS);
-        let server = world.below(SERVERS);
-        match world.below(100) {
+        let replica = world.random_below(REPLICAS);
+        let server = world.random_below(SERVERS);
+        match world.random_below(100) {
             0..10 => world.edit_with_curl(),
             10..20 => world.edit_through_guard(replica),
             20..26 => world.edit_with_verdict(),

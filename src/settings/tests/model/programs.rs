@@ -11,8 +11,8 @@ use crate::base::model::settings_fallback::{FallbackPlan, Standing};
 use crate::base::node::Node;
 use crate::settings::guard::rules;
 use crate::settings::layers::environment::Environment;
-use crate::settings::live::reader::{Reader, Snapshot};
-use crate::settings::live::start::search::Search;
+use crate::settings::live::reader::{CheckedValue, Reader};
+use crate::settings::live::start::search::StartSearch;
 use crate::settings::reports::record::Record;
 use crate::settings::{Problem, SettingsBuilder};
 use crate::store::{Store, block_on};
@@ -26,11 +26,11 @@ pub(super) enum Version {
     Old,
     /// Reads `timeout` as a duration.
     New,
-    /// The old type, with a check of `pool`.
+    /// Like `Old`, but with a check that rejects a `pool` above 50.
     Strict,
     /// A tool that reads each value as text.
     Lax,
-    /// The old type, with a variable that hides `pool`.
+    /// Like `Old`, but with an environment variable that overrides `pool`.
     WithVariable,
 }
 
@@ -50,21 +50,22 @@ pub(super) struct Active {
     pub(super) index: Index,
     pub(super) content: Node,
     pub(super) hosts: Vec<String>,
-    /// The record of these values, without a problem.
+    /// The record that a member would publish for these values if it refused no edit.
     pub(super) record: Record,
 }
 
-impl<Pool, Timeout> From<Snapshot<App<Pool, Timeout>>> for Active {
-    fn from(snapshot: Snapshot<App<Pool, Timeout>>) -> Self {
+impl<Pool, Timeout> From<CheckedValue<App<Pool, Timeout>>> for Active {
+    fn from(snapshot: CheckedValue<App<Pool, Timeout>>) -> Self {
         let record = snapshot.record(None, false);
-        Self { index: snapshot.version.0, content: snapshot.node, hosts: snapshot.value.hosts, record }
+        Self { index: snapshot.version.index, content: snapshot.node, hosts: snapshot.value.hosts, record }
     }
 }
 
-/// A [`Reader`] of any of the types.
+/// A [`Reader`] with its settings type erased, so that the model can treat all versions of the program alike.
 pub(super) trait Program {
     fn load(&self, content: &Node, index: Index) -> Result<Active, Problem>;
 
+    /// Returns the first earlier state in `plan` that this version can read, if any.
     fn go_back(&self, store: &Store, cached: Vec<(Standing, Node)>, plan: &FallbackPlan) -> Option<Active>;
 
     fn guard_accepts(&self, before: &Node, after: &Node, active: &Node) -> bool;
@@ -80,7 +81,7 @@ impl<Pool, Timeout> Program for Reader<App<Pool, Timeout>> {
     }
 
     fn go_back(&self, store: &Store, cached: Vec<(Standing, Node)>, plan: &FallbackPlan) -> Option<Active> {
-        let search = Search { store, dir: &dir(), reader: self, cached, has_leader: true };
+        let search = StartSearch { store, dir: &dir(), reader: self, cached, has_leader: true };
         let mut found = std::pin::pin!(search.first_readable(plan));
         block_on(|context| found.as_mut().poll(context)).unwrap().map(Active::from)
     }
@@ -132,7 +133,8 @@ impl Programs {
 }
 
 impl Version {
-    /// Returns the names of the values in `content` that this version cannot read. This does not use the code under test.
+    /// Returns the names of the values in `content` that this version cannot read. This does not use the code
+    /// under test.
     pub(super) fn bad_keys(self, content: &Node) -> Vec<&str> {
         let is_bad = |node: &&Node| match (self, node.name()) {
             (Self::Lax, _) | (Self::WithVariable, "pool") | (_, "database" | "hosts") => false,

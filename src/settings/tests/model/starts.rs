@@ -1,4 +1,5 @@
-//! Starts of replicas, and invariants 1 to 4 and 6.
+//! Simulates replicas that start, and checks which values they start with (invariants 1 to 4 and 6 in the
+//! parent module).
 
 use super::programs::{Active, Version};
 use super::world::{Process, World, dir};
@@ -11,21 +12,24 @@ use crate::settings::live::start::{newer_recorded_index, on_member, on_mirror};
 use crate::settings::reports::fleet::mark;
 
 impl World<'_> {
-    /// Replaces a replica by one of any version, as a deploy or a rollback does.
+    /// Restarts a replica with a random version of the program, as a deploy or a rollback does.
     pub(super) fn restart(&mut self, replica: usize) {
         self.stop(replica);
         let version = self.any_version();
         self.start(replica, version);
     }
 
-    /// Does the same after all reports have arrived. The start must succeed if the same version runs elsewhere.
+    /// Restarts a replica with a random version after all reports have arrived. The start must succeed if the
+    /// same version is running elsewhere.
     pub(super) fn restart_in_settled_fleet(&mut self, replica: usize) {
         self.stop(replica);
         self.settle();
         let version = self.any_version();
         let Some(problem) = self.start(replica, version) else { return };
 
-        // A replica that has the same problem and keeps a newer state sets the floor, even if it runs another version.
+        // The start has failed. If the same version runs elsewhere, that is allowed only if its state can no
+        // longer be loaded, or if a replica of any version reports the same problem and runs with a newer
+        // state.
         let floor = self.states_kept_for(replica, &problem).into_iter().max();
         for other in &self.replicas {
             let Some(twin) = other.process.as_ref().filter(|process| process.version == version) else {
@@ -40,7 +44,8 @@ impl World<'_> {
         }
     }
 
-    /// Starts a mirror from its cache alone, with the version that has written it.
+    /// Checks that a mirror that was refusing an edit can restart from its cache alone, with the version of
+    /// the program that wrote the cache.
     pub(super) fn start_without_member(&mut self, replica: usize) {
         let Some(cache) = &self.replicas[replica].cache else { return };
         let Some(problem) = &cache.problem else { return };
@@ -52,11 +57,11 @@ impl World<'_> {
     }
 
     fn any_version(&mut self) -> Version {
-        let choice = self.below(self.versions.len());
+        let choice = self.random_below(self.versions.len());
         self.versions[choice]
     }
 
-    /// Starts a replica. Returns its problem if that fails.
+    /// Starts a replica. Returns `None` on success, and otherwise the problem that prevented the start.
     fn start(&mut self, replica: usize, version: Version) -> Option<Problem> {
         let (active, problem) = match self.programs.of(version).load(&self.content(), self.store.index()) {
             Ok(active) => (active, None),
@@ -71,15 +76,17 @@ impl World<'_> {
         if let Some(write) = lost.and_then(|lost| mark::submit(&self.store, &dir(), lost)) {
             write.wait().unwrap();
         }
-        let has_guard = self.below(3) > 0;
+
+        let has_guard = self.random_below(3) > 0;
         self.replicas[replica].process = Some(Process { version, has_guard, active, problem });
         if self.replicas[replica].server.is_none() {
-            // The start of a member waits for its record.
+            // A real member finishes starting only once its record is written, so deliver the report at once.
             self.deliver_report(replica);
         }
         None
     }
 
+    /// Returns the request for earlier states that `replica` would make, and the contents of its cache.
     fn question(&self, replica: usize, problem: &Problem) -> (FallbackQuestion, Vec<(Standing, Node)>) {
         let cache = self.replicas[replica].cache.iter();
         let cached = cache.clone().map(Process::standing).collect();
@@ -87,7 +94,8 @@ impl World<'_> {
         (FallbackQuestion { directory: dir(), problem: problem.clone(), cached }, contents)
     }
 
-    /// Looks for an earlier state with the real code, and checks the result.
+    /// Runs the production code that falls back to an earlier state, and checks its choice against the
+    /// invariants. Returns `None` if it finds no usable state.
     fn go_back(&mut self, replica: usize, version: Version, problem: &Problem) -> Option<Active> {
         let program = self.programs.of(version);
         let starter = if self.replicas[replica].server.is_some() { Starter::Mirror } else { Starter::Member };
@@ -97,7 +105,8 @@ impl World<'_> {
         let active = program.go_back(&self.store, cached, &plan);
 
         let floor = question.cached.iter().map(|cached| self.state_at(cached.active)).max().max(self.floor);
-        // State 0 is the missing directory, which need not count.
+        // Skip state 0, in which the directory did not exist yet, because a replica is not always allowed to
+        // use it.
         let newest_readable = (1..self.current_state())
             .rfind(|state| self.is_in_history(*state) && program.accepts(&self.states[*state].1));
 
@@ -122,13 +131,15 @@ impl World<'_> {
         Some(active)
     }
 
-    /// Checks that `active` has the content of the state whose index it claims.
+    /// Asserts that the content of `active` equals what the directory really contained in the state numbered
+    /// `state`.
     fn check_content(&mut self, active: &Active, state: usize) {
         let mut expected = directory::entries(&self.states[state].1);
         let mut actual = directory::entries(&active.content);
         if !self.is_in_history(state) {
             self.reached.insert("a start takes a state that the history has lost");
-            // A record leaves out the value that a variable hides.
+            // A record omits a value that an environment variable overrides, so leave `pool` out of the
+            // comparison.
             if self.versions.contains(&Version::WithVariable) {
                 expected.retain(|(key, _)| key.name() != "pool");
                 actual.retain(|(key, _)| key.name() != "pool");
@@ -137,11 +148,12 @@ impl World<'_> {
         assert!(actual == expected, "the directory never had the content {actual:?}");
     }
 
-    /// Returns the states of the replicas that the `starting` one may join, because they have its `problem`.
+    /// Returns the numbers of the states that replicas with the same `problem` still run with. The `starting`
+    /// replica may fall back to these states.
     fn states_kept_for(&self, starting: usize, problem: &Problem) -> Vec<usize> {
         let mut standings = Vec::from_iter(self.replicas[starting].cache.iter().map(Process::standing));
         for (number, replica) in self.replicas.iter().enumerate() {
-            // A mirror counts as running until its server has written that it has left.
+            // A stopped mirror still counts as running until its server writes a summary without it.
             if replica.process.is_some() || replica.server.is_some() || number == starting {
                 standings.extend(replica.committed.iter().map(|report| report.standing.clone()));
             }

@@ -1,4 +1,4 @@
-//! [`World`]: the store, the replicas, and the way of their reports.
+//! [`World`]: the simulated store and replicas, and the steps by which a replica's report reaches the store.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::settings::live::directory;
 use crate::settings::reports::fleet::{Fleet, Presence, ReplicaGroup, copies, mark};
 use crate::settings::reports::mirror_writes::{self, MirrorWrites};
 use crate::settings::reports::record::{self, StoredRecord};
-use crate::settings::reports::tally::{State, Tally};
+use crate::settings::reports::tally::{MirrorReport, Tally};
 use crate::store::Store;
 
 pub(super) const REPLICAS: usize = 5;
@@ -22,13 +22,15 @@ pub(super) const REPLICAS: usize = 5;
 /// Number of the members that serve mirrors.
 pub(super) const SERVERS: usize = 2;
 
-/// Length of the edit log.
+/// The number of edits that the store's edit log retains.
 const EDITS: usize = 8;
 
 pub(super) fn dir() -> Key {
     Key::from_canonical("/app")
 }
 
+/// Everything in one run of the simulation: the real store, the simulated replicas, and the true history to
+/// check them against.
 pub(super) struct World<'a> {
     random: Random,
     pub(super) programs: &'a Programs,
@@ -36,29 +38,33 @@ pub(super) struct World<'a> {
     pub(super) versions: Vec<Version>,
     pub(super) store: Store,
     pub(super) has_edit_log: bool,
-    /// Each state that the directory has had, with the index at which it began. The model refers to them by position.
+    /// Each state that the directory has had, with the index at which it began. The model refers to them by
+    /// position.
     pub(super) states: Vec<(Index, Node)>,
-    /// The newest state whose report was committed.
+    /// The position in `states` of the newest state that a committed report has shown as applied.
     pub(super) floor: Option<usize>,
     pub(super) replicas: Vec<Replica>,
     servers: Vec<Server>,
     last_mark: Option<Index>,
+    /// The events so far, which are printed if the run fails.
     pub(super) log: Vec<String>,
+    /// The noteworthy situations that have occurred in this run.
     pub(super) reached: BTreeSet<&'static str>,
 }
 
 #[derive(Default)]
 pub(super) struct Replica {
-    /// The server of a mirror. `None` for a member.
+    /// For a mirror, the number of the server that it is connected to. `None` if the replica is a member.
     pub(super) server: Option<usize>,
     pub(super) process: Option<Process>,
     /// A mirror's process as it was when it last wrote its cache.
     pub(super) cache: Option<Process>,
-    /// The report that a mirror's server has in memory.
+    /// The last report that the replica has sent. A mirror's server may so far hold it only in memory.
     delivered: Option<ReplicaGroup>,
     /// The report that is in the store.
     pub(super) committed: Option<ReplicaGroup>,
-    /// The state that a mirror has reported as kept, at a time when its server was able to copy it.
+    /// The number of the state that this mirror kept while refusing an edit, if its server was able to save a
+    /// copy of that state.
     pub(super) copied: Option<usize>,
 }
 
@@ -76,6 +82,7 @@ impl Process {
     }
 }
 
+/// A simulated member that collects the reports of mirrors.
 #[derive(Default)]
 struct Server {
     tally: Tally,
@@ -88,7 +95,8 @@ impl<'a> World<'a> {
     pub(super) fn new(seed: u64, programs: &'a Programs) -> Self {
         let mut random = Random::new(seed);
         let has_edit_log = random.between(0, 9) > 0;
-        let (edits, history) = if has_edit_log { (EDITS, 1) } else { (0, 10_000) };
+        let edits = if has_edit_log { EDITS } else { 0 };
+        let history = if has_edit_log { 1 } else { 10_000 };
 
         let mut versions = vec![Version::Old, Version::Old];
         for version in [Version::New, Version::Strict, Version::Lax, Version::WithVariable] {
@@ -116,7 +124,7 @@ impl<'a> World<'a> {
         }
     }
 
-    pub(super) fn below(&mut self, bound: usize) -> usize {
+    pub(super) fn random_below(&mut self, bound: usize) -> usize {
         self.random.between(0, bound as u32 - 1) as usize
     }
 
@@ -136,7 +144,7 @@ impl<'a> World<'a> {
         self.states.partition_point(|(began, _)| *began <= index) - 1
     }
 
-    /// Whether the store still knows the edit that has ended the earlier `state`.
+    /// Whether the earlier `state` can be restored, because the store still knows the edit that ended it.
     pub(super) fn is_in_history(&self, state: usize) -> bool {
         !self.has_edit_log || self.store.engine().state().edits().oldest() < self.states[state + 1].0
     }
@@ -145,7 +153,8 @@ impl<'a> World<'a> {
         format!("{}/{}", record::directory_of(&dir()), MemberId::new(replica as u64))
     }
 
-    /// Reads the reports in the store, for the replica that is `starting` or for any other reader.
+    /// Reads the reports in the store. If a replica is `starting`, its record is attributed to its previous
+    /// process.
     pub(super) fn fleet(&self, starting: Option<usize>) -> Fleet {
         let of_record = |stored: &StoredRecord| match stored.member.get() as usize {
             replica if starting == Some(replica) => Presence::Predecessor,
@@ -190,7 +199,7 @@ impl<'a> World<'a> {
             self.replicas[replica].cache = Some(process);
             let server = &mut self.servers[server];
             let state =
-                State { name: "web".into(), index: active.index, problem, has_guard, keys: [].into() };
+                MirrorReport { name: "web".into(), index: active.index, problem, has_guard, keys: [].into() };
             server.tally.report(server.now, replica as u64, Some(state));
             server.newest_applied = server.newest_applied.max(applied);
         } else {
@@ -207,7 +216,7 @@ impl<'a> World<'a> {
     /// Lets a server write what its mirrors have reported.
     pub(super) fn write_summary(&mut self, number: usize) {
         // Sometimes so much time has passed that mirrors which are behind count as silent.
-        let seconds = if self.below(5) == 0 { 40 } else { 0 };
+        let seconds = if self.random_below(5) == 0 { 40 } else { 0 };
         let server = &mut self.servers[number];
         server.now += Duration::from_secs(seconds);
         let writes = MirrorWrites::prepare(&self.store, &dir(), &mut server.tally, server.now);
@@ -238,7 +247,8 @@ impl<'a> World<'a> {
 
     fn clean_up_copies(&self) {
         self.fleet(None).delete_unused_copies(&self.store, &dir());
-        // Submitted writes keep their order, so the deletions are done when this one has failed.
+        // Wait for the deletions by submitting a dummy write, which fails. Writes complete in the order in
+        // which they were submitted.
         self.store.remove("/none").submit().wait().unwrap_err();
     }
 
@@ -255,7 +265,7 @@ impl<'a> World<'a> {
 
     /// Kills a replica. What it has not reported is lost, and a mirror may lose its cache, too.
     pub(super) fn stop(&mut self, number: usize) {
-        let loses_cache = self.below(2) == 0;
+        let loses_cache = self.random_below(2) == 0;
         let replica = &mut self.replicas[number];
         if replica.process.take().is_none() {
             return;
@@ -272,7 +282,8 @@ impl<'a> World<'a> {
         self.note(format!("replica {number} stops, loses its cache: {loses_cache}"));
     }
 
-    /// Lets a server forget its mirrors, and its summary expire. The mirrors report again later.
+    /// Simulates the crash of a server: it forgets its mirrors' reports, and its summary expires. The mirrors
+    /// report again later.
     pub(super) fn crash_server(&mut self, server: usize) {
         self.note(format!("server {server} crashes"));
         self.servers[server] = Server::default();
@@ -287,7 +298,7 @@ impl<'a> World<'a> {
 
     /// Edits other keys, so that the edit log drops some or all edits of the settings.
     pub(super) fn shorten_history(&mut self) {
-        for _ in 0..self.below(2 * EDITS) {
+        for _ in 0..self.random_below(2 * EDITS) {
             self.store.set("/other", 1).unwrap();
         }
         let oldest = self.store.engine().state().edits().oldest();
@@ -300,16 +311,19 @@ impl<'a> World<'a> {
         self.last_mark = mark;
     }
 
-    /// Checks a fleet in which all replicas have applied and reported the current content.
+    /// Asserts that no permanent copy remains, and that nothing but TTL renewals is written. Call this once
+    /// all replicas have applied and reported the current content.
     pub(super) fn check_idle_fleet(&mut self) {
         let copies = self.store.list("/_spinney/copies/%2Fapp").unwrap_or_default();
         assert!(copies.iter().all(|copy| copy.deadline().is_some()), "a copy has outlasted the repair");
 
-        // Watchers get all changes but renewals.
+        // A watch receives every change except TTL renewals, so this one must stay empty.
         let writes = self.store.watch("/_spinney").recursive().start().unwrap();
         for _ in 0..3 {
             self.shorten_history();
-            self.servers.iter_mut().for_each(|server| server.now += Duration::from_secs(6));
+            for server in &mut self.servers {
+                server.now += Duration::from_secs(6);
+            }
             self.settle();
         }
         assert_eq!(writes.try_iter().count(), 0, "an idle fleet writes");
