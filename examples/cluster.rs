@@ -34,12 +34,15 @@ fn main() -> Result<()> {
 }
 
 fn run(root: &std::path::Path) -> Result<()> {
-    // Ports that are free now. A real cluster has fixed ones.
-    let listeners: Vec<_> =
-        (0..3).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<std::io::Result<_>>()?;
-    let address = |n: usize| listeners[n].local_addr().map(|address| address.to_string());
-    let peers: Vec<(String, String)> =
-        (0..3).map(|n| Ok((format!("n{}", n + 1), address(n)?))).collect::<std::io::Result<_>>()?;
+    // Let the system pick three free ports, then release them for the members. A real cluster uses fixed
+    // ports.
+    let mut listeners = Vec::new();
+    let mut peers = Vec::new();
+    for name in ["n1", "n2", "n3"] {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        peers.push((name.to_owned(), listener.local_addr()?.to_string()));
+        listeners.push(listener);
+    }
     drop(listeners);
 
     let mut members: Vec<Member> = Vec::new();
@@ -52,7 +55,8 @@ fn run(root: &std::path::Path) -> Result<()> {
     print(&members[leader], &format!("is the leader of {}", names(&members)));
 
     // A value is set on one member and watched on another.
-    let (writer, watcher) = ((leader + 1) % 3, (leader + 2) % 3);
+    let writer = (leader + 1) % 3;
+    let watcher = (leader + 2) % 3;
     let watch = members[watcher].store().watch("/config").recursive().start()?;
     members[writer].store().set("/config/port", 8080)?;
     print(&members[writer], "sets /config/port to 8080");
@@ -64,10 +68,10 @@ fn run(root: &std::path::Path) -> Result<()> {
     }
 
     // A key with a TTL expires on all members.
-    let expiries: Vec<_> = members
-        .iter()
-        .map(|member| member.store().watch("/lock").start())
-        .collect::<std::result::Result<_, _>>()?;
+    let mut expiries = Vec::new();
+    for member in &members {
+        expiries.push(member.store().watch("/lock").start()?);
+    }
     members[writer].store().put("/lock").value("mine").ttl(Duration::from_millis(500)).send()?;
     for (member, watch) in members.iter().zip(&expiries) {
         let actions: Vec<String> =
@@ -81,7 +85,9 @@ fn run(root: &std::path::Path) -> Result<()> {
         std::thread::sleep(Duration::from_millis(200));
         drop(stopping);
     });
-    let (mut acknowledged, mut longest, began) = (0, Duration::ZERO, Instant::now());
+    let mut acknowledged = 0;
+    let mut longest = Duration::ZERO;
+    let began = Instant::now();
     while began.elapsed() < Duration::from_millis(1500) {
         let sent = Instant::now();
         members[writer].store().set(format!("/jobs/{acknowledged}"), "x")?;
@@ -100,10 +106,11 @@ fn run(root: &std::path::Path) -> Result<()> {
     let jobs = members[leader].store().get_latest("/jobs")?.children().count();
     print(&members[leader], &format!("has restarted, and has all {jobs} jobs"));
 
-    let counts: Vec<usize> = members
-        .iter()
-        .map(|member| member.store().get_latest("/jobs").map(|jobs| jobs.children().count()))
-        .collect::<std::result::Result<_, _>>()?;
+    // Every member must now store every write that was acknowledged.
+    let mut counts = Vec::new();
+    for member in &members {
+        counts.push(member.store().get_latest("/jobs")?.children().count());
+    }
     if counts.iter().any(|&count| count != acknowledged) {
         return Err(format!("{acknowledged} writes were acknowledged, the members have {counts:?}").into());
     }
@@ -124,6 +131,7 @@ impl Member {
     }
 }
 
+/// Waits until a leader is elected, and returns its position in `members`.
 fn leader_of(members: &[Member]) -> Result<usize> {
     let Some(cluster) = members.iter().find_map(|member| member.store.as_ref()?.cluster()) else {
         return Err("no member is running".into());

@@ -21,15 +21,18 @@ fn run(root: &Path) -> Result<(), Box<dyn Error>> {
     let member = |name: &str| Store::builder().dir(root.join(name)).member(name).listen("127.0.0.1:0");
     let first = member("n1").open()?;
     let address = first.cluster().ok_or("a store that listens is a member")?.address().to_string();
-    let (second, third) = (member("n2").join(&address).open()?, member("n3").join(&address).open()?);
+    let second = member("n2").join(&address).open()?;
+    let third = member("n3").join(&address).open()?;
 
-    // Every member sees each change of the leader, until it is closed.
+    // Any member can observe who leads. The stream of leaders ends when its store is closed.
     let mut leaders = third.election("/leader").leaders()?;
     let observer = thread::spawn(move || {
         while let Some(leader) = leaders.recv() {
             println!("n3 sees: {}", leader.map_or("no leader".to_owned(), |leader| leader.value + " leads"));
         }
     });
+
+    // All three members campaign. Each waits until it leads, does its work, and then steps down.
     let mut candidates = Vec::new();
     for (name, store) in [("n1", &first), ("n2", &second), ("n3", &third)] {
         let store = store.clone();
@@ -44,6 +47,7 @@ fn run(root: &Path) -> Result<(), Box<dyn Error>> {
     for candidate in candidates {
         candidate.join().map_err(|_| "a candidate failed")??;
     }
+
     println!("the work is {}", third.get_latest("/work")?.text().unwrap_or_default());
     drop((first, second, third));
     observer.join().map_err(|_| "the observer failed".into())

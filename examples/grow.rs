@@ -32,9 +32,13 @@ fn run(root: &Path) -> Result<()> {
     let cluster = first.cluster().ok_or("a store that listens is a member")?;
     println!("n1 is a cluster of one at {}, with {} file", cluster.address(), first.status().files);
 
-    let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    // Keep writing in the background while the cluster grows.
+    let stop = Arc::new(AtomicBool::new(false));
+    let written = Arc::new(AtomicUsize::new(0));
     let writer = {
-        let (store, stop, written) = (first.clone(), Arc::clone(&stop), Arc::clone(&written));
+        let store = first.clone();
+        let stop = Arc::clone(&stop);
+        let written = Arc::clone(&written);
         std::thread::spawn(move || -> std::result::Result<(), spinney::Error> {
             while !stop.load(Ordering::Relaxed) {
                 store.create_in_order("/queue", "job")?;
@@ -44,7 +48,8 @@ fn run(root: &Path) -> Result<()> {
         })
     };
 
-    // Each new member joins through any other one, catches up as a learner, and gets a vote.
+    // A new member joins through any existing one. It first catches up without a vote, as a learner, and is
+    // then promoted to a voter.
     let mut others = Vec::new();
     for name in ["n2", "n3"] {
         let builder = Store::builder().dir(root.join(name)).member(name).listen("127.0.0.1:0");
@@ -57,6 +62,7 @@ fn run(root: &Path) -> Result<()> {
     stop.store(true, Ordering::Relaxed);
     writer.join().map_err(|_| "the writer failed")??;
 
+    // Every member must now store every job that was acknowledged.
     let expected = written.load(Ordering::Relaxed);
     for (member, store) in cluster.members().iter().zip([&first].into_iter().chain(&others)) {
         let jobs = store.get_latest("/queue")?.children().count();

@@ -20,7 +20,8 @@ use spinney::{Event, Node, Store, Watch};
 fn main() -> Result<(), Box<dyn Error>> {
     let store = Store::in_memory(); // Or Store::open(directory).
     store.set("/app/greeting", "Welcome")?;
-    // The watch begins after the value that was read, so it misses no change by a client.
+
+    // Start the watch just after the value that was read, so that no change in between is missed.
     let greeting = store.get("/app/greeting")?;
     let watch = store.watch("/app/greeting").since(greeting.modified().next()).start()?;
 

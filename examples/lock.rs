@@ -1,5 +1,5 @@
-//! A nightly job that three workers start at the same time: one of them runs it. Then a worker loses its lock, and
-//! its late write is refused.
+//! A nightly job that three workers start at the same time: one of them runs it. Then a worker loses its
+//! lock, and its late write is refused.
 //!
 //! ```text
 //!   cargo run --release --example lock
@@ -23,11 +23,13 @@ fn main() -> Result<(), Error> {
         }
     });
 
-    // An operator ends a lock by deleting its key. A holder that is paused for longer than its TTL loses it, too.
+    // An operator can break a lock by deleting its key. A holder also loses its lock if it is paused for
+    // longer than the lock's TTL.
     let slow = store.lock("/jobs/nightly").value("web-1").acquire().wait()?;
     store.delete(slow.key())?;
     println!("web-1 has lost the lock: {}", slow.lost().wait()?);
 
+    // Another worker takes over. `check_held` keeps the former holder from overwriting its work.
     let next = store.lock("/jobs/nightly").value("web-2").acquire().wait()?;
     println!("web-2 holds it with token {}, after {}", next.token(), slow.token());
     if let Err(error) = store.txn().check_held(&slow).set("/jobs/last", "web-1").commit() {
@@ -37,7 +39,7 @@ fn main() -> Result<(), Error> {
     next.release().wait()
 }
 
-/// Runs the job, unless another worker does. Returns whether it has run.
+/// Runs the job, unless another worker holds the lock. Returns whether this worker completed the job.
 fn run_nightly_job(store: &Store, worker: &str) -> Result<bool, Error> {
     let Some(lock) = store.lock("/jobs/nightly").value(worker).try_acquire().wait()? else {
         return Ok(false);

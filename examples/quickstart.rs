@@ -7,7 +7,7 @@ use spinney::{Action, Error, Event, Store};
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let directory = tempfile::tempdir()?;
 
-    // A store is a directory, which `open` creates if it is missing.
+    // A store keeps its data in a directory, which `open` creates if it is missing.
     let store = Store::open(directory.path())?;
 
     // Keys are paths. A write creates the directories above its key.
@@ -38,7 +38,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
 
-    // Compare-and-swap: the first writer wins. The error of the second one has the current value.
+    // Compare-and-swap: the first writer wins. The second receives an error that contains the current value.
     store.put("/app/port").value(9091).if_value(9090).send()?;
     match store.put("/app/port").value(9092).if_value(9090).send() {
         Err(Error::CompareFailed { cause, .. }) => println!("cas    refused: {cause}"),

@@ -28,7 +28,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     drop(second);
     println!("an operator deletes the wrong key");
     store.delete(first.key())?;
-    // The replica writes it again within a third of the TTL.
+    // The registration notices that its key is gone, and writes it again within a third of the TTL.
     std::thread::sleep(TTL / 2);
     println!("replicas: {}", addresses(&store)?);
     drop(observer);

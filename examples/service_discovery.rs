@@ -59,7 +59,9 @@ impl Instance {
         store.put(&key).value(address).ttl(TTL).if_absent().send()?;
         let alive = Arc::new(AtomicBool::new(true));
         let renewal = {
-            let (store, key, alive) = (store.clone(), key.clone(), Arc::clone(&alive));
+            let store = store.clone();
+            let key = key.clone();
+            let alive = Arc::clone(&alive);
             thread::spawn(move || {
                 while alive.load(Ordering::Relaxed) {
                     // A refresh renews the TTL without an event for watchers.
@@ -73,13 +75,16 @@ impl Instance {
         Ok(Self { store: store.clone(), key, alive, renewal })
     }
 
+    /// Simulates a crash: stops renewing the key, but leaves it to expire.
     fn die(self) {
         self.alive.store(false, Ordering::Relaxed);
         let _ = self.renewal.join();
     }
 
+    /// Shuts down cleanly: stops renewing the key, and deletes it at once.
     fn leave(self) -> Result<(), Error> {
-        let (store, key) = (self.store.clone(), self.key.clone());
+        let store = self.store.clone();
+        let key = self.key.clone();
         self.die();
         store.delete(key).map(drop)
     }

@@ -1,6 +1,7 @@
 //! A web service whose limits change while it runs. A bad edit is refused, and the service goes on.
 //!
-//! Without an argument, the example makes some edits itself, and ends. With an address, it serves:
+//! Without an argument, the example makes some edits itself, and exits. With an address, it serves HTTP
+//! requests there:
 //!
 //! ```text
 //!   cargo run --features http --example settings 127.0.0.1:2379
@@ -26,8 +27,12 @@ struct App {
 }
 
 fn check(app: &App) -> Result<(), String> {
-    let zero = app.limits.iter().find(|(_, limit)| **limit == 0);
-    zero.map_or(Ok(()), |(client, _)| Err(format!("the limit 0 stops all clients of the kind {client:?}")))
+    for (client, limit) in &app.limits {
+        if *limit == 0 {
+            return Err(format!("the limit 0 stops all clients of the kind {client:?}"));
+        }
+    }
+    Ok(())
 }
 
 async fn greet(State(app): State<Live<App>>, Path(client): Path<String>) -> String {
@@ -42,6 +47,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let app = store.settings::<App>("/app").check(check).environment("APP").guard().start().await?;
 
     if let Some(address) = std::env::args().nth(1) {
+        // Serve the application's own route and the store's HTTP API on the same port.
         let service = Router::new().route("/greet/{client}", get(greet)).with_state(app);
         let server = Server::new(store);
         #[cfg(feature = "ui")]
@@ -55,10 +61,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
             tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(socket, answer));
         }
     }
-    app.applied(store.put("/app/limits/free").value(100).await?.index()).await?;
+
+    // Make a good edit, and wait until it is active.
+    let change = store.put("/app/limits/free").value(100).await?;
+    app.applied(change.index()).await?;
     print!("client    {}", greet(State(app.clone()), Path("free".to_owned())).await);
+
+    // The guard refuses an edit that fails the check.
     let refused = store.put("/app/limits/free").value(0).await.expect_err("0 is not allowed");
     println!("operator  {refused}");
+
+    // The program can also edit its settings as a Rust value.
     app.update(|app| app.greeting = "Good morning".to_owned()).await?;
     print!("client    {}", greet(State(app), Path("free".to_owned())).await);
     Ok(())

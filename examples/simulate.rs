@@ -7,7 +7,9 @@
 //!   --keep-going   go on after the third violation
 //!   --first        stop at the first violation, without reducing its faults
 //! ```
-//! The profile `sweep` is a release with debug assertions, which check the core's invariants.
+//!
+//! The profile `sweep` is an optimized build that keeps debug assertions, because they check the core's
+//! invariants.
 
 #[path = "../tests/support/model/mod.rs"]
 #[expect(dead_code, clippy::unwrap_used, reason = "another test compares the two trees")]
@@ -22,7 +24,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use simulation::plan::{Fault, Faults};
 use simulation::sweep::Sweep;
 
-/// Interval between two lines of progress, in seeds.
+/// A line of progress is printed each time this many more seeds have run.
 const PROGRESS_SEEDS: u64 = 100;
 
 fn main() -> ExitCode {
@@ -38,11 +40,14 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+
     let printed = AtomicUsize::new(0);
     let swept = sweep.run(|swept| {
-        let (report, violations) = (&swept.report, swept.violations.len());
-        if printed.swap(violations, Ordering::Relaxed) < violations {
-            swept.violations.iter().last().inspect(|violation| eprintln!("\n{violation}\n"));
+        let report = &swept.report;
+        let violations = swept.violations.len();
+        let has_new_violation = printed.swap(violations, Ordering::Relaxed) < violations;
+        if has_new_violation && let Some(violation) = swept.violations.last() {
+            eprintln!("\n{violation}\n");
         }
         if report.seeds.is_multiple_of(PROGRESS_SEEDS) && report.seeds > 0 {
             eprintln!(
@@ -51,12 +56,15 @@ fn main() -> ExitCode {
             );
         }
     });
+
     println!("{}", swept.report);
     println!("violations           {:>12}", swept.violations.len());
     for violation in &swept.violations {
         println!("\n{violation}");
     }
-    // A long sweep should meet every rare event at least once.
+
+    // A long run with all faults enabled should trigger every rare event at least once. It fails if it does
+    // not.
     let missing = swept.report.coverage.missing_after(sweep.seeds);
     let is_incomplete = sweep.faults == Faults::all() && !missing.is_empty();
     if is_incomplete {
@@ -83,7 +91,10 @@ fn sweep_from(mut arguments: impl Iterator<Item = String>) -> Result<Sweep, Stri
             "--seed" => sweep.first = number(&value()?)?,
             "--only" => sweep.faults = value()?.parse()?,
             "--twice" => sweep.twice = true,
-            "--first" => (sweep.violations_max, sweep.shrinks) = (1, false),
+            "--first" => {
+                sweep.violations_max = 1;
+                sweep.shrinks = false;
+            }
             "--keep-going" => sweep.violations_max = usize::MAX,
             _ => return Err(format!("unknown argument {argument:?}")),
         }

@@ -1,5 +1,5 @@
-//! A test of two workers under a fault: the holder of a lock is cut off, another worker takes the lock, and the first
-//! one learns of it.
+//! Tests two workers under a network partition: the holder of a lock is cut off, another worker takes the
+//! lock, and the first one learns that it has lost it.
 //!
 //! ```text
 //!   cargo run --release --features testing --example testing
@@ -12,7 +12,8 @@ use spinney::testing::Cluster;
 
 fn main() -> Result<(), Error> {
     let cluster = Cluster::start(3)?;
-    let [first, second] = [0, 1].map(|member| cluster.store(member));
+    let first = cluster.store(0);
+    let second = cluster.store(1);
 
     let lock = first.lock("/jobs/nightly").value("first").ttl(Duration::from_secs(2)).acquire().wait()?;
     println!("the first worker holds the lock with token {}", lock.token());
@@ -26,7 +27,8 @@ fn main() -> Result<(), Error> {
     println!("the first worker has lost it: {}", lock.lost().wait()?);
 
     cluster.heal();
-    // The first worker may have been paused after its last check. The token fences its late write.
+    // A worker can be paused just after it has checked its lock, and write much later. `check_held` makes the
+    // store reject such a write, because the lock's token is no longer current.
     let late = first.txn().check_held(&lock).set("/jobs/last", "first").commit();
     assert!(matches!(late, Err(Error::CompareFailed { .. })), "{late:?}");
     second.txn().check_held(&next).set("/jobs/last", "second").commit()?;

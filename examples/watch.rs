@@ -50,15 +50,16 @@ fn follow(store: &Store) -> Result<usize, spinney::Error> {
                 println!("proxy    {} {}: no backend is left", change.action, change.key());
                 return Ok(configurations);
             }
-            // The changes of a transaction arrive one by one. A view shows both of them, or neither.
+            // The changes of a transaction arrive one by one. Read the address from a view, which always
+            // shows a host and a port that belong together.
             Event::Change(change) if change.index() > written => {
                 let view = store.view();
                 if let Ok(service) = view.get("/services/web") {
                     written = configure(&service, &mut configurations).max(view.index());
                 }
             }
-            // This watcher missed changes that the history no longer has. The event holds the current
-            // content.
+            // This watcher fell so far behind that the history no longer contains the changes it missed. The
+            // event carries the current content instead.
             Event::Resync(resync) => {
                 if let Some(service) = &resync.node {
                     written = configure(service, &mut configurations).max(resync.index);
@@ -70,7 +71,8 @@ fn follow(store: &Store) -> Result<usize, spinney::Error> {
     Ok(configurations)
 }
 
-/// Prints the configuration that a real proxy would load. Returns its index.
+/// Prints the configuration that a real proxy would load. Returns the index of the newest change that it
+/// includes.
 fn configure(service: &Node, configurations: &mut usize) -> Index {
     let part = |name| service.children().find(|node| node.name() == name);
     let text = |name| part(name).and_then(Node::text).unwrap_or("?");
