@@ -1,11 +1,12 @@
-//! Bootstrap: whether an initial member with an empty disk may take part.
+//! Decides whether an initial member (one of those that form the cluster) may take part with an empty disk.
 //!
-//! With an empty disk, the first start of a member looks like a start after its disk was lost. In the second
-//! case it may have voted, and it may have acknowledged entries that count as committed. If it voted again,
-//! it could help to elect a leader that lacks them. So an initial member with an empty disk starts with a
-//! *bootstrap check*. Until that ends it grants no vote, does not campaign, and follows no leader. Its owner
-//! asks the other initial members for their log positions ([`LogPosition`]), in rounds. The check ends in one
-//! of two ways:
+//! A member with an empty disk cannot tell whether it starts for the first time or has lost its disk. If it
+//! has lost its disk, it may have voted before, and it may have acknowledged entries that are now committed.
+//! By voting again, it could help to elect a leader that lacks those entries.
+//!
+//! Such a member therefore starts with a *bootstrap check*, during which it does not vote, campaign or follow
+//! a leader. Its owner repeatedly asks all other initial members for their current term and last entry
+//! ([`LogPosition`]). The check ends in one of two ways:
 //!
 //! - **All others have replied.** The member continues in the newest term of the replies, as if it had voted
 //!   for itself there. The newest last entry of the replies becomes its [`HardState::min_log_position`]: it
@@ -18,12 +19,13 @@
 //!
 //! # Why all others must reply
 //!
-//! A vote or an acknowledgement from before the loss counts only at the member that it was sent to. That
-//! member had begun the term, or had the entry, before it asked. Its reply is newer, so it covers both. (If
-//! it has lost the entry since, the members whose copies counted have it.) This holds for messages that are
-//! still in flight, too. A majority of replies is not enough, because the receiver of such a message may not
-//! be among them (Michael, Ports, Sharma, Szekeres, "Recovering Shared Objects Without Stable Storage",
-//! 2017).
+//! A vote or an acknowledgement that this member sent before it lost its disk matters only to the member that
+//! received it. That receiver had already begun the term, or stored the entry, when it sent its request. Its
+//! reply to the bootstrap check comes later, so the reply includes that term and that entry. (If the receiver
+//! has lost the entry since, the members whose copies were counted still store it.) The same holds for
+//! messages that are still in flight. Replies from a majority are not enough, because the receiver might not
+//! be part of that majority (Michael, Ports, Sharma, Szekeres, "Recovering Shared Objects Without Stable
+//! Storage", 2017).
 //!
 //! A member that was added later may also have received such a message, and it is not asked. So an initial
 //! member that knows of any change of the membership replies [`InitialMemberReply::MustRejoin`], and the
@@ -36,31 +38,32 @@
 //!
 //! # Why a new cluster is recognized safely
 //!
-//! The second way relies on members that have empty disks themselves. These rules make a wrong decision
-//! unlikely:
+//! When a member concludes that the cluster is new, it trusts members whose disks are empty too. The
+//! following rules make a wrong conclusion unlikely:
 //!
-//! - Each position and term that a member learns during its check becomes its minimum log position, durably,
-//!   and part of its own replies. A restart does not lose it, nor does the loss of the disk that it came
-//!   from.
-//! - A member that knows of a term after the first may have voted for a leader whose entries it never
-//!   received.
-//! - A member that is up and reports no position is not unreachable: it may be slow, or its disk may have
-//!   failed. Nor is a member that was up a moment ago, or that was up earlier and now does not even refuse
-//!   connections.
+//! - Every term and entry that a member hears of during its check raises its minimum log position, which it
+//!   stores durably and includes in its own replies. The knowledge thus survives a restart, and also the loss
+//!   of the disk that it came from.
+//! - Any term after the first means that the cluster is not new, even if all known logs are empty. A member
+//!   may have voted for a leader whose entries it never received.
+//! - A member that is running but reports no position does not count as unreachable: it may be slow, or its
+//!   disk may have failed. The same goes for a member that was running a moment ago, and for one that was
+//!   running earlier and whose connections now time out instead of being refused.
 //! - A member that reported an empty log earlier, and is unreachable now, does not count towards the
-//!   majority. It may have received entries since.
-//! - A member that must rejoin does not bootstrap after a restart either.
-//! - A message from a member that is no initial one proves that the membership has changed.
-//! - The end of the check is durable before the member takes part. So a candidate of a later term has voters
-//!   that need no check again, even after a loss of power, and need not wait for members that never started.
+//!   majority, because it may have received entries since.
+//! - A member that was told to rejoin remembers across restarts that the cluster is not new.
+//! - A message from a member that was added later proves that the membership has changed.
+//! - The result of the check is durable before the member takes part. The voters of a later term therefore
+//!   never repeat the check, even after a loss of power, and do not wait for members that never started.
 //!
-//! One case remains. Some initial members have never received an entry, nor heard of one or of a later term.
-//! This member had entries or had voted, has lost its disk, and forms a majority with them. All other members
-//! with entries are unreachable. Then the cluster may get a second leader in a term, and lose acknowledged
-//! entries. Members that were added later are not asked, so they may even be up. They are noticed only if
-//! they send a message during the check.
+//! One unsafe case remains. Suppose that some initial members have never received an entry, nor heard of an
+//! entry or of a later term. This member had entries or had voted, has lost its disk, and forms a majority
+//! with them. All other members that store entries are unreachable. The cluster may then elect a second
+//! leader in one term, and lose acknowledged entries. This can happen even while members that were added
+//! later are running, because they are not asked. They are noticed only if they send a message during the
+//! check.
 //!
-//! `tests/raft/exhaustive` and the simulator lose disks in all states.
+//! `tests/raft/exhaustive` and the simulator test these rules by wiping disks in every state.
 
 use std::collections::BTreeMap;
 
@@ -74,12 +77,13 @@ use crate::base::model::ids::{MemberId, Term};
 const FIRST_TERM: Term = Term::new(1);
 
 impl LogPosition {
-    /// Whether the cluster may be new, as far as this position tells.
+    /// Whether this position could belong to a new cluster: the log is empty, and the term is at most 1.
     fn is_initial(self) -> bool {
         self.term <= FIRST_TERM && self.last == EntryId::default()
     }
 
-    /// Whether a member can have reached this position by counting up from 0.
+    /// Whether this position is plausible: no counter is absurdly high, and the last entry is not from a
+    /// future term.
     fn is_valid(self) -> bool {
         let Self { term, last } = self;
         last.term <= term && term.get() <= COUNTER_MAX && last.index.get() <= COUNTER_MAX
@@ -99,13 +103,16 @@ pub enum InitialMemberReply {
     MustRejoin,
 }
 
-/// Bootstrap check of a member: the replies of the other initial members so far.
+/// Collects the replies of the other initial members, while a member with an empty disk finds out whether it
+/// may take part.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct BootstrapCheck {
-    /// Newest position that each other initial member has reported.
+    /// The newest log position that each other initial member has reported, or `None` if it has reported none
+    /// yet.
     positions: BTreeMap<MemberId, Option<LogPosition>>,
     majority: usize,
-    /// Log append that ends the check once it is durable.
+    /// Once the check is decided, the sequence number of the log append that stores the result. The member
+    /// takes part when that append is durable.
     end: Option<u64>,
 }
 
@@ -126,7 +133,8 @@ impl BootstrapCheck {
         }
     }
 
-    /// Returns the position to continue from if the check can end: see the module's documentation.
+    /// Decides whether the check can end, which it can if all peers have replied or the cluster is new.
+    /// Returns the newest known term and entry to continue from, or `None` if the member has to keep asking.
     ///
     /// `own` is the position of this member, and `replies` are those of the last round.
     fn decide(
@@ -136,13 +144,17 @@ impl BootstrapCheck {
     ) -> Option<LogPosition> {
         let have_all_replied = self.positions.values().all(Option::is_some);
         let newest = self.newest().later_of_each(own);
+
+        // Only the last round can show that the cluster is new: a peer that was empty or unreachable earlier
+        // may have received entries since.
         let replies = || self.positions.keys().filter_map(|member| replies.get(member));
         let replied = replies().filter(|reply| matches!(reply, InitialMemberReply::Position(_))).count();
         let unreachable = replies().filter(|reply| **reply == InitialMemberReply::Unreachable).count();
         let is_new_cluster = replied + 1 >= self.majority
             && replied + unreachable == self.positions.len()
             && newest.is_initial();
-        (have_all_replied || is_new_cluster).then_some(newest)
+
+        if have_all_replied || is_new_cluster { Some(newest) } else { None }
     }
 
     /// Returns the newest term and the newest entry of all replies so far.
@@ -156,13 +168,15 @@ impl BootstrapCheck {
 }
 
 impl Raft {
-    /// Whether the bootstrap check of this member is not over. Until then it takes no part.
+    /// Whether this member started with an empty disk and is still checking with its peers that it may take
+    /// part.
     #[must_use]
     pub fn is_bootstrapping(&self) -> bool {
         self.bootstrap_check.is_some()
     }
 
-    /// Returns the initial members to ask for their positions. The owner asks until there are none.
+    /// Returns the initial members that the bootstrap check needs to ask for their log positions. Keep asking
+    /// them until the list is empty, which means that the check is decided.
     #[must_use]
     pub fn bootstrap_peers(&self) -> Vec<MemberId> {
         self.bootstrap_positions().map(|(member, _)| member).collect()
@@ -186,14 +200,14 @@ impl Raft {
         let (_, committed) = self.memberships.as_of(self.committed);
         match (committed.was_changed, self.memberships.current().was_changed) {
             (true, _) => InitialMemberReply::MustRejoin,
-            // The change may still be undone.
+            // The membership change is not committed, so it may still be undone.
             (false, true) => InitialMemberReply::NoPosition,
             (false, false) => InitialMemberReply::Position(self.log_position()),
         }
     }
 
-    /// Returns the newest term and the last entry that this member has, or may have had before it lost its
-    /// disk.
+    /// Returns the current term and the last entry of this member. If it may have reached a later term or
+    /// entry before it lost its disk, that one is returned instead.
     #[must_use]
     pub fn log_position(&self) -> LogPosition {
         let HardState { term, min_log_position, .. } = self.hard_state;
@@ -212,19 +226,22 @@ impl Raft {
                 *reply = InitialMemberReply::NoPosition;
             }
         }
+
         check.record(&replies);
         let newest = check.newest();
         self.raise_min_log_position(newest);
         if replies.values().any(|reply| *reply == InitialMemberReply::MustRejoin) {
             return self.abort_bootstrap(outputs);
         }
+
         let check = self.bootstrap_check.as_ref();
         if let Some(position) = check.and_then(|check| check.decide(self.log_position(), &replies)) {
             self.resume_from(position, outputs);
         }
     }
 
-    /// Notes the term of a message that arrives during the bootstrap check. The message itself is ignored.
+    /// Handles a message that arrives during the bootstrap check. The content is ignored, but the term is
+    /// recorded, because it may show that the cluster is not new.
     pub(super) fn note_term_while_bootstrapping(
         &mut self,
         from: MemberId,
@@ -234,6 +251,8 @@ impl Raft {
         if self.bootstrap_check.as_ref().is_none_or(BootstrapCheck::has_ended) {
             return;
         }
+
+        // A sender that was added later proves that the membership has changed.
         if !is_initial_member(from) {
             return self.abort_bootstrap(outputs);
         }
@@ -242,30 +261,35 @@ impl Raft {
 
     fn raise_min_log_position(&mut self, position: LogPosition) {
         let raised = self.hard_state.min_log_position.later_of_each(position);
-        self.is_unwritten |= raised != self.hard_state.min_log_position;
+        self.is_hard_state_dirty |= raised != self.hard_state.min_log_position;
         self.hard_state.min_log_position = raised;
     }
 
-    /// Stops this member, which can only join as a new one.
+    /// Ends the bootstrap check with a failure. This member stops, and can only come back by joining as a new
+    /// member.
     fn abort_bootstrap(&mut self, outputs: &mut Vec<Output>) {
-        // After a restart, this position keeps the member from taking the cluster for a new one.
+        // Store a term after the first, so that the member cannot mistake the cluster for a new one after a
+        // restart.
         self.raise_min_log_position(LogPosition { term: FIRST_TERM.next(), ..LogPosition::default() });
-        self.is_unwritten = true;
+        self.is_hard_state_dirty = true;
         self.write_hard_state(outputs);
         self.stop(Some(StopReason::MustRejoin), outputs);
     }
 
-    /// Ends the bootstrap check as soon as the new hard state is durable.
+    /// Stores the result of a successful bootstrap check. The member continues in the term of `position`, as
+    /// if it had already voted there, so that it cannot vote twice. It takes part once this state is durable.
     fn resume_from(&mut self, position: LogPosition, outputs: &mut Vec<Output>) {
-        // A member with a term needs no check after a restart, so the term is 1 at least.
+        // Use term 1 or higher, because a stored term is what makes a restart skip the check.
         self.become_follower(position.term.max(FIRST_TERM), None);
         self.hard_state.vote = Some(self.id);
         self.hard_state.min_log_position = position;
-        self.is_unwritten = true;
+        self.is_hard_state_dirty = true;
         if !position.is_initial() {
-            // Before it lost its disk, this member may have granted a lease.
+            // Before it lost its disk, this member may have promised a leader not to vote for a while (a
+            // lease).
             self.election.delay_votes(&self.config);
         }
+
         self.write_hard_state(outputs);
         if let Some(check) = &mut self.bootstrap_check {
             check.end = Some(self.hard_state_write);
@@ -306,7 +330,7 @@ mod tests {
         next_round(&mut check(others.len()), own, others)
     }
 
-    /// Starts the check of m1, which has this number of peers.
+    /// Starts the bootstrap check of member 1, in a cluster with `others` further voters.
     fn check(others: usize) -> BootstrapCheck {
         let voters = (1..=others as u64 + 1).map(MemberId::new).collect();
         BootstrapCheck::new(&Membership { voters, ..Membership::default() }, MemberId::new(1))

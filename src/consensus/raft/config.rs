@@ -10,14 +10,14 @@ use std::sync::Arc;
 pub struct RaftConfig {
     /// Interval between two heartbeats of a leader. Default: 5.
     pub heartbeat_ticks: u32,
-    /// Minimum election timeout. Also the time for which a member that has heard from a leader votes for no
-    /// other. Default: 30.
+    /// Minimum election timeout. After hearing from a leader, a member also refuses to vote for another
+    /// candidate for this long. Default: 30.
     pub election_ticks_min: u32,
     /// Maximum election timeout. Each timeout is a random value from the minimum to this, so that members
     /// rarely campaign at the same time. Default: 60.
     pub election_ticks_max: u32,
-    /// Maximum election timeout after the connection to the leader has broken. The minimum is then 0.
-    /// Default: 5.
+    /// When the connection to the leader breaks, a follower campaigns after a random delay of at most this
+    /// many ticks, instead of waiting for the full election timeout. Default: 5.
     pub failover_ticks_max: u32,
     /// Maximum size of the entries in one message, and in one record of the log. A larger entry is sent
     /// alone. Default: 1 MiB.
@@ -26,32 +26,34 @@ pub struct RaftConfig {
     pub inflight_messages: usize,
     /// Maximum size of the entries in flight to one member. One message is always allowed. Default: 8 MiB.
     pub inflight_bytes: u64,
-    /// Maximum size of the proposals that are forwarded or appended, but not committed. One is always
-    /// allowed. Default: 64 MiB.
+    /// Maximum total size of the proposals that are forwarded or appended, but not yet committed. A single
+    /// proposal may exceed it. Default: 64 MiB.
     pub uncommitted_bytes: u64,
     /// Maximum size of the applied entries that stay in memory, for members that are a little behind.
     /// Default: 8 MiB.
     pub cache_bytes: u64,
-    /// Number of ticks without an answer after which a leader keeps no entries for a member, which then needs a
-    /// snapshot. Default: the maximum, so entries are kept while the log has space.
+    /// If a member does not answer for this many ticks, the leader stops retaining old entries for it, and
+    /// the member may need a snapshot to catch up. Default: `u32::MAX`, so entries are retained while the log
+    /// has room.
     pub retention_ticks: u32,
-    /// Maximum number of reads that wait for their index. Default: 65,536.
+    /// Maximum number of linearizable reads that may be waiting at a time. Default: 65,536.
     pub reads: usize,
-    /// Size of the parts in which a snapshot is sent. Default: 256 KiB.
+    /// Size of the chunks in which a snapshot is sent. Default: 256 KiB.
     pub chunk_bytes: u64,
-    /// Clock assumptions for leases. With leases, this member grants one to each leader that it hears, and
-    /// votes for no other candidate until it ends, even if the connection breaks. As a leader, it answers
-    /// reads without a heartbeat round while a quorum has granted it leases. Default: `None`, no leases.
+    /// Enables leader leases, under the given assumptions about clocks. Whenever this member hears from a
+    /// leader, it then promises not to vote for another candidate for a while, even if the connection breaks.
+    /// A leader that holds such promises from a quorum answers reads without a round of heartbeats. Default:
+    /// `None`, no leases.
     pub lease: Option<Lease>,
-    /// Command without effect. It takes the number of a proposal whose deadline is over. Default: empty.
+    /// A command that does nothing. It replaces a proposal whose deadline has passed, because the sequence
+    /// numbers of proposals must not have gaps. Default: empty.
     pub noop_command: Arc<[u8]>,
 }
 
 /// Assumptions about the clocks of the members, on which leases rely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Lease {
-    /// Length of a tick in milliseconds. On every member, two ticks are at least this far apart, less the
-    /// drift.
+    /// The length of a tick in milliseconds. No member may tick faster than this, apart from clock drift.
     pub tick_ms: u32,
     /// Maximum difference between the speeds of two members' clocks, in percent.
     pub drift_percent: u8,
@@ -83,7 +85,7 @@ impl Default for RaftConfig {
 pub struct BadSetting {
     /// Name of the setting.
     pub setting: &'static str,
-    /// Reason, as the end of a sentence that begins with the name.
+    /// What is wrong, worded to follow the name of the setting: "must be at least 1".
     pub reason: &'static str,
 }
 
@@ -96,7 +98,7 @@ impl fmt::Display for BadSetting {
 impl std::error::Error for BadSetting {}
 
 impl RaftConfig {
-    /// Checks each setting, and those that depend on each other.
+    /// Checks that each setting is in range, and that the settings are consistent with each other.
     ///
     /// Returns [`BadSetting`] for the first invalid one.
     pub fn check(&self) -> Result<(), BadSetting> {
@@ -134,6 +136,7 @@ impl RaftConfig {
         if self.chunk_bytes == 0 {
             return bad("chunk_bytes", "must be at least 1");
         }
+
         match self.lease {
             Some(lease) if lease.tick_ms == 0 => bad("lease", "needs a `tick_ms` of at least 1"),
             Some(lease) if lease.drift_percent >= 100 => {

@@ -10,42 +10,46 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::quorum::{VoteResult, tally};
-use super::{Lease, LogSpace, Message, Output, Raft, RaftConfig, State};
+use super::{Lease, LogSpace, Message, Output, Raft, RaftConfig, RoleState};
 use crate::base::model::entry::{EntryId, HardState};
 use crate::base::model::ids::{BootId, MemberId, Term, Timestamp};
 use crate::base::model::random::Random;
 
-/// Number of election timeouts after which a member with a full log campaigns. Other voters campaign before
-/// that.
+/// A member whose log is full lets this many election timeouts pass before it campaigns, so that voters with
+/// free space can win first.
 const TIMEOUTS_WHILE_FULL: u32 = 3;
 
-/// Votes or pre-votes for this member, by voter.
+/// The answers that a candidate has received in an election or a pre-vote. `true` means that the vote was
+/// granted.
 pub(super) type Votes = BTreeMap<MemberId, bool>;
 
 /// Election timer of a member that does not lead.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Election {
+pub(super) struct ElectionTimer {
     /// Ticks since the timer was started.
     elapsed: u32,
-    /// Value of `elapsed` at which the timer ends.
+    /// The timer expires when `elapsed` reaches this value.
     timeout: u32,
-    /// Ticks since a leader was heard. The maximum if there was none.
+    /// Ticks since the last message from a leader, or `u32::MAX` if there has been none.
     ticks_since_leader: u32,
-    /// Whether the connection to the leader has broken. The leader then counts as silent.
+    /// True if the connection to the leader has broken. The member then assumes that the leader is gone,
+    /// without waiting for a full timeout.
     is_disconnected: bool,
-    /// Number of ticks for which this member grants no vote, because it may have granted a lease before a
-    /// restart.
+    /// For this many more ticks the member refuses to vote, because before its restart it may have promised a
+    /// leader not to (a lease).
     vote_delay: u32,
-    /// Whether this member has reset its timer for another candidate, and the timer has not ended since.
+    /// True if this member has restarted its timer to let another candidate win. Cleared when the timer
+    /// expires or a leader is heard.
     has_backed_off: bool,
-    /// Whether a candidate with an older log counts on the vote of this member, and no leader was heard
-    /// since.
+    /// True if a candidate with an older log has asked for this member's vote, and no leader was heard since.
+    /// This member may then be the only one that can win, so it campaigns even if it is not a voter.
     is_needed: bool,
-    /// Number of timeouts without a campaign because the log was full, since a leader was heard.
+    /// How many election timeouts this member has let pass because its log is full. Reset when there is a
+    /// leader.
     timeouts_deferred: u32,
 }
 
-impl Election {
+impl ElectionTimer {
     pub(super) fn new(config: &RaftConfig, random: &mut Random, term: Term) -> Self {
         let mut election = Self {
             elapsed: 0,
@@ -57,15 +61,19 @@ impl Election {
             is_needed: false,
             timeouts_deferred: 0,
         };
-        // A member without a term has granted no lease, because it answers a leader only in a durable term.
+
+        // A lease that was granted before the restart may still be running. That is impossible in term 0,
+        // because a member answers a leader only after it has stored the leader's term.
         if term > Term::default() {
             election.delay_votes(config);
         }
+
         election.restart(config, random);
         election
     }
 
-    /// Grants no vote for as long as an unknown lease may last.
+    /// Refuses votes until any lease has expired that this member may have granted to a leader before a
+    /// restart.
     pub(super) fn delay_votes(&mut self, config: &RaftConfig) {
         self.vote_delay = config.election_ticks_min;
     }
@@ -74,9 +82,10 @@ impl Election {
     /// timeout is shorter while the connection to the leader is broken.
     pub(super) fn restart(&mut self, config: &RaftConfig, random: &mut Random) {
         let RaftConfig { failover_ticks_max, election_ticks_min, election_ticks_max, .. } = *config;
-        let (min, max) = match self.is_disconnected {
-            true => (failover_ticks_max, election_ticks_min),
-            false => (election_ticks_min, election_ticks_max),
+        let (min, max) = if self.is_disconnected {
+            (failover_ticks_max, election_ticks_min)
+        } else {
+            (election_ticks_min, election_ticks_max)
         };
         self.elapsed = 0;
         self.timeout = random.between(min, max);
@@ -104,7 +113,7 @@ impl Election {
         self.restart(config, random);
     }
 
-    /// Notes a message from the leader.
+    /// Resets the timer, because a message from the leader has arrived.
     pub(super) fn note_leader(&mut self, config: &RaftConfig, random: &mut Random) {
         self.ticks_since_leader = 0;
         self.elapsed = 0;
@@ -117,108 +126,127 @@ impl Election {
         }
     }
 
-    /// Clears `is_needed` when this member wins an election.
+    /// Forgets the reasons to start or to defer a campaign, because this member has won the election.
     pub(super) fn become_leader(&mut self) {
         self.is_needed = false;
         self.timeouts_deferred = 0;
     }
 
-    /// Counts a tick. Returns whether the timer has ended.
+    /// Advances the timer by one tick. Returns whether it has expired.
     fn tick(&mut self) -> bool {
         self.elapsed = self.elapsed.saturating_add(1);
         self.ticks_since_leader = self.ticks_since_leader.saturating_add(1);
         self.vote_delay = self.vote_delay.saturating_sub(1);
-        let is_up = self.elapsed >= self.timeout;
-        self.has_backed_off &= !is_up;
-        is_up
+
+        let has_expired = self.elapsed >= self.timeout;
+        if has_expired {
+            self.has_backed_off = false;
+        }
+        has_expired
     }
 }
 
 impl Raft {
+    /// Advances all timers by one tick, and starts a pre-vote if the election timer expires.
     pub(super) fn tick(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         if self.is_stopped {
             return;
         }
+
         self.writes.tick();
         self.tick_callers();
-        if let State::Leader(_) = self.state {
+        if let RoleState::Leader(_) = self.state {
             return self.tick_leader(now, outputs);
         }
+
         if self.election.tick() {
             self.election.restart(&self.config, &mut self.random);
             if self.is_promotable() {
                 if !self.defers_campaign() {
                     self.start_pre_vote(outputs);
                 }
-            } else if !self.can_vote() {
+            } else if !self.counts_as_voter() {
                 self.probe_removal(outputs);
             }
         }
     }
 
-    /// Whether this member may campaign (etcd's `promotable`). It must be a voter, its log must have reached
-    /// the minimum position, and its disk must be quick enough to make its own vote durable.
+    /// Whether this member may campaign now (etcd's `promotable`). The membership must allow it, its log must
+    /// have regained everything that it may have lost with a disk, and its disk must not be stalled, because
+    /// a candidate has to sync its own vote.
     fn is_promotable(&self) -> bool {
-        let is_whole = !self.is_bootstrapping() && self.log.last() >= self.hard_state.min_log_position.last;
-        let is_quick = self.writes.age() <= self.config.election_ticks_max;
-        !self.is_stopped && self.can_vote() && is_whole && is_quick
+        let is_log_complete =
+            !self.is_bootstrapping() && self.log.last() >= self.hard_state.min_log_position.last;
+        let is_disk_responsive = self.writes.age() <= self.config.election_ticks_max;
+        !self.is_stopped && self.counts_as_voter() && is_log_complete && is_disk_responsive
     }
 
-    /// Whether this member does not campaign yet because its log is full. If no other member campaigns for
-    /// [`TIMEOUTS_WHILE_FULL`], it does: deletes and reads need a leader.
+    /// Called when the election timer expires. Returns `true` if this member should skip the campaign because
+    /// its log is full. After [`TIMEOUTS_WHILE_FULL`] timeouts without a leader it campaigns anyway, because
+    /// deletes and reads need a leader.
     fn defers_campaign(&mut self) -> bool {
         let is_deferred = self.space_of(self.id) == LogSpace::Full
             && !self.memberships.current().is_alone(self.id)
             && self.election.timeouts_deferred < TIMEOUTS_WHILE_FULL;
-        self.election.timeouts_deferred += u32::from(is_deferred);
+        if is_deferred {
+            self.election.timeouts_deferred += 1;
+        }
         is_deferred
     }
 
-    /// Whether a candidate's log that ends with `last` is at least as new as the one that this member has, or
-    /// may have had before it lost its disk.
+    /// Whether a candidate whose log ends with `last` is up to date enough to get this member's vote. Its log
+    /// must be at least as new as the local log, and as any log that this member may have lost with its disk.
+    ///
+    /// If the candidate is behind the local log, this also records that this member may have to campaign
+    /// itself.
     fn accepts_log(&mut self, last: EntryId) -> bool {
-        self.election.is_needed |= last < self.log.last() && !matches!(self.state, State::Leader(_));
+        if last < self.log.last() && !matches!(self.state, RoleState::Leader(_)) {
+            self.election.is_needed = true;
+        }
         last >= self.log.last().max(self.hard_state.min_log_position.last)
     }
 
-    /// Whether this member may campaign under some configuration that still counts:
+    /// Whether this member is a voter in any membership that still matters, which entitles it to campaign:
     ///
-    /// - The newest one, or the last committed one. Until a change is committed, a voter that it leaves out
-    ///   may be the only one with a log that is new enough.
-    /// - The one of another candidate, which cannot win without this member's vote, and whose log is too old
-    ///   for it. That candidate waits for this member to lead it out of a configuration that was undone.
+    /// - The newest membership, or the last committed one. Until a change is committed, a voter that the
+    ///   change removes may be the only member whose log is new enough to win.
+    /// - The membership of a candidate with an older log that has asked for this member's vote. That
+    ///   candidate may be stuck in a membership that was undone: it needs the vote, but can never get it. The
+    ///   way out is for this member to become leader and repair the candidate's log.
     ///
-    /// A leader need not be a voter of its own configuration (Ongaro, "Consensus: Bridging Theory and
+    /// A leader need not be a voter of its own membership (Ongaro, "Consensus: Bridging Theory and
     /// Practice", 2014, 4.2.2).
-    fn can_vote(&self) -> bool {
+    fn counts_as_voter(&self) -> bool {
         let (_, committed) = self.memberships.as_of(self.committed);
         self.memberships.current().is_voter(self.id) || committed.is_voter(self.id) || self.election.is_needed
     }
 
-    /// Whether this member hears from a leader, leads, or may have granted a lease before a restart. It then
-    /// votes for no other candidate.
+    /// Whether this member must assume that a leader exists, and therefore refuses to vote. That is the case
+    /// if it leads itself, has recently heard from a leader, or may have granted a lease before a restart.
     pub(super) fn has_active_leader(&self) -> bool {
-        let Election { ticks_since_leader, is_disconnected, vote_delay, .. } = self.election;
+        let ElectionTimer { ticks_since_leader, is_disconnected, vote_delay, .. } = self.election;
         let has_heard = ticks_since_leader < self.config.election_ticks_min;
         // With leases, a broken connection does not matter, because the lease still holds.
-        let counts = self.config.lease.is_some() || self.leader.is_some() && !is_disconnected;
-        matches!(self.state, State::Leader(_)) || has_heard && counts || vote_delay > 0
+        let is_still_bound = self.config.lease.is_some() || (self.leader.is_some() && !is_disconnected);
+        matches!(self.state, RoleState::Leader(_)) || (has_heard && is_still_bound) || vote_delay > 0
     }
 
-    /// Returns the end of the lease that this member grants to a leader, or 0 without leases.
+    /// Returns the time until which this member promises its leader not to vote for anyone else, or 0 if
+    /// leases are disabled.
     ///
-    /// `sent` is when the leader sent its message, by the leader's clock. The lease counts from there, so the
-    /// leader sees it end before this member does.
+    /// `sent` is the time on the leader's clock at which it sent its message. The lease is measured from
+    /// then, so it expires for the leader before this member considers itself free to vote.
     pub(super) fn grant_lease(&self, sent: Timestamp) -> Timestamp {
         let duration = |lease: Lease| Duration::from_millis(lease.duration_ms(&self.config));
         self.config.lease.map_or(Timestamp::default(), |lease| sent.after(duration(lease)))
     }
 
-    /// Shortens the election timer after the connection to the leader has broken. If the leader runs on,
-    /// other members still hear from it and refuse the pre-vote.
+    /// Shortens the election timer after the connection to the leader has broken, so that a crashed leader is
+    /// replaced quickly. If the leader is still running, the other members still hear from it and refuse the
+    /// pre-vote.
     pub(super) fn handle_leader_disconnect(&mut self) {
-        let is_waiting = matches!(self.state, State::Follower);
-        if is_waiting && self.config.lease.is_none() && self.can_vote() {
+        let is_waiting = matches!(self.state, RoleState::Follower);
+        if is_waiting && self.config.lease.is_none() && self.counts_as_voter() {
             self.election.shorten_timeout(&self.config, &mut self.random);
         }
     }
@@ -226,16 +254,18 @@ impl Raft {
     /// Asks the other voters whether they would vote for this member in the next term.
     fn start_pre_vote(&mut self, outputs: &mut Vec<Output>) {
         self.become_follower(self.hard_state.term, None);
-        self.state = State::PreCandidate(Votes::from([(self.id, true)]));
-        let (term, last) = (self.hard_state.term.next(), self.log.last());
+        self.state = RoleState::PreCandidate(Votes::from([(self.id, true)]));
+        let term = self.hard_state.term.next();
+        let last = self.log.last();
         for peer in self.other_voters() {
             self.message_sender().send(peer, Message::PreVote { term, last }, outputs);
         }
         self.decide_pre_vote(outputs);
     }
 
-    /// Asks the voters whether this learner was removed, because it hears from no leader. It sends a pre-vote
-    /// for term 0. No member grants that, but a member that knows of the removal says so.
+    /// A learner that hears from no leader may have been removed without being told. To find out, it sends
+    /// the voters a pre-vote for term 0. Nobody grants that, but a voter that knows of the removal reports
+    /// it.
     fn probe_removal(&mut self, outputs: &mut Vec<Output>) {
         self.become_follower(self.hard_state.term, None);
         for peer in self.other_voters() {
@@ -244,6 +274,8 @@ impl Raft {
         }
     }
 
+    /// Tells a candidate whether this member would vote for it in `term`. The own term and vote do not
+    /// change.
     pub(super) fn answer_pre_vote(
         &mut self,
         from: MemberId,
@@ -254,12 +286,16 @@ impl Raft {
         if self.notify_removed(from, outputs) {
             return;
         }
-        // The answer has the term of the question, because a candidate that is behind ignores older terms.
+
         let granted = term > self.hard_state.term && self.accepts_log(last) && !self.has_active_leader();
         if granted {
-            // Two candidates at the same time would only delay each other.
+            // Postpone this member's own campaign, because two simultaneous candidates would delay each
+            // other.
             self.election.back_off(&self.config, &mut self.random);
         }
+
+        // Echo the proposed term, because the candidate counts only answers for the term that it wants to
+        // start.
         self.message_sender().send(from, Message::PreVoteAnswer { term, granted }, outputs);
     }
 
@@ -270,7 +306,7 @@ impl Raft {
         granted: bool,
         outputs: &mut Vec<Output>,
     ) {
-        if let State::PreCandidate(votes) = &mut self.state
+        if let RoleState::PreCandidate(votes) = &mut self.state
             && term == self.hard_state.term.next()
         {
             votes.insert(from, granted);
@@ -279,7 +315,7 @@ impl Raft {
     }
 
     fn decide_pre_vote(&mut self, outputs: &mut Vec<Output>) {
-        let State::PreCandidate(votes) = &self.state else { return };
+        let RoleState::PreCandidate(votes) = &self.state else { return };
         match tally(self.memberships.current(), |member| votes.get(&member).copied()) {
             VoteResult::Won => self.start_election(false, outputs),
             VoteResult::Lost => self.become_follower(self.hard_state.term, None),
@@ -287,21 +323,23 @@ impl Raft {
         }
     }
 
-    /// Starts an election without a pre-vote, on request of the owner.
+    /// Handles [`Input::Campaign`](super::Input::Campaign): starts an election without a pre-vote.
     pub(super) fn campaign(&mut self, outputs: &mut Vec<Output>) {
-        if self.is_promotable() && !matches!(self.state, State::Leader(_) | State::Candidate { .. }) {
+        if self.is_promotable() && !matches!(self.state, RoleState::Leader(_) | RoleState::Candidate { .. }) {
             self.start_election(false, outputs);
         }
     }
 
-    /// Starts an election: a new term, with a vote for itself.
+    /// Starts an election: this member moves to the next term, votes for itself, and asks the others for
+    /// their votes.
     pub(super) fn start_election(&mut self, is_transfer: bool, outputs: &mut Vec<Output>) {
         self.become_follower(self.hard_state.term.next(), None);
         self.hard_state.vote = Some(self.id);
         let write = self.persist(Default::default(), outputs);
-        self.state = State::Candidate { votes: Votes::new(), write };
+        self.state = RoleState::Candidate { votes: Votes::new(), write };
         self.election.wait_for_votes(&self.config, &mut self.random);
-        let (boot, last) = (self.hard_state.boot, self.log.last());
+        let boot = self.hard_state.boot;
+        let last = self.log.last();
         for peer in self.other_voters() {
             // The request waits until term, vote and log are durable. Otherwise a crash could undo what
             // others have voted for.
@@ -309,6 +347,7 @@ impl Raft {
         }
     }
 
+    /// Grants or refuses a vote in the current term. A granted vote is made durable before it is sent.
     pub(super) fn answer_vote(
         &mut self,
         from: MemberId,
@@ -320,19 +359,24 @@ impl Raft {
         if self.notify_removed(from, outputs) {
             return;
         }
+
         let HardState { term, vote, .. } = self.hard_state;
-        // This member votes even if it is no voter by its own log, because the candidate may have a newer
-        // configuration.
-        let is_free = vote == Some(from) || vote.is_none() && self.leader.is_none();
+
+        // This member votes even if its own log says that it is not a voter, because the candidate may know a
+        // newer membership.
+        let is_free = vote == Some(from) || (vote.is_none() && self.leader.is_none());
         let is_bound = self.has_active_leader() && !is_transfer;
         if !is_free || is_bound || !self.accepts_log(last) {
             return self.message_sender().send(from, Message::VoteAnswer { boot, granted: false }, outputs);
         }
+
         if vote.is_none() {
             self.hard_state.vote = Some(from);
-            self.is_unwritten = true;
+            self.is_hard_state_dirty = true;
         }
-        // A late duplicate of the request must not reset the leader that it has elected.
+
+        // A duplicate of the request may arrive after the candidate has won. It must not make this member
+        // forget its leader.
         if self.leader.is_none() {
             self.become_follower(term, None);
             self.election.wait_for_votes(&self.config, &mut self.random);
@@ -348,8 +392,9 @@ impl Raft {
         granted: bool,
         outputs: &mut Vec<Output>,
     ) {
-        // A vote for an earlier boot was for a log that may be lost.
-        if let State::Candidate { votes, .. } = &mut self.state
+        // Ignore votes that were requested before a restart, because they were granted for a log that may
+        // since have been lost.
+        if let RoleState::Candidate { votes, .. } = &mut self.state
             && boot == self.hard_state.boot
         {
             votes.insert(from, granted);
@@ -359,7 +404,7 @@ impl Raft {
 
     /// Counts this member's own vote once it is durable.
     pub(super) fn count_own_vote(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
-        if let State::Candidate { votes, write } = &mut self.state
+        if let RoleState::Candidate { votes, write } = &mut self.state
             && self.writes.is_durable(*write)
             && votes.insert(self.id, true).is_none()
         {
@@ -368,10 +413,11 @@ impl Raft {
     }
 
     fn decide_vote(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
-        let State::Candidate { votes, write } = &self.state else { return };
+        let RoleState::Candidate { votes, write } = &self.state else { return };
         match tally(self.memberships.current(), |member| votes.get(&member).copied()) {
             VoteResult::Won if self.writes.is_durable(*write) => self.become_leader(now, outputs),
-            // The other votes have arrived before the confirmation of the own one.
+            // A quorum has voted, but the disk has not yet confirmed this member's own vote. `count_own_vote`
+            // will decide again.
             VoteResult::Won => {}
             VoteResult::Lost => self.become_follower(self.hard_state.term, None),
             VoteResult::Pending => {}
@@ -385,9 +431,9 @@ impl Raft {
 }
 
 impl Lease {
-    /// Returns the duration of a lease in milliseconds, by the clock of any leader.
+    /// Returns how many milliseconds a leader may rely on a lease, after allowing for clock drift.
     fn duration_ms(self, config: &RaftConfig) -> u64 {
-        // The first tick may follow immediately, so it does not count.
+        // The follower's first tick may come right after it grants the lease, so that tick does not count.
         let ticks = u64::from(config.election_ticks_min - 1);
         ticks * u64::from(self.tick_ms) * u64::from(100 - self.drift_percent) / 100
     }

@@ -1,55 +1,60 @@
-//! A follower appends the leader's entries and answers.
+//! The follower's side of replication: it appends the leader's entries to its log, and acknowledges them.
 
-use super::{AppendOutcome, COUNTER_MAX, Message, Output, Raft, State};
+use super::{AppendOutcome, COUNTER_MAX, Message, Output, Raft, RoleState, StopReason};
 use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
-use crate::consensus::raft::interface::StopReason;
 
-/// Heartbeat round and lease in an answer to the leader.
+/// The fields of a follower's answer that confirm the leadership: the heartbeat round that it echoes, and the
+/// end of the lease that it grants.
 #[derive(Clone, Copy, Default)]
 pub(super) struct HeartbeatReply {
     pub(super) round: u64,
     pub(super) lease_until: Timestamp,
 }
 
-/// Creates the answer that the entry at `prev` is missing.
+/// Builds the answer that rejects an `Append`, because the follower's log lacks the leader's entry at `prev`.
 pub(super) fn missing(prev: LogIndex, hint: EntryId, heartbeat: HeartbeatReply, space: u64) -> Message {
     let HeartbeatReply { round, lease_until } = heartbeat;
     Message::AppendAnswer { outcome: AppendOutcome::Missing { prev, hint }, round, lease_until, space }
 }
 
-/// Checks that a leader of `term` can have sent these entries.
+/// Checks that a correct leader of `term` could have sent these entries: they follow `prev` without gaps,
+/// their terms and times never decrease, and none is from a later term.
 pub(super) fn check_entries(prev: EntryId, entries: &[Entry], term: Term) -> Result<(), &'static str> {
     let mut before = prev;
     if prev.index.get() > COUNTER_MAX || prev.term > term {
         return Err("an entry is of a later term");
     }
+
     for Entry { id, .. } in entries {
         if id.index != before.index.next() || id.term < before.term || id.term > term {
             return Err("the entries are not consecutive");
         }
         before = *id;
     }
+
     let is_sorted = entries.is_sorted_by_key(|entry| entry.time);
     if is_sorted { Ok(()) } else { Err("log time goes back") }
 }
 
 impl Raft {
-    /// Follows the leader of this term. Returns `false`, and reports a fault, if the term has another leader.
+    /// Accepts `leader` as the leader of the current term, and resets the election timer. Returns `false`,
+    /// and reports a protocol violation, if the term already has a different leader.
     pub(super) fn follow_leader(&mut self, leader: MemberId, outputs: &mut Vec<Output>) -> bool {
         let is_other = self.leader.is_some_and(|known| known != leader);
-        if is_other || matches!(self.state, State::Leader(_)) {
+        if is_other || matches!(self.state, RoleState::Leader(_)) {
             outputs.push(Output::Fault { member: leader, what: "this term has another leader" });
             return false;
         }
-        if self.leader.is_none() || !matches!(self.state, State::Follower) {
+        if self.leader.is_none() || !matches!(self.state, RoleState::Follower) {
             self.become_follower(self.hard_state.term, Some(leader));
         }
         self.election.note_leader(&self.config, &mut self.random);
         true
     }
 
-    /// Appends the entries that follow `prev`, if this log has that one.
+    /// Handles a [`Message::Append`]. Stores and acknowledges `entries` if the local log contains `prev`, the
+    /// entry before them. Otherwise rejects them.
     #[expect(clippy::too_many_arguments, reason = "they are the message's fields")]
     pub(super) fn handle_append(
         &mut self,
@@ -62,34 +67,43 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) {
         if matched > self.log.last().index {
-            // This member has acknowledged these entries in this term, and no leader has truncated them
-            // since.
+            // The log lacks entries that this member acknowledged in this term. No leader can have truncated
+            // them since, so the disk must have lost them.
             return self.stop(Some(StopReason::LostData), outputs);
         }
+
         let before = self.log.before().index;
         if prev.index < before {
-            // The leader does not know yet that the snapshot covers these entries.
+            // The leader is sending entries that this member's snapshot already covers. Tell it where the
+            // snapshot ends.
             return self.answer_matched(leader, before, false, heartbeat, outputs);
         }
-        if !self.log.has(prev) {
+
+        if !self.log.contains(prev) {
             let hint = self.log.newest_common(prev);
             return self.answer(leader, missing(prev.index, hint, heartbeat, self.space()), true, outputs);
         }
+
         let upto = entries.last().map_or(prev, |entry| entry.id).index;
         let has_entries = !entries.is_empty();
-        // A late message may have fewer entries. Those that this log has already stay, and so do the ones
-        // after them.
-        let known = entries.iter().take_while(|entry| self.log.has(entry.id)).count();
+
+        // Skip the entries that the log already contains. Truncating after `prev` would be wrong, because a
+        // delayed message would then delete newer entries that have arrived in the meantime.
+        let known = entries.iter().take_while(|entry| self.log.contains(entry.id)).count();
         entries.drain(..known);
+
+        // Commit no further than `upto`, because later local entries have not been compared with the leader's
+        // log.
         if !self.append_new(leader, entries, committed.min(upto), outputs) {
             return;
         }
+
         self.answer_matched(leader, upto, has_entries, heartbeat, outputs);
         self.apply_committed(outputs);
     }
 
-    /// Appends entries, and truncates conflicting ones first. Returns `false`, and reports a fault, if those
-    /// are committed.
+    /// Appends `entries`, after truncating any local entries that conflict with them, and advances the commit
+    /// index. Returns `false`, and reports a protocol violation, if that would overwrite committed entries.
     fn append_new(
         &mut self,
         leader: MemberId,
@@ -108,12 +122,14 @@ impl Raft {
             self.log.truncate(from);
             self.memberships.truncate(from);
         }
+
         for entry in &entries {
             if let Payload::Membership(membership) = &entry.payload {
                 self.memberships.push(entry.id.index, (**membership).clone());
             }
             self.log.push(entry.clone());
         }
+
         self.commit_to(committed);
         if !entries.is_empty() {
             self.persist(LogAppend { truncate_from, entries, ..LogAppend::default() }, outputs);
@@ -121,8 +137,9 @@ impl Raft {
         true
     }
 
-    /// Acknowledges this log up to `upto`. The answer waits for the sync if `waits_for_sync`, and otherwise
-    /// covers only what is durable.
+    /// Tells the leader that the local log matches its log up to `upto`. With `waits_for_sync`, the answer is
+    /// held back until those entries are durable. Otherwise it acknowledges only the part that is already
+    /// durable.
     pub(super) fn answer_matched(
         &mut self,
         leader: MemberId,
@@ -139,8 +156,9 @@ impl Raft {
         self.answer(leader, answer, matched <= durable, outputs);
     }
 
-    /// Answers the leader. Heartbeats wait for the disk only if the term is not durable yet: the answer
-    /// grants a lease and confirms entries in this term, so a crash must not undo it.
+    /// Sends `answer` to the leader. `is_durable` says whether the entries that it acknowledges are already
+    /// synced. If not, the answer waits for the disk. It also waits while the current term is not durable,
+    /// because it makes promises for this term that a crash must not undo.
     fn answer(&mut self, leader: MemberId, answer: Message, is_durable: bool, outputs: &mut Vec<Output>) {
         if is_durable && self.is_hard_state_durable() {
             self.message_sender().send(leader, answer, outputs);
@@ -149,9 +167,9 @@ impl Raft {
         }
     }
 
-    /// Returns how many more bytes of entries this member can take. Committed entries that are not applied
-    /// count. Uncommitted ones do not, because the leader limits them, and committing them may take more
-    /// entries.
+    /// Returns how many more bytes of entries this follower is ready to receive. Committed entries that wait
+    /// to be applied reduce the amount. Uncommitted entries do not, because the leader already limits them,
+    /// and may have to send further entries before it can commit them.
     fn space(&self) -> u64 {
         self.config.uncommitted_bytes.saturating_sub(self.proposals.backlog)
     }

@@ -1,11 +1,12 @@
-//! Inputs and outputs of the core: the contract with its owner.
+//! The inputs and outputs of the Raft state machine (the *core*). They form the contract with its *owner*,
+//! the code that drives the core and does all I/O for it.
 //!
 //! # Duties of the owner
 //!
-//! - It steps the core with one input at a time, and executes the outputs of each step in order. It may take
-//!   several inputs before it executes anything, as long as the order stays.
-//! - [`Output::Persist`]: log appends are written in order. [`Input::Persisted`] reports that one of them,
-//!   and so all before it, are durable. The owner does not wait for that before it continues.
+//! - The owner passes one input at a time, and executes the outputs in order. It may pass several inputs
+//!   before it executes their outputs, as long as it preserves the order.
+//! - [`Output::Persist`]: the owner writes log appends in order, and continues without waiting for the sync.
+//!   It later reports with [`Input::Persisted`] that an append, and thus every earlier one, is durable.
 //! - [`Output::Send`]: with `after: None` the message leaves at once. With `after: Some(sequence)` it waits
 //!   until that log append is durable, and is dropped if that never happens. Later messages may overtake it.
 //!   Any message may be dropped, for example if too many wait for a slow connection.
@@ -13,21 +14,22 @@
 //!   through [`AppliedProposals::admit`](crate::base::model::dedup::AppliedProposals::admit), and memberships to
 //!   [`AppliedProposals::follow`](crate::base::model::dedup::AppliedProposals::follow). The result need not be durable.
 //!   After a restart, entries are applied again, starting from the last snapshot.
-//! - [`Input::Receive`]: the owner passes a message on if it is for this member and cluster, and comes from
-//!   the member that it names. Messages of one connection stay in order. Those of an older connection, or of
-//!   an older boot of the peer, are dropped once there is a newer one.
-//! - [`Input::Tick`] comes at least one tick after the last. An owner that was delayed first passes on
-//!   received messages, and then gives one tick. It does not catch up on missed ticks.
-//! - `now` is log time: a clock that continues from the time of the last leader. While this member leads, `now`
-//!   is monotonic and at least the time of the last entry. Whatever `now` is, no entry gets an earlier time
-//!   than the one before it. An owner that corrects `now` also sets a [`DeadlineClock`] before each step.
+//! - [`Input::Receive`]: the owner delivers a message only if it is addressed to this member and cluster, and
+//!   really comes from the sender that it names. Messages on one connection stay in order. Once a peer has
+//!   reconnected or restarted, messages from its earlier connection are dropped.
+//! - [`Input::Tick`]: two ticks are at least one tick interval apart. After a delay, the owner first delivers
+//!   the messages that have arrived, and then a single tick. It does not catch up on missed ticks.
+//! - `now` is log time: a clock that continues from the time of the last leader. While this member leads,
+//!   `now` must be monotonic, and not earlier than the time of the last entry. Whatever `now` is, no entry
+//!   gets an earlier time than its predecessor. An owner that adjusts `now` to follow the leader must also
+//!   set a [`DeadlineClock`] before each step.
 //!
 //! # Entries in memory and on disk
 //!
-//! The core knows the term and the position of every entry since the snapshot. It holds entries that are not
-//! durable, not committed or not applied, and some that peers may still need. The others are only in the
-//! owner's log. The owner applies them from there ([`Output::ApplyStored`]) and reads them for peers
-//! ([`Output::Load`]).
+//! The core knows the term and the index of every entry since the snapshot. It keeps a new entry in memory
+//! until the entry is durable, committed and applied, and caches some older ones for peers that lag. All
+//! other entries exist only on disk. The core asks the owner to apply them from there
+//! ([`Output::ApplyStored`]), or to read them for a peer ([`Output::Load`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +41,7 @@ use super::terms::Terms;
 use crate::base::model::entry::{Entry, EntryId, HardState, LogAppend, Membership, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 
-/// Input of the core.
+/// An event or a request that the Raft state machine handles in one step.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Input {
     /// One tick has passed.
@@ -52,24 +54,25 @@ pub enum Input {
     Connected(MemberId),
     /// The connection to this peer was closed or reset. Messages in flight on it may be lost.
     Disconnected(MemberId),
-    /// Append these commands of callers, in this order.
+    /// Append these commands of local callers to the replicated log, in this order.
     ///
-    /// Each gets the next number of this boot (see [`ProposalId`](crate::base::model::entry::ProposalId)) and is applied
-    /// once, even if the leader changes. The owner answers the caller when it applies an entry with that
-    /// number. If the leader is the only member, proposals get no numbers, and their entries are applied in
-    /// the order of the proposals.
+    /// Each proposal gets the next sequence number (see
+    /// [`ProposalId`](crate::base::model::entry::ProposalId)) and is applied only once, even if the leader
+    /// changes. The owner answers the caller when it applies the entry with that number. In a cluster of one
+    /// member, proposals are not numbered, and their entries are simply applied in the order in which they
+    /// were proposed.
     ///
-    /// Either all are accepted, or all come back in [`Output::Refuse`] in the same step. They come back while
-    /// no leader is known.
+    /// Either all proposals are accepted, or the same step returns all of them in [`Output::Refuse`], for
+    /// example because no leader is known.
     Propose(Vec<Proposal>),
-    /// Start a linearizable read of a caller: it sees every write that was answered before.
+    /// Start a linearizable read, which sees every write that was answered before the read began.
     Read {
-        /// Repeated by [`Output::ReadReady`] or [`Output::ReadRefused`].
+        /// Identifies the read in the resulting [`Output::ReadReady`] or [`Output::ReadRefused`].
         token: u64,
     },
-    /// Execute a request of a caller that only the leader can execute.
+    /// Have the leader execute a membership change or a leadership transfer. A follower forwards the request.
     Ask {
-        /// Repeated by [`Output::Answer`].
+        /// Identifies the request in the resulting [`Output::Answer`].
         token: u64,
         /// Request for the leader.
         request: Request,
@@ -78,85 +81,89 @@ pub enum Input {
     Persisted(u64),
     /// The disk has failed, so pending log appends may be lost. This member stops leading and voting.
     PersistFailed,
-    /// One round of replies of the other initial members: see
-    /// [`Raft::bootstrap_peers`](super::Raft::bootstrap_peers). All of them were asked together.
+    /// This member started with an empty disk, and has asked the other initial members for their log
+    /// positions (see [`Raft::bootstrap_peers`](super::Raft::bootstrap_peers)). These are the replies of one
+    /// round, in which all of them were asked together.
     BootstrapReplies(BTreeMap<MemberId, InitialMemberReply>),
-    /// The log shows a later boot of this member, so its data is an old copy.
+    /// The replicated log records a later start of this member than its own disk does. The disk must be an
+    /// old copy, so the member stops.
     LaterBootFound,
-    /// Stop, because the owner has found that the data of this member conflicts with that of a peer.
+    /// Stop taking part, because this member's data was found to conflict with the data of a peer.
     Retire,
-    /// Answer to [`Output::Load`].
+    /// The entries that [`Output::Load`] asked for have been read from disk.
     Loaded {
         /// Member that needs the entries.
         member: MemberId,
-        /// Consecutive entries, at least one. Empty if the log cannot be read.
+        /// One or more consecutive entries, or none if the log could not be read.
         entries: Vec<Entry>,
     },
-    /// The owner has no more inputs now. The core now sends the commit index, which it delays so that
-    /// it can go with new entries. An early `Flush` costs messages, and without any, heartbeats bring the
-    /// index.
+    /// No further inputs are waiting. A leader holds back a new commit index in the hope of sending it along
+    /// with the next entries, and this input tells it to send the index now. Flushing early only costs extra
+    /// messages. Without any flush, followers learn the index from the next heartbeat.
     Flush,
-    /// Bytes of entries that were passed to the owner and are not applied. Not needed from an owner that
-    /// applies them at once.
+    /// Reports how many bytes of committed entries are still queued to be applied, so that a follower can
+    /// slow its leader down. This input is unnecessary if entries are applied immediately.
     Backlog(u64),
-    /// Space in the log of a member, this one or another.
+    /// Reports how much room is left for the log of this member or of a peer.
     Space {
-        /// The member.
+        /// The member that the report is about.
         member: MemberId,
-        /// The space in its log.
+        /// How much room is left for that member's log.
         space: LogSpace,
     },
-    /// This member has written a snapshot. It covers the entries up to this one, and is durable.
+    /// This member has durably written a snapshot that covers the log up to and including the given entry.
     SnapshotWritten(EntryId),
-    /// The owner has dropped the entries up to this position from its log: see
+    /// The entries up to this index have been deleted from the log on disk: see
     /// [`Raft::releasable`](super::Raft::releasable).
     Released(LogIndex),
-    /// The owner cannot read the part that [`Output::SendChunk`] asks for. The core offers the member a newer
-    /// snapshot at once, or the same one later, when the owner has written it again.
+    /// The snapshot chunk that [`Output::SendChunk`] asked for could not be read. If a newer snapshot exists,
+    /// the leader offers it at once. Otherwise it offers the same snapshot again later, which leaves time to
+    /// rewrite the file.
     ChunkFailed {
-        /// Member that has requested the part.
+        /// Member that has requested the chunk.
         member: MemberId,
     },
-    /// The part of [`Output::StoreChunk`] is written. An owner that keeps parts over a restart may also send
-    /// this unasked. `replica` does not keep them.
+    /// The chunk from [`Output::StoreChunk`] has been written. An owner that keeps a partial snapshot across
+    /// a restart may also send this input on its own, to resume the transfer. `replica` does not do that.
     ChunkStored {
         /// Snapshot that is being received.
         snapshot: EntryId,
-        /// Number of bytes that are stored. 0 starts the transfer again.
+        /// How many bytes of the snapshot are stored so far. 0 restarts the transfer.
         offset: u64,
     },
     /// A received snapshot is complete, valid and durable. The core installs it in this step or not at all.
     SnapshotStored {
         /// Last entry that the snapshot covers.
         snapshot: EntryId,
-        /// Membership at that entry.
+        /// The membership as of the snapshot's last entry.
         membership: Membership,
-        /// Log time of that entry.
+        /// The timestamp of the snapshot's last entry.
         time: Timestamp,
-        /// Number of the last proposal of this member's current boot that the snapshot contains.
+        /// The sequence number of the last proposal that this member made since its start and that the
+        /// snapshot already includes.
         applied_sequence: u64,
     },
 }
 
-/// Space in the log of a member.
+/// How much room a member has left for its log on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LogSpace {
-    /// For deletes at most. The member leads only if no other voter can.
+    /// The log accepts deletes at most. Such a member leads only if no other voter can.
     Full,
-    /// For data as soon as the disk has freed space, such as by a snapshot.
+    /// The log will accept new data once space has been freed, for example by a snapshot.
     Soon,
-    /// For data.
+    /// The log has room for new data.
     #[default]
     Enough,
 }
 
-/// Command of a caller.
+/// A write that a local caller wants to add to the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Proposal {
-    /// Encoded command of the tree.
+    /// The encoded command. Raft does not look inside it.
     pub command: Arc<[u8]>,
-    /// Time after which no leader appends the command, by the [`DeadlineClock`]. The caller has given up by then,
-    /// and others may have written newer values. `None` means no limit.
+    /// No leader appends the command after this time, measured by the [`DeadlineClock`]. By then the caller
+    /// has given up, and a late write could overwrite newer values. `None` means no limit.
     pub deadline: Option<Timestamp>,
 }
 
@@ -166,22 +173,22 @@ impl From<Arc<[u8]>> for Proposal {
     }
 }
 
-/// Reading of the clock that measures the deadlines of proposals. Log time does not suit, because a follower
-/// corrects it with each message of its leader.
+/// A reading of the monotonic local clock that measures the deadlines of proposals. Log time is unsuitable
+/// for that, because a follower adjusts it whenever it hears from its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct DeadlineClock {
-    /// Time of the step. It never goes back.
+    /// The current time on this clock. It never goes back.
     pub now: Timestamp,
-    /// Term of the leader from which the log time of the step comes.
+    /// The term of the leader with which this member's log time is currently synchronized, if any.
     pub log_time_term: Option<Term>,
 }
 
-/// Output of the core. The owner executes outputs in order.
+/// An action that the Raft state machine asks for. Outputs must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Output {
-    /// Append this to the log and make it durable. The numbers of appends have no gaps.
+    /// Append `write` to the log on disk and sync it. Appends are numbered consecutively.
     Persist {
-        /// Number of the append, for [`Input::Persisted`].
+        /// The sequence number to report in [`Input::Persisted`] once the append is durable.
         sequence: u64,
         /// Data to append.
         write: LogAppend,
@@ -190,23 +197,25 @@ pub enum Output {
     Send {
         /// Message with its receiver.
         envelope: Envelope,
-        /// Log append that must be durable first. An earlier output has requested it.
+        /// If set, hold the message back until the earlier [`Output::Persist`] with this sequence number is
+        /// durable.
         after: Option<u64>,
     },
-    /// Apply these entries in order. They are committed, and durable here. Each entry comes once.
+    /// Apply these entries in order. They are committed, and durable on this member. No entry is handed out
+    /// twice.
     Apply(Vec<Entry>),
-    /// Apply the entries at these positions from the owner's log.
+    /// Read this range of committed entries from disk and apply them, because they are not held in memory.
     ApplyStored {
-        /// First position.
+        /// The index of the first entry to apply.
         first: LogIndex,
-        /// Last position.
+        /// The index of the last entry to apply.
         last: LogIndex,
     },
     /// These proposals are refused. They are not in the log and never will be.
     Refuse {
         /// All commands of one [`Input::Propose`].
         commands: Vec<Arc<[u8]>>,
-        /// Reason.
+        /// Why the proposals were refused.
         reason: ProposalError,
     },
     /// The read can run when the entries of all earlier outputs are applied.
@@ -218,7 +227,7 @@ pub enum Output {
     ReadRefused {
         /// Token of [`Input::Read`].
         token: u64,
-        /// Reason.
+        /// Why the read was refused.
         reason: ProposalError,
     },
     /// Result of [`Input::Ask`].
@@ -228,57 +237,60 @@ pub enum Output {
         /// Answer of the leader, or an error.
         result: Result<LeaderResponse, LeaderError>,
     },
-    /// Read entries from the log for a member that is behind, and return them in [`Input::Loaded`]. There is
-    /// one such request for each member at a time.
+    /// Read entries from disk for a member that is behind, and return them in [`Input::Loaded`]. At most one
+    /// such request per member is outstanding.
     Load {
         /// Member that needs the entries.
         member: MemberId,
-        /// First position.
+        /// The index of the first entry to read.
         first: LogIndex,
-        /// Last position.
+        /// The index of the last entry that may be read.
         last: LogIndex,
-        /// Approximate size to read. At least one entry is needed.
+        /// Stop after about this many bytes, but read at least one entry.
         bytes: u64,
     },
-    /// Send the member a part of a snapshot in a [`Message::SnapshotChunk`](super::Message::SnapshotChunk).
+    /// Send the member a chunk of a snapshot in a [`Message::SnapshotChunk`](super::Message::SnapshotChunk).
     /// The owner may delay it, so that snapshots do not slow down other messages.
     SendChunk {
-        /// Member that has requested the part.
+        /// Member that has requested the chunk.
         member: MemberId,
-        /// Term for the envelope.
+        /// The term in which to send the message.
         term: Term,
         /// Last entry that the snapshot covers.
         snapshot: EntryId,
-        /// First byte of the part.
+        /// The byte offset in the snapshot at which the chunk starts.
         offset: u64,
-        /// Maximum size of the part.
+        /// Maximum size of the chunk.
         bytes: u64,
     },
-    /// Write a part of a snapshot that is being received. A part at offset 0 starts a new file, and replaces
-    /// an unfinished snapshot.
+    /// Write a chunk of a snapshot that is being received. A chunk at offset 0 starts a new file, and
+    /// replaces an unfinished snapshot.
     ///
-    /// The owner answers with [`Input::ChunkStored`], and after the last part with [`Input::SnapshotStored`].
-    /// If the snapshot is damaged or has no space, it answers `ChunkStored` with offset 0. The transfer then
-    /// starts again at the leader's next offer.
+    /// The owner answers with [`Input::ChunkStored`], and after the last chunk with
+    /// [`Input::SnapshotStored`]. If the snapshot is damaged or does not fit on the disk, it answers
+    /// `ChunkStored` with offset 0. The transfer then restarts when the leader next offers the snapshot.
     StoreChunk {
         /// Last entry that the snapshot covers.
         snapshot: EntryId,
-        /// First byte of the part.
+        /// The byte offset in the snapshot at which the chunk starts.
         offset: u64,
-        /// Content of the part.
+        /// Content of the chunk.
         bytes: Arc<[u8]>,
-        /// Whether this is the last part.
+        /// Whether this is the last chunk.
         is_last: bool,
     },
-    /// Replace the tree by that of the received snapshot, and tell watchers. After a restart the snapshot
-    /// counts if the log has its mark, which the next [`Output::Persist`] writes.
+    /// Replace the key-value tree with the content of the received snapshot, and notify watchers. The next
+    /// [`Output::Persist`] records the snapshot in the log. A restart uses the snapshot only if it finds that
+    /// record.
     Install {
         /// Last entry that the snapshot covers.
         snapshot: EntryId,
     },
-    /// This member takes no part any more. The outcome of its accepted proposals is unknown.
+    /// This member has stopped taking part. Proposals that it had accepted may or may not be applied by the
+    /// cluster.
     Stopped(StopReason),
-    /// A peer has sent an impossible message, which was dropped. The owner should close the connection.
+    /// A peer has sent a message that violates the protocol. The message was dropped, and the connection
+    /// should be closed.
     Fault {
         /// Sender of the message.
         member: MemberId,
@@ -290,26 +302,28 @@ pub enum Output {
 /// Reason to refuse a proposal or a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ProposalError {
-    /// Too many are waiting. Try again.
+    /// Too many proposals or reads are already waiting. Try again.
     Busy,
     /// No leader is known. Try again.
     NoLeader,
-    /// This member takes no part any more: its disk has failed, it was removed, or it must rejoin.
+    /// This member has stopped taking part, for example because its disk has failed, it was removed, or it
+    /// must rejoin.
     Stopped,
     /// No leader has accepted the proposal before its deadline, and none will.
     Late,
 }
 
-/// Reason why a member takes no part any more.
+/// Why the Raft state machine has stopped taking part in its cluster. This type is internal: users get a more
+/// detailed reason, which the module `lineage` defines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StopReason {
     /// The member was removed. Its id is never reused.
     Removed,
-    /// The member lacks entries that it has acknowledged, because its disk lost them or has an old copy. It
-    /// can only join as a new member.
+    /// The member lacks entries that it had acknowledged, because its disk lost them or was replaced by an
+    /// old copy. It can only come back as a new member.
     LostData,
-    /// The member has an empty disk, and another initial member knows it from before or knows of a membership
-    /// change. It can only join as a new member.
+    /// The member started with an empty disk, but a peer has seen it take part before, or knows that the
+    /// membership has changed since the cluster was formed. It can only join as a new member.
     MustRejoin,
     /// The owner has asked for the stop with [`Input::Retire`].
     Retired,
@@ -336,7 +350,8 @@ pub enum Role {
 pub struct InitialState {
     /// Term, vote, boot id and minimum log position.
     pub hard_state: HardState,
-    /// Whether an empty disk may be a lost one, so that the member needs a bootstrap check.
+    /// True if an empty disk could mean that the member has lost its data. It must then consult its peers
+    /// before it takes part (see `bootstrap`).
     pub(super) needs_check: bool,
     /// Last entry that the tree has applied.
     pub applied: EntryId,
@@ -366,11 +381,12 @@ impl InitialState {
         Self { needs_check: true, ..Self::found(membership) }
     }
 
-    /// Whether `member` must check with the other initial members before it takes part.
+    /// Whether `member` is a voter with an empty disk that must consult the other initial members before it
+    /// takes part, because it may have lost its data.
     pub(super) fn needs_bootstrap_check(&self, member: MemberId) -> bool {
-        let has_nothing = self.hard_state.term == Term::default() && self.last == EntryId::default();
+        let is_empty = self.hard_state.term == Term::default() && self.last == EntryId::default();
         let membership = self.membership();
-        self.needs_check && has_nothing && membership.is_voter(member) && !membership.is_alone(member)
+        self.needs_check && is_empty && membership.is_voter(member) && !membership.is_alone(member)
     }
 
     /// Creates the state of a member that joins a cluster. It learns everything from the leader.
@@ -393,8 +409,8 @@ impl InitialState {
         }
     }
 
-    /// Creates the state of `member` as the only member of a cluster, without a log. For data that is only
-    /// read.
+    /// Derives a state in which `member` is the only member, and the log is empty after the last applied
+    /// entry. This is used to open data read-only.
     #[must_use]
     pub fn alone(&self, member: MemberId) -> Self {
         let hard_state = HardState { term: self.applied.term, ..HardState::default() };
@@ -422,13 +438,15 @@ impl InitialState {
         self.last
     }
 
-    /// Returns what is wrong with the state, if no correct member can have it.
+    /// Checks that the recovered state is consistent. Returns a description of the problem, or `None` if
+    /// there is none.
     #[must_use]
     pub fn contradiction(&self) -> Option<&'static str> {
-        let (EntryId { term, index }, own) = (self.last, self.hard_state.term);
-        if index.get() > COUNTER_MAX || term.max(own).get() > COUNTER_MAX {
+        let EntryId { term, index } = self.last;
+        let current_term = self.hard_state.term;
+        if index.get() > COUNTER_MAX || term.max(current_term).get() > COUNTER_MAX {
             Some("the log has an impossibly high position or term")
-        } else if term > own {
+        } else if term > current_term {
             Some("the log has entries of a later term than the hard state")
         } else {
             None

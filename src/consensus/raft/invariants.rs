@@ -17,16 +17,17 @@
 //! | votes, requests for them, acknowledgements, leases and boot ids are durable before they are sent | [`Raft::check_message`] |
 //!
 //! Two more hold by construction: a leader counts only durable entries as its own acknowledgement (`commit`),
-//! and a configuration is joint exactly if it has outgoing voters. A follower cannot check that there is only
+//! and a membership is joint exactly if it has outgoing voters. A follower cannot check that there is only
 //! one uncommitted membership, because it learns the commit index late. Properties of several members are
 //! checked by the tests in `tests/raft/cores` and `tests/raft/simulation`: one leader a term, matching logs,
 //! and committed entries on a quorum of disks.
 
-use super::{AppendOutcome, Message, Output, Raft, State};
+use super::{AppendOutcome, Message, Output, Raft, RoleState};
 use crate::base::model::entry::{EntryId, HardState, LogAppend};
 use crate::base::model::ids::{LogIndex, Timestamp};
 
-/// State of a member before a step, to check the changes of the step.
+/// A copy of the key values of a member before a step, to check afterwards that the step changed them
+/// legally.
 #[derive(Clone, Copy)]
 pub(super) struct StateBefore {
     hard_state: HardState,
@@ -41,8 +42,10 @@ pub(super) struct StateBefore {
 
 impl Raft {
     pub(super) fn check_invariants(&self) {
-        let (before, last) = (self.log.before().index, self.log.last().index);
-        let (durable, applied) = (self.writes.durable(), self.applied.index);
+        let before = self.log.before().index;
+        let last = self.log.last().index;
+        let durable = self.writes.durable();
+        let applied = self.applied.index;
         assert!(before <= applied, "the snapshot is ahead of the tree");
         assert!(applied <= self.committed, "an uncommitted entry is applied");
         assert!(self.committed <= last, "the commit index is beyond the log");
@@ -55,7 +58,7 @@ impl Raft {
         debug_assert!(self.log.last().term <= self.hard_state.term, "the log has an entry of a later term");
         debug_assert!(self.memberships.index() <= last);
         self.log.check_invariants();
-        if let State::Leader(leader) = &self.state {
+        if let RoleState::Leader(leader) = &self.state {
             debug_assert!(self.leader == Some(self.id) && self.hard_state.vote == Some(self.id));
             debug_assert!(self.is_hard_state_durable(), "a member leads before its own vote is durable");
             debug_assert!(leader.first <= last);
@@ -79,22 +82,25 @@ impl Raft {
             last_snapshot: self.last_snapshot,
             durable: self.writes.durable(),
             next_write: self.writes.next_sequence(),
-            is_leader: matches!(self.state, State::Leader(_)),
+            is_leader: matches!(self.state, RoleState::Leader(_)),
             is_stopped: self.is_stopped,
         }
     }
 
-    /// Checks that a message tells only what is durable, or waits until it is.
+    /// Asserts that everything an outgoing message promises is durable, or will be once the log append
+    /// `after` is synced.
     fn check_message(&self, message: &Message, after: Option<u64>) {
         let hard_state = |what| {
             let is_kept =
                 self.writes.is_durable(self.hard_state_write) || after >= Some(self.hard_state_write);
-            assert!(is_kept && !self.is_unwritten, "{what} before the term and the vote are durable");
+            assert!(is_kept && !self.is_hard_state_dirty, "{what} before the term and the vote are durable");
         };
+
         let log = |upto: LogIndex, what| {
             let durable = self.writes.durable_after(after).max(self.last_snapshot.index);
             assert!(upto <= durable, "{what} up to {upto}, but only {durable} will be durable");
         };
+
         match message {
             Message::Vote { last, .. } => {
                 hard_state("a member asks for votes");
@@ -109,7 +115,7 @@ impl Raft {
                 hard_state("a member grants a lease");
             }
             Message::Forward { .. } | Message::ReadIndex { .. } => {
-                assert!(self.is_booted(), "a member sends its boot id before that is durable");
+                assert!(self.is_boot_id_durable(), "a member sends its boot id before that is durable");
             }
             _ => {}
         }
@@ -133,9 +139,10 @@ impl StateBefore {
             "an entry is applied twice"
         );
         assert!(raft.last_snapshot.index >= self.last_snapshot.index, "the snapshot goes back");
-        let (had, has) =
-            (self.durable.max(self.last_snapshot.index), raft.writes.durable().max(raft.last_snapshot.index));
-        assert!(has >= had.min(self.committed), "committed entries are no longer durable");
+
+        let durable_before = self.durable.max(self.last_snapshot.index);
+        let durable_now = raft.writes.durable().max(raft.last_snapshot.index);
+        assert!(durable_now >= durable_before.min(self.committed), "committed entries are no longer durable");
         assert!(!self.is_stopped || raft.is_stopped, "a stopped member takes part again");
         let mut truncates = false;
         for output in outputs {
@@ -151,23 +158,26 @@ impl StateBefore {
                 _ => {}
             }
         }
-        assert!(has >= had || truncates, "durable entries are lost without a truncation");
+        assert!(durable_now >= durable_before || truncates, "durable entries are lost without a truncation");
     }
 
     fn check_write(&mut self, raft: &Raft, sequence: u64, write: &LogAppend) {
         assert!(sequence == self.next_write, "the numbers of log appends have a gap");
         self.next_write += 1;
-        // A snapshot replaces the entries that it covers. Only a follower installs one of another member.
+
+        // A snapshot beyond the commit index was received from another member. Installing it may truncate
+        // committed entries, because it replaces them. Only a follower may do that.
         let is_installed = write.snapshot.is_some_and(|snapshot| snapshot.index > self.committed);
         let first = write.entries.first().map(|entry| entry.id.index);
-        let touched = write.truncate_from.filter(|_| !is_installed).into_iter().chain(first).min();
+        let truncated = if is_installed { None } else { write.truncate_from };
+        let touched = [truncated, first].into_iter().flatten().min();
         assert!(
             touched.is_none_or(|touched| touched > self.committed),
             "a log append overwrites committed entries"
         );
         let is_giving_way = write.truncate_from.is_some() || is_installed;
         assert!(
-            !(self.is_leader && is_giving_way && matches!(raft.state, State::Leader(_))),
+            !(self.is_leader && is_giving_way && matches!(raft.state, RoleState::Leader(_))),
             "a leader truncates its log or installs a snapshot"
         );
         let newest = write.entries.last().map(|entry| entry.id.term);

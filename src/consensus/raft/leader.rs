@@ -2,54 +2,56 @@
 
 use std::collections::BTreeMap;
 
-use super::log::weight;
+use super::log::size_in_bytes;
 use super::progress::Progress;
-use super::proposals::Accepted;
+use super::proposals::AcceptedProposals;
 use super::quorum::is_quorum;
-use super::reads::Rounds;
+use super::reads::ReadRounds;
 use super::transfer::Transfer;
-use super::{Output, Raft, State};
+use super::{Output, Raft, RoleState};
 use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload, ProposalId};
 use crate::base::model::ids::{LogIndex, MemberId, Timestamp};
 
-/// State of a leader in one term. It is dropped when the leader steps down, so no count carries over to
-/// another term.
+/// The state that only a leader needs. It is dropped when the leader steps down, so that no acknowledgement
+/// from one term can be counted in another.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Leader {
-    /// First entry of the term. The commit index is not certain until this entry is committed.
+    /// The index of the first entry of this term. Until that entry is committed, the leader's commit index
+    /// may be stale.
     pub(super) first: LogIndex,
     /// Replication progress of the other members.
     pub(super) peers: BTreeMap<MemberId, Progress>,
-    pub(super) rounds: Rounds,
-    /// Proposals of each member that were accepted in this term.
-    pub(super) accepted: BTreeMap<MemberId, Accepted>,
+    pub(super) rounds: ReadRounds,
+    /// For each member that forwards proposals, how far this leader has accepted them.
+    pub(super) accepted: BTreeMap<MemberId, AcceptedProposals>,
     pub(super) transfer: Option<Transfer>,
     /// Number of ticks until a leader with a full log tries the next transfer.
     pub(super) transfer_pause: u32,
-    /// Whether a member was told to campaign in this term. It may then win at any time, so leases no longer
-    /// count.
+    /// True once this leader has told another member to campaign. That member may win at any moment, so the
+    /// leader must no longer rely on leases to serve reads in this term.
     pub(super) has_sent_timeout_now: bool,
     heartbeat_elapsed: u32,
 }
 
 impl Raft {
-    /// Becomes the leader, and appends the first entry of its term. When that is committed, so are all
-    /// entries of earlier terms. The first entry of an empty log is the membership.
+    /// Becomes the leader and appends a first entry, because committing it also commits all entries of
+    /// earlier terms. The entry is a no-op, except in an empty log, where it records the membership.
     pub(super) fn become_leader(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         self.become_follower(self.hard_state.term, Some(self.id));
         self.election.become_leader();
         let last = self.log.last();
         let peers = self.memberships.current().members().filter(|&member| member != self.id);
-        self.state = State::Leader(Box::new(Leader {
+        self.state = RoleState::Leader(Box::new(Leader {
             first: last.index.next(),
             peers: peers.map(|peer| (peer, Progress::new(last.index))).collect(),
-            rounds: Rounds::default(),
+            rounds: ReadRounds::default(),
             accepted: BTreeMap::new(),
             transfer: None,
             transfer_pause: 0,
             has_sent_timeout_now: false,
             heartbeat_elapsed: 0,
         }));
+
         let membership = Box::new(self.memberships.current().clone());
         let is_new = last == EntryId::default();
         let first = if is_new { Payload::Membership(membership) } else { Payload::Noop };
@@ -66,11 +68,12 @@ impl Raft {
     ) {
         let mut payloads = payloads.peekable();
         while payloads.peek().is_some() {
+            // A batch always takes one payload, however large, and then as many more as fit.
             let mut space = self.config.message_bytes;
             let mut is_first = true;
             let batch = std::iter::from_fn(|| {
-                let next = payloads.next_if(|(_, payload)| is_first || weight(payload) <= space)?;
-                space = space.saturating_sub(weight(&next.1));
+                let next = payloads.next_if(|(_, payload)| is_first || size_in_bytes(payload) <= space)?;
+                space = space.saturating_sub(size_in_bytes(&next.1));
                 is_first = false;
                 Some(next)
             });
@@ -96,53 +99,60 @@ impl Raft {
             self.log.push(entry.clone());
             entries.push(entry);
         }
+
         if self.memberships.index() >= first {
             self.add_new_peers();
         }
-        // Sent before it is written here, so that the disks of all members work at the same time.
+
+        // Send the entries before writing them locally, so that all members write to their disks in parallel.
         self.replicate_to_all(now, outputs);
         self.persist(LogAppend { entries, ..LogAppend::default() }, outputs);
     }
 
     pub(super) fn tick_leader(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let last = self.log.last().index;
         for progress in leader.peers.values_mut() {
             progress.tick(last, &self.config);
         }
-        // A removed member that does not answer learns of its removal when it asks for votes.
+
+        // Give up on a removed member that does not answer. It will learn of its removal when it asks for
+        // votes.
         leader
             .peers
             .retain(|_, peer| !peer.is_removed || peer.ticks_since_reply <= self.config.election_ticks_max);
+
         leader.heartbeat_elapsed += 1;
         let is_heartbeat_due = leader.heartbeat_elapsed >= self.config.heartbeat_ticks;
         if is_heartbeat_due {
             leader.heartbeat_elapsed = 0;
         }
+
         if !self.has_active_quorum() {
             return self.step_down_without_quorum(outputs);
         }
+
         self.tick_transfer(outputs);
-        if is_heartbeat_due && let State::Leader(_) = self.state {
+        if is_heartbeat_due && let RoleState::Leader(_) = self.state {
             self.send_heartbeats(now, outputs);
         }
     }
 
     /// Whether a quorum, counting this member, has answered within an election timeout.
     fn has_active_quorum(&self) -> bool {
-        let State::Leader(leader) = &self.state else { return false };
+        let RoleState::Leader(leader) = &self.state else { return false };
         is_quorum(self.memberships.current(), |member| {
             member == self.id || leader.peers.get(&member).is_some_and(|peer| peer.is_active(&self.config))
         })
     }
 
-    /// Whether a majority of `voters` can be reached. A member that has not answered since its connection
-    /// broke cannot, even if it was heard a moment ago.
+    /// Whether this member leads and can reach a majority of `voters`. A member that has not answered since
+    /// its connection broke counts as unreachable, even if it was heard a moment ago.
     pub(super) fn has_reachable_majority(&self, voters: impl ExactSizeIterator<Item = MemberId>) -> bool {
-        let State::Leader(leader) = &self.state else { return false };
+        let RoleState::Leader(leader) = &self.state else { return false };
         let count = voters.len();
         let reached = voters.filter(|member| {
-            let is_reached = |peer: &Progress| peer.is_active(&self.config) && !peer.is_probed();
+            let is_reached = |peer: &Progress| peer.is_active(&self.config) && !peer.is_probing();
             *member == self.id || leader.peers.get(member).is_some_and(is_reached)
         });
         reached.count() * 2 > count
@@ -160,7 +170,7 @@ impl Raft {
     /// overwrites them. Entries of earlier terms stay, because an earlier leader may have committed them with
     /// the copy here.
     fn step_down_without_quorum(&mut self, outputs: &mut Vec<Output>) {
-        let State::Leader(leader) = &self.state else { return };
+        let RoleState::Leader(leader) = &self.state else { return };
         let known = leader.peers.values().map(|peer| peer.matched).max().unwrap_or_default();
         let from = known.max(self.committed).next().max(leader.first);
         self.step_down();
@@ -176,9 +186,10 @@ impl Raft {
         self.become_follower(self.hard_state.term, None);
     }
 
-    /// Drops the leader's state. Reads in progress are sent to the next leader.
+    /// Cleans up when this member stops being the leader. Its own pending reads and proposals are queued for
+    /// the next leader.
     pub(super) fn stop_leading(&mut self) {
-        if let State::Leader(leader) = &mut self.state {
+        if let RoleState::Leader(leader) = &mut self.state {
             let rounds = std::mem::take(&mut leader.rounds);
             self.reads.requeue(rounds);
             self.leader = None;

@@ -1,13 +1,13 @@
-//! Requests that only the leader can execute, such as membership changes. Any member takes them and forwards
-//! them to the leader.
+//! Requests that only the leader can execute: membership changes and leadership transfers. Any member accepts
+//! them, and forwards them to the leader.
 //!
-//! Each is answered once. They are never repeated, unlike proposals: a caller that gets no answer checks the
-//! membership.
+//! Each request is answered once. Unlike a proposal, it is never retried. If the leader does not answer, the
+//! caller has to look at the membership to learn whether the request was executed.
 
 use std::collections::BTreeMap;
 
 use super::voter_check::WaitingChange;
-use super::{LeaderError, LeaderResponse, Message, Output, Raft, Request, State};
+use super::{LeaderError, LeaderResponse, Message, Output, Raft, Request, RoleState};
 use crate::base::model::ids::{MemberId, Term, Timestamp};
 
 /// Requests that are not answered yet.
@@ -46,7 +46,7 @@ impl LeaderRequests {
 }
 
 impl Raft {
-    /// Handles a request of this member's caller.
+    /// Handles a request from a local caller. A leader executes it, and a follower forwards it to the leader.
     pub(super) fn handle_request(
         &mut self,
         now: Timestamp,
@@ -56,7 +56,7 @@ impl Raft {
     ) {
         let term = self.hard_state.term;
         match (&self.state, self.leader) {
-            (State::Leader(_), _) => {
+            (RoleState::Leader(_), _) => {
                 self.execute_request(now, Requester { member: self.id, token }, request, outputs);
             }
             (_, Some(leader)) if !self.is_stopped && self.requests.forwarded.len() < REQUESTS_MAX => {
@@ -77,7 +77,7 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) {
         let is_member = self.memberships.current().contains(from);
-        let is_leader = matches!(self.state, State::Leader(_));
+        let is_leader = matches!(self.state, RoleState::Leader(_));
         let requester = Requester { member: from, token };
         if is_leader && is_member {
             self.execute_request(now, requester, request, outputs);
@@ -100,12 +100,14 @@ impl Raft {
         }
     }
 
-    /// Answers requests whose leader has changed, or has not answered for an election timeout.
+    /// Fails the forwarded requests whose leader has changed, or has not answered within an election timeout.
     pub(super) fn expire_requests(&mut self, outputs: &mut Vec<Output>) {
         if self.requests.forwarded.is_empty() {
             return;
         }
-        let (term, timeout) = (self.hard_state.term, self.config.election_ticks_max);
+
+        let term = self.hard_state.term;
+        let timeout = self.config.election_ticks_max;
         let leader = self.leader;
         self.requests.forwarded.retain(|&token, asked| {
             let is_open = asked.term == term && leader == Some(asked.leader) && asked.age <= timeout;
@@ -131,6 +133,7 @@ impl Raft {
                 Some(self.start_transfer(to, outputs).map(|to| LeaderResponse::Transfer { to }))
             }
         };
+
         if let Some(result) = result {
             self.answer_request(requester, result, outputs);
         }

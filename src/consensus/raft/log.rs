@@ -5,8 +5,8 @@
 //!                     before│                         │first_in_memory               last │
 //!   terms             │ 1@1           │ 3@57    │ 4@80                                    │
 //! ```
-//! The log stores the first entry of each term, so entries that are only on disk take a few bytes for each
-//! term.
+//! For entries that are only on disk, the core just remembers where each term begins (`3@57` means that term
+//! 3 begins at index 57). They therefore cost only a few bytes of memory per term.
 
 use std::collections::VecDeque;
 
@@ -23,7 +23,7 @@ const ENTRY_BYTES: u64 = 64;
 /// end at `last`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Log {
-    /// Entry before the first one of the log.
+    /// The entry just before the start of the log, which is the last one that was compacted away.
     before: EntryId,
     terms: Terms,
     last: EntryId,
@@ -36,8 +36,8 @@ pub(super) struct Log {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Slot {
     entry: Entry,
-    /// Value of [`Log::bytes`] after this entry was added. The size of any range is a difference of two such
-    /// values.
+    /// The running total [`Log::bytes`] just after this entry was added. Subtracting two such totals gives
+    /// the size of a range of entries.
     end: u64,
 }
 
@@ -46,7 +46,8 @@ impl Log {
         Self { before, terms, last, memory: VecDeque::new(), bytes: 0 }
     }
 
-    /// Returns the entry before the first one. A snapshot covers it and those before it.
+    /// Returns the entry just before the start of the log. A snapshot covers everything up to and including
+    /// it.
     pub(super) fn before(&self) -> EntryId {
         self.before
     }
@@ -55,7 +56,8 @@ impl Log {
         self.last
     }
 
-    /// Returns the log time of the last entry, or a later one of the same leader.
+    /// Returns the timestamp of the last entry. After a truncation, this may be the later timestamp of a
+    /// removed entry of the same term.
     pub(super) fn time(&self) -> Timestamp {
         self.terms.time()
     }
@@ -64,12 +66,13 @@ impl Log {
         &self.terms
     }
 
-    /// Returns the first position in memory, or the one after the last entry if there is none.
+    /// Returns the index of the first entry that is held in memory. If none is, returns the index after the
+    /// end of the log.
     pub(super) fn first_in_memory(&self) -> LogIndex {
         self.memory.front().map_or(self.last.index.next(), |slot| slot.entry.id.index)
     }
 
-    /// Returns the term of the entry at `index`, if the log has it.
+    /// Returns the term of the entry at `index`, or `None` if the index is outside `before..=last`.
     pub(super) fn term_at(&self, index: LogIndex) -> Option<Term> {
         if index == self.last.index {
             return Some(self.last.term);
@@ -83,18 +86,19 @@ impl Log {
         self.terms.at(index)
     }
 
-    /// Returns the id of the entry at `index`, if the log has it.
+    /// Returns the id of the entry at `index`, or `None` if the index is outside `before..=last`.
     pub(super) fn id_at(&self, index: LogIndex) -> Option<EntryId> {
         self.term_at(index).map(|term| EntryId { term, index })
     }
 
-    /// Whether the log has this entry.
-    pub(super) fn has(&self, id: EntryId) -> bool {
+    /// Whether the log contains an entry with this index and term.
+    pub(super) fn contains(&self, id: EntryId) -> bool {
         self.term_at(id.index) == Some(id.term)
     }
 
-    /// Returns the newest entry that a log with the entry `other` may share: one that is not after it, and
-    /// not of a newer term. Both logs may always share the beginning of this one, which is committed.
+    /// Given the entry `other` from another member's log, returns the newest entry at which the two logs
+    /// could match: the last local entry whose index and term are both no greater than those of `other`.
+    /// Compacted entries are assumed to match, because they are committed.
     pub(super) fn newest_common(&self, other: EntryId) -> EntryId {
         if other.index <= self.before.index {
             return other;
@@ -105,21 +109,22 @@ impl Log {
 
     /// Appends the next entry.
     pub(super) fn push(&mut self, entry: Entry) {
-        self.count(&entry);
+        self.advance_last(&entry);
         self.memory.push_back(Slot { entry, end: self.bytes });
     }
 
-    /// Appends the next entry, and keeps no entry in memory.
-    pub(super) fn pass(&mut self, entry: &Entry) {
-        self.count(entry);
+    /// Advances the log past `entry` without storing it, and drops all entries from memory. This is for an
+    /// entry that is applied immediately.
+    pub(super) fn push_applied(&mut self, entry: &Entry) {
+        self.advance_last(entry);
         self.memory.clear();
     }
 
-    fn count(&mut self, entry: &Entry) {
+    fn advance_last(&mut self, entry: &Entry) {
         debug_assert!(entry.id.index == self.last.index.next() && entry.id.term >= self.last.term);
         self.terms.push(entry.id, entry.time);
         self.last = entry.id;
-        self.bytes += weight(&entry.payload);
+        self.bytes += size_in_bytes(&entry.payload);
     }
 
     /// Drops the entries from `from` on.
@@ -132,34 +137,37 @@ impl Log {
     }
 
     /// Returns the entries from `first` on, in order. `first` must be in memory.
-    pub(super) fn from(&self, first: LogIndex) -> impl Iterator<Item = &Entry> {
+    pub(super) fn entries_from(&self, first: LogIndex) -> impl Iterator<Item = &Entry> {
         let skipped = first.get().saturating_sub(self.first_in_memory().get());
         let skipped = usize::try_from(skipped).unwrap_or(usize::MAX).min(self.memory.len());
         self.memory.range(skipped..).map(|slot| &slot.entry)
     }
 
-    /// Returns entries from `first` on, up to `bytes` bytes but at least one. `first` must be in memory.
+    /// Returns as many entries from `first` on as fit into `bytes`, but at least one. `first` must be in
+    /// memory.
     pub(super) fn batch(&self, first: LogIndex, bytes: u64) -> Vec<Entry> {
         let mut space = bytes;
-        let fits = |entry: &&Entry| {
-            let weight = weight(&entry.payload);
-            let fits = weight <= space || entry.id.index == first;
-            space = space.saturating_sub(weight);
-            fits
-        };
-        self.from(first).take_while(fits).cloned().collect()
+        let mut batch = Vec::new();
+        for entry in self.entries_from(first) {
+            let size = size_in_bytes(&entry.payload);
+            if size > space && entry.id.index != first {
+                break;
+            }
+            space = space.saturating_sub(size);
+            batch.push(entry.clone());
+        }
+        batch
     }
 
     /// Returns the size of the entries after `index` that are in memory.
     pub(super) fn bytes_after(&self, index: LogIndex) -> u64 {
         let Some(first) = self.memory.front() else { return 0 };
-        let until = index.get().checked_sub(first.entry.id.index.get());
-        let slot = until.and_then(|slot| self.memory.get(usize::try_from(slot).ok()?));
-        match (until, slot) {
-            (Some(_), Some(slot)) => self.bytes - slot.end,
-            (Some(_), None) => 0,
-            (None, _) => self.bytes - (first.end - weight(&first.entry.payload)),
-        }
+        let Some(offset) = index.get().checked_sub(first.entry.id.index.get()) else {
+            // All entries in memory come after `index`.
+            return self.bytes - (first.end - size_in_bytes(&first.entry.payload));
+        };
+        let slot = usize::try_from(offset).ok().and_then(|offset| self.memory.get(offset));
+        slot.map_or(0, |slot| self.bytes - slot.end)
     }
 
     /// Removes the entries up to `upto` from memory, and returns them.
@@ -169,11 +177,12 @@ impl Log {
         self.memory.drain(..count).map(|slot| slot.entry).collect()
     }
 
-    /// Removes old entries up to `upto` from memory until those that stay have no more than `bytes` bytes.
+    /// Evicts the oldest entries from memory until the remaining entries up to `upto` take at most `bytes`
+    /// bytes. Entries after `upto` are never evicted.
     pub(super) fn evict(&mut self, upto: LogIndex, bytes: u64) {
         while let Some(first) = self.memory.front()
             && first.entry.id.index <= upto
-            && self.bytes - first.end + weight(&first.entry.payload) > bytes + self.bytes_after(upto)
+            && self.bytes - first.end + size_in_bytes(&first.entry.payload) > bytes + self.bytes_after(upto)
         {
             self.memory.pop_front();
         }
@@ -189,7 +198,8 @@ impl Log {
         self.terms.release(upto.next(), self.last.index);
     }
 
-    /// Replaces the log by a snapshot that does not match it.
+    /// Discards all entries, and restarts the log after `snapshot`. This is for a received snapshot that the
+    /// log does not match.
     pub(super) fn reset(&mut self, snapshot: EntryId, time: Timestamp) {
         *self = Self { bytes: self.bytes, ..Self::new(snapshot, Terms::after(time), snapshot) };
     }
@@ -205,7 +215,7 @@ impl Log {
 }
 
 /// Returns the approximate size of an entry with this payload, in bytes.
-pub(super) fn weight(payload: &Payload) -> u64 {
+pub(super) fn size_in_bytes(payload: &Payload) -> u64 {
     ENTRY_BYTES
         + match payload {
             Payload::Noop => 0,

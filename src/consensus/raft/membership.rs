@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::commit::{added_member_id, joined_at};
 use super::progress::Progress;
-use super::{LeaderError, LeaderResponse, Message, Output, Raft, State, StopReason};
+use super::{LeaderError, LeaderResponse, Message, Output, Raft, RoleState, StopReason};
 use crate::base::model::entry::{EntryId, MemberAddresses, Membership, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Timestamp};
 
@@ -33,16 +33,18 @@ pub enum Change {
     Update(MemberId, MemberAddresses),
 }
 
-/// Applies `changes` to `membership`. Returns the result, which is not joint, and the id of an added member.
-/// `index` is the position of the new entry.
-///
-/// Fails if one of the changes is impossible, or if all of them change nothing.
+/// Applies `changes` to a copy of `membership`. Returns the final membership (not the joint one in between),
+/// and the id of the added member, if any. That id is derived from `index`, the log index that the change
+/// will get.
+/// Fails if a change is impossible, if the changes together have no effect, or if no voter would remain.
 pub(super) fn apply_changes(
     membership: &Membership,
     changes: &[Change],
     index: LogIndex,
 ) -> Result<(Membership, Option<MemberId>), LeaderError> {
-    let (mut membership, before, mut added) = (membership.clone(), membership, None);
+    let before = membership;
+    let mut membership = before.clone();
+    let mut added = None;
     for change in changes {
         match change {
             Change::Add(_) if added.is_some() => return Err(LeaderError::NotNow),
@@ -74,21 +76,27 @@ pub(super) fn apply_changes(
             }
         }
     }
+
     if membership.voters.is_empty() || membership == *before {
         return Err(LeaderError::Pointless);
     }
+
     membership.was_changed |= membership.voters != before.voters || membership.learners != before.learners;
     Ok((membership, added))
 }
 
-/// Returns the members that `changes` remove in favour of a new one with their name or one of their addresses.
+/// Returns the members that `changes` replace. A member is replaced if it is removed, and the last change
+/// adds a new member with the same name or one of the same addresses.
 fn replaced_members(membership: &Membership, changes: &[Change]) -> Vec<MemberId> {
     let Some((Change::Add(new), earlier)) = changes.split_last() else { return Vec::new() };
-    let is_replaced = |(member, old): &(&MemberId, &MemberAddresses)| {
+    let mut replaced = Vec::new();
+    for (&member, old) in &membership.contacts {
         let shares_address = old.peer_addresses.iter().any(|address| new.peer_addresses.contains(address));
-        earlier.contains(&Change::Remove(**member)) && (old.name == new.name || shares_address)
-    };
-    membership.contacts.iter().filter(is_replaced).map(|(member, _)| *member).collect()
+        if earlier.contains(&Change::Remove(member)) && (old.name == new.name || shares_address) {
+            replaced.push(member);
+        }
+    }
+    replaced
 }
 
 fn remove(members: &mut BTreeSet<MemberId>, member: MemberId) -> Result<(), LeaderError> {
@@ -110,7 +118,8 @@ fn check_addresses(
     }
 }
 
-/// Returns the first step from `old` to `new`. It is joint if the voters differ.
+/// Returns the first membership to append for a change from `old` to `new`. If the voters differ, it is a
+/// joint membership that contains both sets of voters. Otherwise it is simply `new`.
 pub(super) fn enter_joint(old: &Membership, new: &Membership) -> Membership {
     let mut membership = new.clone();
     if new.voters != old.voters {
@@ -123,7 +132,7 @@ pub(super) fn enter_joint(old: &Membership, new: &Membership) -> Membership {
     membership
 }
 
-/// Returns the second step: the joint membership without the old voters.
+/// Returns the membership that completes a change of voters: `joint` without the old set of voters.
 pub(super) fn leave_joint(joint: &Membership) -> Membership {
     let mut membership = Membership { outgoing: BTreeSet::new(), ..joint.clone() };
     let Membership { voters, learners, contacts, .. } = &mut membership;
@@ -132,13 +141,15 @@ pub(super) fn leave_joint(joint: &Membership) -> Membership {
 }
 
 impl Raft {
-    /// Checks that a change can be the next entry. Returns the resulting membership, and the id of an added member.
+    /// Checks that the leader may append these membership changes now. Returns the resulting membership, and
+    /// the id of the added member, if any.
     pub(super) fn validate_change(
         &self,
         changes: &[Change],
         expected: Option<LogIndex>,
     ) -> Result<(Membership, Option<MemberId>), LeaderError> {
-        let State::Leader(leader) = &self.state else { return Err(LeaderError::NoLeader) };
+        let RoleState::Leader(leader) = &self.state else { return Err(LeaderError::NoLeader) };
+
         // There is one change at a time, and none before this leader has committed an entry of its term.
         // Otherwise two leaders could change the same membership in ways whose majorities do not overlap.
         let is_changing =
@@ -149,18 +160,24 @@ impl Raft {
         if expected.is_some_and(|expected| expected != self.memberships.index()) {
             return Err(LeaderError::Outdated);
         }
+
         let old = self.memberships.current();
         let index = self.log.last().index.next();
         let (new, added) = apply_changes(old, changes, index)?;
+
+        // A member that is still running must not be replaced by a new one with its name or address.
         if replaced_members(old, changes).into_iter().any(|replaced| self.reaches(replaced)) {
             return Err(LeaderError::Exists);
         }
+
+        // The new voters must be able to commit without delay.
         for voter in new.voters.difference(&old.voters) {
             let progress = leader.peers.get(voter).ok_or(LeaderError::NoSuchMember)?;
             if !progress.has_caught_up(&self.config) {
                 return Err(LeaderError::NotCaughtUp);
             }
         }
+
         if new.voters != old.voters && !self.has_reachable_majority(new.voters.iter().copied()) {
             return Err(LeaderError::WouldLoseQuorum);
         }
@@ -181,31 +198,34 @@ impl Raft {
         LeaderResponse::Change { entry: EntryId { term: self.hard_state.term, index }, added }
     }
 
-    /// Whether this member leads, and `member` is itself or answers it.
+    /// Whether this member leads and can currently reach `member`. A leader always reaches itself.
     fn reaches(&self, member: MemberId) -> bool {
         self.has_reachable_majority([member].into_iter())
     }
 
-    /// Continues a change when its entry is committed. The leader leaves a joint configuration, and steps
-    /// down if it is no longer a voter.
+    /// Takes the next step of a membership change once its entry is committed. After a joint membership, the
+    /// leader appends the final one. After the final one, it steps down if it is no longer a voter.
     pub(super) fn continue_change(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         if self.memberships.index() > self.committed {
             return;
         }
+
         let membership = self.memberships.current();
         if membership.is_joint() {
             let membership = Box::new(leave_joint(membership));
             self.append(now, [(None, Payload::Membership(membership))].into_iter(), outputs);
         } else if !membership.is_voter(self.id) {
-            // Sent at once, because the next leader would need a commit of its own to learn this.
+            // Announce the commit before stepping down. Otherwise the others would learn that the change is
+            // complete only when the next leader commits an entry of its own.
             self.send_commit_index(now, outputs);
             self.step_down_after_removal(outputs);
         }
     }
 
-    /// Starts replication to new members. Removed members stay until they know of their removal.
+    /// Starts replicating to members that were just added. Removed members are only marked, because the
+    /// leader keeps replicating to them until they know of their removal.
     pub(super) fn add_new_peers(&mut self) {
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let membership = self.memberships.current();
         for member in membership.members().filter(|&member| member != self.id) {
             leader.peers.entry(member).or_insert_with(|| Progress::new(self.log.last().index));
@@ -215,10 +235,11 @@ impl Raft {
         }
     }
 
-    /// Drops a removed member once it knows of its removal.
-    pub(super) fn drop_peer(&mut self, member: MemberId) {
+    /// Stops replicating to `member` if it was removed, has stored the entry that removes it, and was told
+    /// that this entry is committed.
+    pub(super) fn drop_peer_if_removed(&mut self, member: MemberId) {
         let index = self.memberships.index();
-        if let State::Leader(leader) = &mut self.state {
+        if let RoleState::Leader(leader) = &mut self.state {
             let knows =
                 |peer: &Progress| peer.is_removed && peer.matched >= index && peer.commit_sent >= index;
             if leader.peers.get(&member).is_some_and(knows) {
@@ -227,7 +248,7 @@ impl Raft {
         }
     }
 
-    /// Tells `member` that it was removed. Returns whether it was.
+    /// If `member` has been removed from the cluster, tells it so and returns `true`.
     pub(super) fn notify_removed(&self, member: MemberId, outputs: &mut Vec<Output>) -> bool {
         let is_removed = self.is_removed(member);
         if is_removed {
@@ -239,7 +260,8 @@ impl Raft {
 
     /// Stops this member, because another one reports its removal.
     pub(super) fn handle_removal(&mut self, committed: LogIndex, outputs: &mut Vec<Output>) {
-        // A member that does not know yet of this one being added cannot know of its removal.
+        // Ignore a sender whose membership dates from before this member was added, because it cannot know of
+        // a removal.
         if joined_at(self.id) <= committed {
             self.stop(Some(StopReason::Removed), outputs);
         }
@@ -350,7 +372,8 @@ mod tests {
             // A cluster has at least one voter.
             model.insert(MemberId::new(0), (Role::Voter, "a0".to_owned()));
             let changes: Vec<Change> = changes.iter().map(|&(kind, member, address)| change(kind, member, address)).collect();
-            let (old, index) = (membership(&model), LogIndex::new(77));
+            let old = membership(&model);
+            let index = LogIndex::new(77);
             let naive = apply_naively(&model, &changes, added_member_id(index)).map(|model| membership(&model));
             let naive = naive.filter(|new| !new.voters.is_empty() && *new != old).map(|new| Membership {
                 was_changed: (&new.voters, &new.learners) != (&old.voters, &old.learners),
@@ -361,7 +384,8 @@ mod tests {
             let Ok((new, added)) = made else { return Ok(()) };
             prop_assert_eq!(added.is_some(), changes.iter().any(|change| matches!(change, Change::Add(_))));
 
-            // The joint step has all voters of both, and leads to the requested membership.
+            // The joint membership contains the old and the new voters, and leaving it gives the requested
+            // membership.
             let joint = enter_joint(&old, &new);
             prop_assert_eq!(&joint.voters, &new.voters);
             prop_assert_eq!(joint.is_joint(), old.voters != new.voters);

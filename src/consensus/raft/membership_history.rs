@@ -1,4 +1,5 @@
-//! Memberships by log position. Each takes effect when it is appended, and loses it when it is truncated.
+//! Tracks the memberships in the log. A membership takes effect as soon as its entry is appended, so the
+//! previous one must be kept in case that entry is truncated.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use crate::base::model::ids::LogIndex;
 pub(super) struct MembershipHistory(Vec<(LogIndex, Membership)>);
 
 impl MembershipHistory {
-    /// Creates the history. If `memberships` is empty, the cluster has no members from the beginning.
+    /// Creates the history. If `memberships` is empty, it starts with a membership without members at index
+    /// 0.
     pub(super) fn new(memberships: BTreeMap<LogIndex, Membership>) -> Self {
         let mut memberships: Vec<_> = memberships.into_iter().collect();
         if memberships.is_empty() {
@@ -38,7 +40,8 @@ impl MembershipHistory {
         self.0.partition_point(|(at, _)| *at <= index)
     }
 
-    /// Returns the newest membership at a position up to `committed`, and that position.
+    /// Returns the membership that was in effect at the log index `committed`, with the index of its entry.
+    /// If that membership is already forgotten, returns the oldest one that is known.
     pub(super) fn as_of(&self, committed: LogIndex) -> (LogIndex, &Membership) {
         let (index, membership) = &self.0[self.count_upto(committed).saturating_sub(1)];
         (*index, membership)
@@ -63,7 +66,7 @@ impl MembershipHistory {
         }
     }
 
-    /// Replaces all memberships up to `index` by that of a snapshot.
+    /// Replaces all memberships up to `index` with `membership`, which comes from a snapshot that ends there.
     pub(super) fn install(&mut self, index: LogIndex, membership: Membership) {
         self.0.drain(..self.count_upto(index));
         self.0.insert(0, (index, membership));

@@ -9,8 +9,8 @@
 //!   leader    ──► TimeoutNow, Removed
 //!   member    ──► Forward, ReadIndex, Ask   ◄── ForwardAnswer, ReadIndexAnswer, Answer      to the leader
 //! ```
-//! A message may be lost, duplicated, late or out of order. The next one of its kind makes up for that. An
-//! answer counts only in the term in which it was sent.
+//! Messages may be lost, duplicated, delayed or reordered. The protocol recovers with the next message of the
+//! same kind. Answers from an earlier term are ignored, with the exceptions noted in `receive`.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::base::model::ids::{BootId, LogIndex, MemberId, Term, Timestamp};
 /// Message with sender, receiver and term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Envelope {
-    /// Sender. The owner checks that it is the member at the other end of the connection.
+    /// The sender. The network code must check that this is the member at the other end of the connection.
     pub from: MemberId,
     /// Receiver.
     pub to: MemberId,
@@ -44,17 +44,18 @@ pub enum Message {
         /// Last entry of the sender's log.
         last: EntryId,
     },
-    /// Answer to [`Message::PreVote`]. The envelope has the term of the receiver, so that a candidate that is
-    /// behind can catch up.
+    /// Answers a [`Message::PreVote`]. The envelope carries the voter's current term, so that a candidate
+    /// with a stale term can catch up.
     PreVoteAnswer {
-        /// Term of the question.
+        /// The proposed term, copied from the request.
         term: Term,
-        /// Whether the receiver would vote for the candidate.
+        /// Whether the answering member would vote for the candidate.
         granted: bool,
     },
     /// Asks for a vote in the sender's term. Sent when the sender's term, vote and log are durable.
     Vote {
-        /// Boot id of the candidate. Votes for an earlier boot do not count.
+        /// Identifies the current run of the candidate's process, so that it can ignore votes that it
+        /// requested before a restart.
         boot: BootId,
         /// Last entry of the sender's log.
         last: EntryId,
@@ -62,76 +63,79 @@ pub enum Message {
         /// leader.
         is_transfer: bool,
     },
-    /// Answer to [`Message::Vote`]. A vote is sent when it is durable.
+    /// Answers a [`Message::Vote`]. A granted vote is sent only after it is durable.
     VoteAnswer {
-        /// Boot id of the question.
+        /// The candidate's boot id, copied from the request.
         boot: BootId,
-        /// Whether the receiver votes for the candidate.
+        /// Whether the answering member votes for the candidate.
         granted: bool,
     },
-    /// Entries for the follower's log. A heartbeat has none.
+    /// Replicates entries to a follower (Raft's AppendEntries). Without entries, it is a heartbeat.
     Append {
-        /// Entry before the first of `entries`. The follower must have it.
+        /// The entry just before `entries`. The follower rejects the message unless its log contains this
+        /// entry.
         prev: EntryId,
         /// Consecutive entries.
         entries: Vec<Entry>,
         /// Commit index of the leader.
         committed: LogIndex,
-        /// Last entry that the follower has acknowledged. Its log cannot be shorter.
+        /// The last index that the follower has acknowledged. If its log is shorter than this, it has lost
+        /// data.
         matched: LogIndex,
-        /// Newest heartbeat round. An answer that repeats it confirms the leader for the reads of this round.
+        /// The number of the leader's newest round of heartbeats. The follower echoes it, which confirms the
+        /// leadership for the linearizable reads that wait for this round.
         round: u64,
-        /// Log time when the leader sent this. The lease in the answer starts here, and the next leader
-        /// continues log time from here.
+        /// The leader's log time when it sent this message. A lease that the follower grants is measured from
+        /// this time. If the follower becomes leader, it continues the clock from here.
         clock: Timestamp,
     },
     /// Answer to [`Message::Append`]. Sent when the reported entries are durable.
     AppendAnswer {
-        /// Result for the entries.
+        /// Whether the follower accepted the entries.
         outcome: AppendOutcome,
-        /// Heartbeat round of the question.
+        /// The number of the heartbeat round, copied from the leader's message.
         round: u64,
-        /// End of the lease that the follower grants, by the leader's clock. It votes for no other candidate
-        /// before. 0 means no lease.
+        /// The follower promises not to vote for another candidate before this time on the leader's clock. 0
+        /// means that it grants no such lease.
         lease_until: Timestamp,
-        /// Bytes of further entries that the follower can take.
+        /// How many more bytes of entries the follower is ready to receive.
         space: u64,
     },
-    /// Proposals of a follower's callers, in order.
+    /// Forwards proposals from a follower to the leader, in order.
     Forward {
         /// Boot id of the sender.
         boot: BootId,
-        /// Number of the first proposal.
+        /// The sequence number of the first proposal in `commands`.
         first: u64,
-        /// Number of the last proposal that the sender has applied.
+        /// The sender has applied its own proposals up to this sequence number.
         applied_sequence: u64,
-        /// Commands with consecutive numbers.
+        /// The proposed commands, which are numbered consecutively from `first`.
         commands: Vec<Command>,
-        /// Log time after which no leader appends them. `None` means no limit. It is not part of this
-        /// encoding, because version 1 of the protocol does not have it. `replica::wire` adds it after the
+        /// The log time after which no leader may append these commands. `None` means no limit. Serde skips
+        /// the field because version 1 of the protocol lacks it; `replica::wire` encodes it after the
         /// message.
         #[serde(skip)]
         deadline: Option<Timestamp>,
     },
-    /// Reports that the leader has not accepted all proposals of a [`Message::Forward`]: it has no space, or
-    /// one before them is missing.
+    /// Tells a follower that the leader did not accept all proposals of a [`Message::Forward`]. The leader
+    /// may be busy, an earlier proposal may be missing, or the deadline may have passed.
     ForwardAnswer {
-        /// Boot id of the question.
+        /// The follower's boot id, copied from the request.
         boot: BootId,
-        /// Number that the leader expects. `None` if it has accepted none in this term, so that it expects
-        /// the first one that is not applied.
+        /// The sequence number from which the follower should resend. `None` if the leader has accepted
+        /// nothing from it in this term: the follower then resends all proposals that it has not applied.
         next: Option<u64>,
     },
     /// Asks for the commit index that a linearizable read needs.
     ReadIndex {
         /// Boot id of the sender.
         boot: BootId,
-        /// Number of the request.
+        /// Identifies the request, so that the sender can match the answer to it.
         number: u64,
     },
     /// Answer to [`Message::ReadIndex`]. Sent when a quorum has confirmed the leader.
     ReadIndexAnswer {
-        /// Boot id of the question.
+        /// The follower's boot id, copied from the request.
         boot: BootId,
         /// Number of the request.
         number: u64,
@@ -143,40 +147,41 @@ pub enum Message {
         /// Last entry that the snapshot covers.
         snapshot: EntryId,
     },
-    /// Requests the next part of a snapshot.
+    /// Requests the next chunk of a snapshot.
     SnapshotRequest {
         /// Last entry that the snapshot covers.
         snapshot: EntryId,
-        /// Number of bytes that the follower has.
+        /// How many bytes of the snapshot the follower has stored so far.
         offset: u64,
     },
-    /// Part of a snapshot.
+    /// One chunk of a snapshot.
     SnapshotChunk {
         /// Last entry that the snapshot covers.
         snapshot: EntryId,
-        /// First byte of the part.
+        /// The byte offset in the snapshot at which the chunk starts.
         offset: u64,
-        /// Content of the part.
+        /// Content of the chunk.
         #[serde(with = "crate::base::model::codec::bytes")]
         bytes: Arc<[u8]>,
-        /// Whether this is the last part.
+        /// Whether this is the last chunk.
         is_last: bool,
     },
     /// Tells the receiver to campaign at once, for a leadership transfer.
     TimeoutNow {
-        /// Last entry of the leader's log. A receiver without it does not campaign.
+        /// The last entry of the leader's log. The receiver does not campaign if its own log is behind this
+        /// entry.
         last: EntryId,
     },
     /// Forwards a request that only the leader can execute.
     Ask {
-        /// Repeated by the answer.
+        /// Identifies the request. The leader copies it into its answer.
         token: u64,
         /// Request of a caller.
         request: Request,
     },
     /// Answer to [`Message::Ask`].
     Answer {
-        /// Token of the question.
+        /// The token of the request that is being answered.
         token: u64,
         /// Result of the request.
         result: Result<LeaderResponse, LeaderError>,
@@ -186,16 +191,17 @@ pub enum Message {
         /// Position of the newest committed membership that the sender knows.
         committed: LogIndex,
     },
-    /// Tells the commit index to a follower that has acknowledged this entry.
+    /// Announces a new commit index to a follower that has already acknowledged the entries up to it.
     Committed {
-        /// Last committed entry that the follower has.
+        /// The last entry that is both committed and stored by the follower.
         upto: EntryId,
     },
 }
 
 impl Message {
-    /// Whether this message may overtake entries that are in flight to the same member. Only a heartbeat
-    /// about an acknowledged entry may. Any other one would look like a gap.
+    /// Whether this message may overtake entries that are queued for the same member. That is true only for a
+    /// heartbeat whose `prev` the follower has already acknowledged. If another `Append` arrived early, the
+    /// follower would conclude that it had missed entries.
     #[must_use]
     pub fn bypasses_queue(&self) -> bool {
         matches!(self, Self::Append { prev, entries, matched, .. } if entries.is_empty() && prev.index <= *matched)
@@ -209,14 +215,14 @@ pub struct Command(#[serde(with = "crate::base::model::codec::bytes")] pub Arc<[
 /// Result of a [`Message::Append`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum AppendOutcome {
-    /// The follower's log is durable and equal to the leader's up to here.
+    /// The follower's log matches the leader's log up to this index, and is durable that far.
     Matched(LogIndex),
-    /// The follower does not have the entry before them.
+    /// The follower rejected the message, because its log does not contain the preceding entry, `prev`.
     Missing {
-        /// Position of that entry.
+        /// The index of the entry that the leader expected the follower's log to contain.
         prev: LogIndex,
-        /// Newest entry that both logs may share: the last one of the follower that is not after `prev` and
-        /// not of a newer term.
+        /// Tells the leader where to retry. This is the follower's last entry whose index and term are both
+        /// no greater than those of the missing entry, and so the newest one that the two logs may share.
         hint: EntryId,
     },
 }
@@ -228,28 +234,30 @@ pub enum Request {
     Change {
         /// Changes to make in one step.
         changes: Vec<Change>,
-        /// Log position of the membership that they are based on. The leader refuses them if it has changed.
-        /// `None` skips this check.
+        /// The log index of the membership that the changes are based on. The leader refuses them if the
+        /// membership has changed since. `None` skips this check.
         expected: Option<LogIndex>,
     },
-    /// Transfers the leadership to this member, or to the voter with the newest log.
+    /// Transfers the leadership to the given member. With `None`, the leader chooses a reachable voter,
+    /// preferring free log space first and the newest log second.
     Transfer(Option<MemberId>),
 }
 
 /// Result of a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum LeaderResponse {
-    /// The change is appended as this entry. It is complete when this entry and a membership that is not
-    /// joint are applied. It has failed if another entry is applied at this position.
+    /// The leader has appended the change as `entry`. The change is complete once that entry is applied and
+    /// the applied membership is not joint (no longer includes the old voters). It has failed if a different
+    /// entry is applied at the same index.
     Change {
         /// Entry with the membership.
         entry: EntryId,
-        /// Id of the added member.
+        /// The id of the new member, if the change adds one.
         added: Option<MemberId>,
     },
     /// The transfer has started. It has succeeded when another member leads.
     Transfer {
-        /// Successor.
+        /// The member that is to become leader.
         to: MemberId,
     },
 }

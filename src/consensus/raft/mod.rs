@@ -1,4 +1,7 @@
-//! Raft consensus core, without clock, disk, sockets or threads.
+//! The Raft consensus algorithm, written as a state machine that uses no clock, disk, socket or thread.
+//!
+//! Start reading at [`Raft::step`]. It takes one [`Input`], such as a message or a tick, and produces a list
+//! of [`Output`]s, such as "write these entries" or "send this message".
 //!
 //! ```text
 //!   Input ──► step ──► Output, Output, …       executed in order, by the rules in `interface`
@@ -14,9 +17,28 @@
 //!                └──────── a newer term, no quorum answers, or the disk is full, stalls or fails ─┘
 //! ```
 //! The protocol is Raft (Ongaro, "Consensus: Bridging Theory and Practice", 2014) with pre-votes, quorum
-//! checks of the leader, joint consensus, learners, leadership transfer and linearizable reads. Time is
-//! counted in ticks, random numbers come from a seed, and maps are ordered. So a core is a plain value: tests
-//! clone, compare and hash it, repeat its runs, and explore all of its states.
+//! checks by the leader, joint consensus, learners, leadership transfer and linearizable reads. Time is
+//! counted in ticks, random numbers come from a seed, and all maps are ordered. A [`Raft`] is therefore a
+//! plain, deterministic value: tests can clone, compare and hash it, repeat a run, and explore all of its
+//! states.
+//!
+//! # Vocabulary
+//!
+//! - The *core* is the [`Raft`] value of one member. Its *owner* is the code that calls [`Raft::step`] and
+//!   executes the outputs: `crate::state::replica`, or a test.
+//! - A *caller* is a user of the local store who waits for a read or a write. A *proposal* is a caller's
+//!   write on its way into the log. The *tree* is the key-value state to which entries are applied.
+//! - A *log append* is one write to the log on disk ([`Output::Persist`]). Appends have sequence numbers.
+//!   Data is *durable* once it is synced, so that it survives a loss of power.
+//! - The *hard state* is what a member stores besides its entries, above all its term and its vote.
+//! - A *boot id* identifies one run of a member's process. It grows with every restart.
+//! - *Log time* is the clock that timestamps entries. Each leader continues it from the previous leader, so
+//!   it never goes back along the log.
+//! - A *membership* lists the voters and the learners; the Raft paper calls it a configuration. It is *joint*
+//!   while it contains both the old and the new set of voters.
+//! - An *initial member* is one of the members that formed the cluster, as opposed to those added later.
+//! - A *lease* is a follower's promise not to vote for another candidate for some time. It lets the leader
+//!   serve reads without a round trip, and is unrelated to the leases of keys and locks.
 //!
 //! # Where to find it
 //!
@@ -29,28 +51,29 @@
 //! | What does a leader send, and what does it count? | `leader`, `replication`, `progress` |
 //! | When does a follower append or truncate entries? | `follower`: [`Raft::handle_append`] |
 //! | How is a linearizable read confirmed, by a quorum or a lease? | `reads` |
-//! | How do proposals reach the leader, and are applied once? | `proposals`, and `crate::base::model::dedup` |
+//! | How does a proposal reach the leader, and why is it applied only once? | `proposals`, and `crate::base::model::dedup` |
 //! | How does the membership change (joint consensus, learners)? | `membership`, `membership_history`, `voter_check` |
 //! | How does another member take over the leadership? | `transfer` |
 //! | When is a snapshot sent? | `snapshots` |
-//! | Which messages count, and who handles them? | `receive` |
+//! | Which messages are accepted, and which function handles each? | `receive` |
 //! | What are the messages, inputs, outputs and settings? | `message`, `interface`, `config` |
 //!
-//! The other files are small parts with their own tests: `log`, `pending_syncs`, `quorum`, `leader_requests`,
-//! `random`.
+//! The remaining files are building blocks. `log` and `terms` hold the in-memory part of the log,
+//! `pending_syncs` tracks which appends are durable, `quorum` counts majorities, and `leader_requests`
+//! forwards membership changes and transfers to the leader.
 //!
 //! # Rules
 //!
-//! - **Durable first.** A member asks for votes, votes, acknowledges entries or answers a new leader only
-//!   when the term, vote and entries behind that are durable ([`Output::Send`]'s `after`). A leader counts
-//!   its own copy of an entry only when it is durable.
-//! - **Quorums overlap.** Each decision needs a majority of the voters and, while they change, a majority of
-//!   the old voters too (`quorum`). A membership takes effect when it is appended, and loses it when it is
-//!   truncated. At most one is not committed.
+//! - **Durable first.** A member requests votes, grants a vote, acknowledges entries or answers a new leader
+//!   only after the term, vote and entries that the message relies on are durable (see `after` in
+//!   [`Output::Send`]). A leader counts its own copy of an entry only once that copy is durable.
+//! - **Quorums overlap.** Each decision requires a majority of the voters and, while the voters change, a
+//!   majority of the old voters too (`quorum`). A membership takes effect as soon as it is appended, and is
+//!   undone if its entry is truncated. At most one membership is uncommitted at a time.
 //! - **A leader commits entries of its own term.** Older entries are committed along with them.
-//! - **Followers truncate only on conflict**, and never committed entries. A leader that no quorum answers
-//!   truncates the entries of its own term that no other member has, and steps down.
-//! - **Answers count only in their term.** Reads count only in heartbeat rounds that started after them.
+//! - **Followers truncate only on conflict**, and never truncate committed entries. A leader that loses its
+//!   quorum steps down, and truncates the entries of its own term that no other member has acknowledged.
+//! - **Answers are valid only in their term.** A read is confirmed only by heartbeats sent after it arrived.
 //!
 //! `invariants` lists what is asserted after each step.
 
@@ -84,12 +107,11 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use crate::base::model::random::Random;
 use bootstrap::BootstrapCheck;
 pub use bootstrap::InitialMemberReply;
 pub use commit::is_initial_member;
 pub use config::{BadSetting, Lease, RaftConfig};
-use election::Election;
+use election::ElectionTimer;
 pub use interface::{
     DeadlineClock, InitialState, Input, LogSpace, Output, Proposal, ProposalError, Role, StopReason,
 };
@@ -103,70 +125,74 @@ use pending_syncs::PendingSyncs;
 use proposals::Proposals;
 pub(crate) use quorum::is_quorum;
 use reads::Reads;
-use snapshots::Receiving;
+use snapshots::IncomingSnapshot;
 
 use crate::base::model::entry::{Entry, EntryId, HardState, LogAppend, Membership};
 use crate::base::model::ids::{BootId, LogIndex, MemberId, Term, Timestamp};
+use crate::base::model::random::Random;
 use crate::base::model::term_history::EntryMark;
 
-/// Maximum plausible value of a counter that starts at 0. A greater one in a message or in the log is an
-/// error.
+/// The largest plausible value of a counter that starts at 0, such as a term or a log index. A larger value
+/// in a message or in the log is rejected as an error.
 const COUNTER_MAX: u64 = u64::MAX / 2;
 
-/// Maximum difference between the boot ids of two consecutive starts. An owner may derive the first boot id
-/// from a clock in nanoseconds. Its ids are then greater than those on a lost disk if each start took more
-/// than a millisecond.
+/// Each start increases the boot id by a random amount of at most this size, about one million.
+///
+/// A member with an empty disk may take its first boot id from a clock in nanoseconds. That id is greater
+/// than all ids on a disk that the member has lost, as long as each earlier start took more than a
+/// millisecond.
 const BOOT_ID_STEP_MAX: u32 = 1 << 20;
 
-/// Consensus core of one member.
+/// The Raft state machine of one member. Drive it with [`Raft::step`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Raft {
     id: MemberId,
     config: RaftConfig,
     random: Random,
     hard_state: HardState,
-    /// Whether the hard state has changed since it was last written.
-    is_unwritten: bool,
-    /// Number of the log append that last wrote the hard state.
+    /// True if the hard state (term, vote and so on) has changed since it was last handed to the disk.
+    is_hard_state_dirty: bool,
+    /// The sequence number of the last log append that contained the hard state.
     hard_state_write: u64,
     log: Log,
     writes: PendingSyncs,
-    /// Commit index: `applied <= committed <= last`.
+    /// The commit index. It lies between the last applied entry and the last entry of the log.
     committed: LogIndex,
     applied: EntryId,
-    /// Last entry that this member's newest snapshot covers. `last_snapshot <= applied`.
+    /// The last entry that this member's newest snapshot covers. It is never ahead of `applied`.
     last_snapshot: EntryId,
     memberships: MembershipHistory,
-    state: State,
-    /// Known leader of this term.
+    state: RoleState,
+    /// The leader of the current term, if this member knows it.
     leader: Option<MemberId>,
-    election: Election,
+    election: ElectionTimer,
     proposals: Proposals,
     reads: Reads,
     requests: LeaderRequests,
-    receiving: Option<Receiving>,
-    /// Space in the logs of members, without those that have [enough](LogSpace::Enough).
+    receiving: Option<IncomingSnapshot>,
+    /// The members that are short of space for their log. All others have [enough](LogSpace::Enough).
     spaces: BTreeMap<MemberId, LogSpace>,
-    /// Check that an initial member with an empty disk makes before it takes part.
+    /// Set while an initial member that started with an empty disk asks its peers whether it may take part.
     bootstrap_check: Option<BootstrapCheck>,
-    /// Whether this member takes no part any more.
+    /// True once this member has stopped taking part in Raft, for example after its removal or a disk
+    /// failure.
     is_stopped: bool,
 }
 
-/// Role of a member, with the state that it needs.
+/// The current role of a member, together with the data that only this role needs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum State {
+enum RoleState {
     Follower,
     PreCandidate(election::Votes),
     Candidate {
         votes: election::Votes,
-        /// Number of the log append with the candidate's own vote.
+        /// The sequence number of the log append that stores the candidate's vote for itself.
         write: u64,
     },
     Leader(Box<Leader>),
 }
 
-/// Sends messages of one member in one term.
+/// Wraps outgoing messages in envelopes with this member's id and current term.
 #[derive(Clone, Copy)]
 struct MessageSender {
     from: MemberId,
@@ -174,11 +200,12 @@ struct MessageSender {
 }
 
 impl MessageSender {
-    /// Sends `message` at once.
+    /// Sends `message` without waiting for the disk.
     fn send(self, to: MemberId, message: Message, outputs: &mut Vec<Output>) {
         self.send_after(None, to, message, outputs);
     }
 
+    /// Sends `message` once the log append with the sequence number `after` is durable. `None` does not wait.
     fn send_after(self, after: Option<u64>, to: MemberId, message: Message, outputs: &mut Vec<Output>) {
         let envelope = Envelope { from: self.from, to, term: self.term, message };
         outputs.push(Output::Send { envelope, after });
@@ -186,38 +213,48 @@ impl MessageSender {
 }
 
 impl Raft {
-    /// Creates the core of member `id`, as a follower. All of `known` is durable.
+    /// Creates the state machine of member `id`, as a follower. `known` is the state that was recovered from
+    /// disk, and all of it must be durable.
     ///
-    /// `seed` must be random. Members then campaign at different times, and a disk with an old copy does not
-    /// lead to a boot id that was used before.
+    /// `seed` must be random, so that members campaign at different times, and so that a member that starts
+    /// from an old copy of its disk does not reuse a boot id.
     ///
     /// # Panics
     ///
-    /// If `config` are invalid (see [`RaftConfig::check`]), or `known` is inconsistent.
+    /// If `config` is invalid (see [`RaftConfig::check`]), or `known` is inconsistent.
     #[must_use]
     pub fn new(id: MemberId, config: RaftConfig, known: InitialState, seed: u64) -> Self {
         config.check().expect("the owner has checked the settings");
-        let bootstrap_check =
-            known.needs_bootstrap_check(id).then(|| BootstrapCheck::new(&known.membership(), id));
+        let bootstrap_check = if known.needs_bootstrap_check(id) {
+            Some(BootstrapCheck::new(&known.membership(), id))
+        } else {
+            None
+        };
+
         let InitialState { mut hard_state, applied, committed, before, terms, memberships, last, .. } = known;
         assert!(
             before.index <= applied.index && applied.index <= last.index,
             "the applied index is outside the log"
         );
+
         let mut random = Random::new(seed);
-        // The random step makes it unlikely that a disk with an old copy leads to a boot id that others know.
+
+        // If the boot id grew by a fixed amount, a member that starts from an old copy of its disk would
+        // repeat an id that its peers have already seen. A random amount makes that unlikely.
         let step = 1 + u64::from(random.between(0, BOOT_ID_STEP_MAX - 1));
         hard_state.boot = BootId::new(hard_state.boot.get().saturating_add(step));
+
         let mut memberships = MembershipHistory::new(memberships);
         let committed = committed.max(applied.index).min(last.index);
         memberships.forget_before(committed);
+
         Self {
             id,
-            election: Election::new(&config, &mut random, hard_state.term),
+            election: ElectionTimer::new(&config, &mut random, hard_state.term),
             config,
             random,
             hard_state,
-            is_unwritten: true,
+            is_hard_state_dirty: true,
             hard_state_write: 0,
             log: Log::new(before, terms, last),
             writes: PendingSyncs::new(last.index),
@@ -225,7 +262,7 @@ impl Raft {
             applied,
             last_snapshot: before,
             memberships,
-            state: State::Follower,
+            state: RoleState::Follower,
             leader: None,
             proposals: Proposals::new(hard_state.boot),
             reads: Reads::default(),
@@ -237,10 +274,11 @@ impl Raft {
         }
     }
 
-    /// Handles one input, and appends the resulting outputs. `now` is log time: see the duties of the owner
-    /// in `interface`.
+    /// Handles one input, and appends the resulting actions to `outputs`. `now` is the current log time, the
+    /// clock that timestamps entries. The module `interface` lists the rules that the caller must follow.
     pub fn step(&mut self, now: Timestamp, input: Input, outputs: &mut Vec<Output>) {
-        let before = cfg!(debug_assertions).then(|| (self.before_step(), outputs.len()));
+        let before = if cfg!(debug_assertions) { Some((self.before_step(), outputs.len())) } else { None };
+
         match input {
             Input::Tick => self.tick(now, outputs),
             Input::Campaign => self.campaign(outputs),
@@ -257,7 +295,7 @@ impl Raft {
             Input::Retire => self.stop(Some(StopReason::Retired), outputs),
             Input::Loaded { member, entries } => self.loaded(now, member, entries, outputs),
             Input::Backlog(bytes) => self.proposals.backlog = bytes,
-            Input::Space { member, space } => self.note_space(member, space),
+            Input::Space { member, space } => self.set_space(member, space),
             Input::Flush => self.send_commit_index(now, outputs),
             Input::SnapshotWritten(snapshot) => self.snapshot_written(snapshot, outputs),
             Input::Released(upto) => self.log.release(upto.min(self.last_snapshot.index)),
@@ -267,25 +305,31 @@ impl Raft {
                 self.snapshot_stored(snapshot, membership, time, applied_sequence, outputs);
             }
         }
+
+        // Any input may have unblocked waiting proposals and reads, or changed the term or the vote.
         self.serve_callers(now, outputs);
         self.write_hard_state(outputs);
+
         self.check_invariants();
         if let Some((before, first)) = before {
             before.check(self, &outputs[first..]);
         }
     }
 
-    /// Becomes a follower of `leader`, if known, in this term or a newer one.
+    /// Becomes a follower in `term`, which must be the current term or a newer one. `leader` is `None` if the
+    /// leader of that term is not known.
     fn become_follower(&mut self, term: Term, leader: Option<MemberId>) {
         debug_assert!(term >= self.hard_state.term);
         if term > self.hard_state.term {
             self.hard_state = HardState { term, vote: None, ..self.hard_state };
-            self.is_unwritten = true;
+            self.is_hard_state_dirty = true;
         }
-        if !matches!(self.state, State::Follower) {
+
+        if !matches!(self.state, RoleState::Follower) {
             self.stop_leading();
-            self.state = State::Follower;
+            self.state = RoleState::Follower;
         }
+
         if self.leader != leader {
             self.leader = leader;
             self.proposals.reset_sent();
@@ -294,42 +338,49 @@ impl Raft {
         self.election.restart(&self.config, &mut self.random);
     }
 
+    /// Handles the report that all log appends up to `sequence` are durable, and resumes whatever waited for
+    /// them.
     fn persisted(&mut self, now: Timestamp, sequence: u64, outputs: &mut Vec<Output>) {
         if !self.writes.confirm(sequence) {
             return;
         }
         self.finish_bootstrap();
         self.count_own_vote(now, outputs);
-        if let State::Leader(_) = self.state {
+        if let RoleState::Leader(_) = self.state {
             self.advance_commit_index(now, outputs);
         }
         self.apply_committed(outputs);
     }
 
-    /// Requests a log append, and adds the hard state if it has changed. Returns the number of the append.
+    /// Asks for `write` to be appended to the log on disk, together with the hard state if that has changed.
+    /// Returns the sequence number of the append.
     fn persist(&mut self, mut write: LogAppend, outputs: &mut Vec<Output>) -> u64 {
-        let has_hard_state = std::mem::take(&mut self.is_unwritten);
+        let has_hard_state = std::mem::take(&mut self.is_hard_state_dirty);
         if has_hard_state {
             write.hard_state = Some(self.hard_state);
         }
+
         if !self.memberships.current().is_alone(self.id) {
             write.committed = self.committed;
         }
+
         let sequence = self.writes.push(write.truncate_from, self.log.last().index);
         if has_hard_state {
             self.hard_state_write = sequence;
         }
+
         outputs.push(Output::Persist { sequence, write });
         sequence
     }
 
     fn write_hard_state(&mut self, outputs: &mut Vec<Output>) {
-        if self.is_unwritten && !self.is_stopped {
+        if self.is_hard_state_dirty && !self.is_stopped {
             self.persist(LogAppend::default(), outputs);
         }
     }
 
-    /// Sends `message` when all log appends so far are durable.
+    /// Sends `message` once everything that this member has written so far is durable, including its term and
+    /// vote.
     fn send_when_durable(&mut self, to: MemberId, message: Message, outputs: &mut Vec<Output>) {
         self.write_hard_state(outputs);
         self.message_sender().send_after(self.writes.newest(), to, message, outputs);
@@ -337,21 +388,23 @@ impl Raft {
 
     /// Whether the current term and vote are durable.
     fn is_hard_state_durable(&self) -> bool {
-        !self.is_unwritten && self.writes.is_durable(self.hard_state_write)
+        !self.is_hard_state_dirty && self.writes.is_durable(self.hard_state_write)
     }
 
     fn message_sender(&self) -> MessageSender {
         MessageSender { from: self.id, term: self.hard_state.term }
     }
 
-    /// Stops taking part: this member no longer leads, votes or answers.
+    /// Stops taking part: this member no longer leads, votes or answers. If `why` is given, it is reported in
+    /// an [`Output::Stopped`].
     fn stop(&mut self, why: Option<StopReason>, outputs: &mut Vec<Output>) {
         if self.is_stopped {
             return;
         }
+
         self.is_stopped = true;
         self.stop_leading();
-        self.state = State::Follower;
+        self.state = RoleState::Follower;
         self.leader = None;
         self.receiving = None;
         self.bootstrap_check = None;
@@ -359,9 +412,9 @@ impl Raft {
         self.refuse_all(outputs);
     }
 
-    /// Whether the boot id is durable. Only then may other members learn it. The first log append contains
-    /// it.
-    fn is_booted(&self) -> bool {
+    /// Whether the boot id, which identifies this run of the process, is durable. It is written by the first
+    /// log append, and must not be sent to other members before that append is synced.
+    fn is_boot_id_durable(&self) -> bool {
         self.writes.is_durable(1)
     }
 
@@ -369,10 +422,10 @@ impl Raft {
     #[must_use]
     pub fn role(&self) -> Role {
         match self.state {
-            State::Follower => Role::Follower,
-            State::PreCandidate(_) => Role::PreCandidate,
-            State::Candidate { .. } => Role::Candidate,
-            State::Leader(_) => Role::Leader,
+            RoleState::Follower => Role::Follower,
+            RoleState::PreCandidate(_) => Role::PreCandidate,
+            RoleState::Candidate { .. } => Role::Candidate,
+            RoleState::Leader(_) => Role::Leader,
         }
     }
 
@@ -388,26 +441,27 @@ impl Raft {
         self.leader
     }
 
-    /// Returns term, vote, boot id and minimum log position.
+    /// Returns the state that is stored besides the entries: term, vote, boot id and minimum log position.
     #[must_use]
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
 
-    /// Returns the boot id of this start, which is greater than all before. Other members learn it when the
-    /// first log append is durable.
+    /// Returns the id of this run of the process, which is greater than the ids of all earlier runs. Other
+    /// members learn it only after it is durable.
     #[must_use]
     pub fn boot(&self) -> BootId {
         self.hard_state.boot
     }
 
-    /// Returns the newest membership, committed or not. The owner connects to these members.
+    /// Returns the newest membership in the log, even if it is not committed yet. These are the members to
+    /// keep connections to.
     #[must_use]
     pub fn membership(&self) -> &Membership {
         self.memberships.current()
     }
 
-    /// Returns the log position of that membership, for [`Request::Change`].
+    /// Returns the log index of the newest membership, for use as `expected` in [`Request::Change`].
     #[must_use]
     pub fn membership_index(&self) -> LogIndex {
         self.memberships.index()
@@ -425,24 +479,25 @@ impl Raft {
         self.log.last()
     }
 
-    /// Returns the term of the entry at `index`, if the log has it.
+    /// Returns the term of the entry at `index`, or `None` if the index is outside the log.
     #[must_use]
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {
         self.log.term_at(index)
     }
 
-    /// Returns the entry at `index`, unless it is only on disk.
+    /// Returns the entry at `index`, or `None` if it is not held in memory.
     #[must_use]
     pub fn entry_in_memory(&self, index: LogIndex) -> Option<&Entry> {
-        self.log.from(index).next().filter(|entry| entry.id.index == index)
+        self.log.entries_from(index).next().filter(|entry| entry.id.index == index)
     }
 
-    /// Iterates over the first entries of the terms after `term`, which is that of the last applied entry or a later one.
+    /// Iterates over the first entry of each term that is newer than `term`. `term` must not be older than
+    /// the term of the last applied entry, because older entries may have been compacted.
     pub fn term_starts_after(&self, term: Term) -> impl Iterator<Item = EntryMark> {
         self.log.terms().starts_after(term)
     }
 
-    /// Returns the last position up to which the log is durable here.
+    /// Returns the index up to which this member's log is durable.
     #[must_use]
     pub fn durable(&self) -> LogIndex {
         self.writes.durable()
@@ -454,13 +509,14 @@ impl Raft {
         self.committed
     }
 
-    /// Returns the last entry that was passed to the owner to apply.
+    /// Returns the last entry that was handed out to be applied.
     #[must_use]
     pub fn applied(&self) -> EntryId {
         self.applied
     }
 
-    /// Returns the last entry that another member has acknowledged. `None` if this member does not lead.
+    /// Returns the last log index that `member` has acknowledged. Returns `None` if this member is not the
+    /// leader, or does not replicate to `member`.
     #[must_use]
     pub fn matched(&self, member: MemberId) -> Option<LogIndex> {
         self.progress_of(member).map(|progress| progress.matched)
@@ -472,7 +528,7 @@ impl Raft {
         self.progress_of(member).is_some_and(|progress| progress.is_active(&self.config))
     }
 
-    /// Whether this member leads, and `member` keeps up well enough to vote.
+    /// Whether this member is the leader, and `member` follows its log closely enough to become a voter.
     #[must_use]
     pub fn has_caught_up(&self, member: MemberId) -> bool {
         self.progress_of(member).is_some_and(|progress| progress.has_caught_up(&self.config))
@@ -480,30 +536,30 @@ impl Raft {
 
     fn progress_of(&self, member: MemberId) -> Option<&progress::Progress> {
         match &self.state {
-            State::Leader(leader) => leader.peers.get(&member),
+            RoleState::Leader(leader) => leader.peers.get(&member),
             _ => None,
         }
     }
 
-    /// Whether this member takes no part any more.
+    /// Whether this member has stopped taking part in Raft.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.is_stopped
     }
 
-    /// Returns a copy in which all timers have just started. A search that lets events happen at any time
-    /// uses it to compare states.
+    /// Returns a copy with the election timer, the retries of proposals and the random generator reset. The
+    /// exhaustive tests use it to treat states as equal that differ only in timing.
     #[must_use]
     pub fn without_time(&self) -> Self {
         let mut timeless = self.clone();
         timeless.random = Random::new(0);
-        timeless.election = Election::new(&self.config, &mut timeless.random, Term::default());
+        timeless.election = ElectionTimer::new(&self.config, &mut timeless.random, Term::default());
         timeless.proposals.reset_sent();
         timeless
     }
 
-    /// Returns the log time of an entry that this member would append at `now`. Deadlines are compared with
-    /// it.
+    /// Returns the timestamp that an entry would get if it were appended at `now`. It is never earlier than
+    /// the timestamp of the last entry. A leader compares the deadlines of proposals with this time.
     #[must_use]
     pub fn log_time(&self, now: Timestamp) -> Timestamp {
         self.log.time().max(now)

@@ -1,8 +1,8 @@
-//! Log appends that are not durable yet, and the last durable entry.
+//! Tracks the log appends that are waiting for a sync, and from them how far the log is durable.
 //!
-//! Appends become durable in order. But a later append may overwrite the entries of an earlier one. So when
-//! an append becomes durable, the log is durable up to its end only where no pending append overwrites it.
-//! This compares positions, not terms.
+//! Appends become durable in order, but a later append may overwrite the entries of an earlier one. Suppose
+//! that append 1 writes the entries 5 to 9, and append 2 replaces them from 6 on. When append 1 is synced,
+//! the log is durable only up to 5. Comparing indexes is enough for this; terms are not needed.
 
 use std::collections::VecDeque;
 
@@ -23,7 +23,7 @@ struct PendingSync {
     truncate_from: Option<LogIndex>,
     /// Last entry of the log after the append.
     last: LogIndex,
-    /// Ticks since the append was handed to the owner.
+    /// For how many ticks the append has been waiting for its sync.
     age: u32,
 }
 
@@ -37,7 +37,8 @@ impl PendingSyncs {
         self.durable
     }
 
-    /// Adds an append after which the log ends at `last`. Returns its number.
+    /// Registers an append that is waiting for its sync, and returns its sequence number. `last` is the end
+    /// of the log after the append.
     pub(super) fn push(&mut self, truncate_from: Option<LogIndex>, last: LogIndex) -> u64 {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
@@ -48,14 +49,15 @@ impl PendingSyncs {
         sequence
     }
 
-    /// Adds an append that is durable at once, and after which the log ends at `last`. No other may be pending.
-    pub(super) fn pass(&mut self, last: LogIndex) {
+    /// Registers an append that needs no sync, so that the log is durable up to `last` at once. No other
+    /// append may be pending.
+    pub(super) fn push_durable(&mut self, last: LogIndex) {
         debug_assert!(self.pending.is_empty());
         self.next_sequence += 1;
         self.durable = last;
     }
 
-    /// Marks all appends up to `sequence` as durable. Returns whether there were any.
+    /// Marks all appends up to `sequence` as durable. Returns `false` if none of them was still pending.
     pub(super) fn confirm(&mut self, sequence: u64) -> bool {
         let mut reached = None;
         while let Some(write) = self.pending.front().filter(|write| write.sequence <= sequence) {
@@ -74,7 +76,8 @@ impl PendingSyncs {
         self.next_sequence
     }
 
-    /// Returns the last entry that is durable as soon as the append with this number is.
+    /// Predicts how far the log will be durable once the append `sequence` is synced. For `None`, returns how
+    /// far it is durable now.
     pub(super) fn durable_after(&self, sequence: Option<u64>) -> LogIndex {
         let is_reached = |write: &&PendingSync| Some(write.sequence) <= sequence;
         let Some(reached) = self.pending.iter().take_while(is_reached).last() else { return self.durable };

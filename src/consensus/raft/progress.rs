@@ -15,55 +15,56 @@ use crate::base::model::ids::{LogIndex, Timestamp};
 
 /// Replication state of one member, and the messages in flight to it.
 ///
-/// Invariants: `matched < next <= last + 1`. Messages are in flight only in [`Mode::Replicate`].
+/// Invariants: `matched < next <= last + 1`. Messages are in flight only in [`SendMode::Replicate`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Progress {
     /// Last entry up to which the member's log is durable and equal to the leader's.
     pub(super) matched: LogIndex,
     /// Next entry to send.
     pub(super) next: LogIndex,
-    pub(super) mode: Mode,
-    /// Messages with entries that are not answered: the last entry of each, and its bytes.
+    pub(super) mode: SendMode,
+    /// The unacknowledged messages that carry entries, each as the index of its last entry and its size in
+    /// bytes.
     inflight: VecDeque<(LogIndex, u64)>,
     inflight_bytes: u64,
-    /// Bytes of entries that the member can take, by its last answer.
+    /// How many bytes of entries the member is ready to receive, according to its last answer.
     pub(super) space: u64,
-    /// First entry that is being read from the log for this member.
+    /// While entries are being read from disk for this member, the index of the first one.
     pub(super) loading: Option<LogIndex>,
     /// Ticks since the member answered in this term, or since the term began.
     pub(super) ticks_since_reply: u32,
     /// Newest heartbeat round in which the member has confirmed this leader.
     pub(super) round: u64,
-    /// End of the lease that the member has granted, by the leader's clock. It votes for no other candidate
-    /// before.
+    /// The member has promised not to vote for another candidate before this time on the leader's clock.
     pub(super) lease_until: Timestamp,
     /// Newest commit index that was sent to the member.
     pub(super) commit_sent: LogIndex,
-    /// Whether the member was removed. It is kept until it knows that.
+    /// True if the member was removed. The leader keeps replicating to it until it has learned of its
+    /// removal.
     pub(super) is_removed: bool,
     pub(super) catch_up: CatchUp,
 }
 
-/// Kind of messages that a member is sent.
+/// How the leader currently replicates to a member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Mode {
-    /// One message at a time, to find the last entry that both logs share.
+pub(super) enum SendMode {
+    /// The leader sends one message at a time, to find the last entry that both logs share.
     Probe {
         /// Whether a probe is in flight.
         is_waiting: bool,
     },
-    /// Entries, without waiting for answers.
+    /// The logs match, so the leader streams entries without waiting for each answer.
     Replicate,
-    /// A snapshot, because the member's log ends before the leader's begins.
+    /// The leader sends a snapshot, because it has already compacted entries that the member needs.
     Snapshot {
         snapshot: EntryId,
-        /// Ticks since the member asked for a part.
+        /// Ticks since the member asked for a chunk.
         idle: u32,
     },
 }
 
-/// Progress of a learner in rounds, as in Raft's thesis. In each round it receives the entries that the
-/// leader had when the round began.
+/// Measures whether a learner keeps up with the leader, as in Ongaro's thesis on Raft. Replication is divided
+/// into rounds, and a round ends when the learner has stored all entries that the leader had when it began.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct CatchUp {
     target: LogIndex,
@@ -79,7 +80,7 @@ impl Progress {
         Self {
             matched: LogIndex::default(),
             next: last.next(),
-            mode: Mode::Probe { is_waiting: false },
+            mode: SendMode::Probe { is_waiting: false },
             inflight: VecDeque::new(),
             inflight_bytes: 0,
             space: u64::MAX,
@@ -93,9 +94,10 @@ impl Progress {
         }
     }
 
-    /// Goes back to probing, from `next` on.
+    /// Forgets the messages in flight, and searches again for the point where the logs match, starting at
+    /// `next`.
     pub(super) fn probe(&mut self, next: LogIndex) {
-        self.mode = Mode::Probe { is_waiting: false };
+        self.mode = SendMode::Probe { is_waiting: false };
         self.next = next.max(self.matched.next());
         self.inflight.clear();
         self.inflight_bytes = 0;
@@ -105,45 +107,46 @@ impl Progress {
     /// Starts to send this snapshot.
     pub(super) fn begin_snapshot(&mut self, snapshot: EntryId) {
         self.probe(self.next);
-        self.mode = Mode::Snapshot { snapshot, idle: 0 };
+        self.mode = SendMode::Snapshot { snapshot, idle: 0 };
     }
 
     /// Whether entries may be sent now.
     pub(super) fn may_send(&self, config: &RaftConfig) -> bool {
         match self.mode {
-            Mode::Probe { is_waiting } => !is_waiting,
-            Mode::Replicate => {
-                // One message may always be in flight, unless the member has no space at all.
+            SendMode::Probe { is_waiting } => !is_waiting,
+            SendMode::Replicate => {
+                // One message of any size is allowed, unless the member has reported that it can receive
+                // nothing.
                 let bytes_max = config.inflight_bytes.min(self.space);
                 let is_free = self.inflight.is_empty() && self.space > 0;
                 let is_below =
                     self.inflight_bytes < bytes_max && self.inflight.len() < config.inflight_messages;
                 self.loading.is_none() && (is_free || is_below)
             }
-            Mode::Snapshot { .. } => false,
+            SendMode::Snapshot { .. } => false,
         }
     }
 
     /// Whether entries were sent that the member has not acknowledged.
     pub(super) fn has_unacknowledged(&self) -> bool {
-        self.mode == Mode::Replicate && self.next.previous() > self.matched
+        self.mode == SendMode::Replicate && self.next.previous() > self.matched
     }
 
-    /// Records a message with entries up to `last`.
+    /// Records that a message was sent with `bytes` bytes of entries, the last of which is at index `last`.
     pub(super) fn sent(&mut self, last: LogIndex, bytes: u64) {
         match &mut self.mode {
-            Mode::Probe { is_waiting } => *is_waiting = true,
-            Mode::Replicate => {
+            SendMode::Probe { is_waiting } => *is_waiting = true,
+            SendMode::Replicate => {
                 self.next = last.next();
                 self.inflight.push_back((last, bytes));
                 self.inflight_bytes += bytes;
             }
-            Mode::Snapshot { .. } => {}
+            SendMode::Snapshot { .. } => {}
         }
     }
 
-    /// Records that the member's log is equal to `log`, the leader's, up to `matched`. Returns whether that
-    /// is further than before.
+    /// Records that the member's log matches the leader's `log` up to `matched`. Returns whether the match
+    /// index has advanced.
     pub(super) fn acknowledge(&mut self, matched: LogIndex, log: &Log) -> bool {
         let has_advanced = matched > self.matched;
         let answers_probe = matched >= self.next.previous();
@@ -153,28 +156,31 @@ impl Progress {
             self.inflight_bytes -= bytes;
             self.inflight.pop_front();
         }
+
         match self.mode {
-            // An older answer is none to this probe. If it counted as one, all entries would be sent again,
-            // and each answer out of order would start the next probe.
-            Mode::Probe { .. } if answers_probe => self.mode = Mode::Replicate,
-            Mode::Probe { .. } => {}
-            Mode::Replicate => {}
-            // The leader's log has the next entry again, so the rest of the snapshot is not needed.
-            Mode::Snapshot { .. } if has_advanced && log.term_at(self.matched).is_some() => {
+            // Only an answer to the current probe ends probing. If a stale answer did, all entries would be
+            // sent again, and every reordered answer would start another probe.
+            SendMode::Probe { .. } if answers_probe => self.mode = SendMode::Replicate,
+            SendMode::Probe { .. } => {}
+            SendMode::Replicate => {}
+            // The member has reached an entry from which the leader's log can continue, so it no longer needs
+            // a snapshot.
+            SendMode::Snapshot { .. } if has_advanced && log.term_at(self.matched).is_some() => {
                 self.probe(self.matched.next());
             }
-            Mode::Snapshot { .. } => {}
+            SendMode::Snapshot { .. } => {}
         }
         has_advanced
     }
 
-    /// Records that the member has no entry at `prev`, or another one. The logs may share the entry `hint`.
-    /// `log` is the leader's.
+    /// Handles a rejected `Append`: the member's entry at `prev` is missing or differs from the leader's
+    /// `log`. Unless the rejection is stale, the leader probes further back, guided by `hint`, the newest
+    /// entry that the logs may share.
     pub(super) fn reject(&mut self, prev: LogIndex, hint: EntryId, log: &Log) {
         let is_stale = match self.mode {
-            Mode::Probe { .. } => prev != self.next.previous(),
-            Mode::Replicate => prev <= self.matched,
-            Mode::Snapshot { .. } => true,
+            SendMode::Probe { .. } => prev != self.next.previous(),
+            SendMode::Replicate => prev <= self.matched,
+            SendMode::Snapshot { .. } => true,
         };
         if !is_stale {
             let common = log.newest_common(hint).index;
@@ -184,14 +190,18 @@ impl Progress {
 
     pub(super) fn tick(&mut self, last: LogIndex, config: &RaftConfig) {
         self.ticks_since_reply = self.ticks_since_reply.saturating_add(1);
-        if let Mode::Snapshot { idle, .. } = &mut self.mode {
+        if let SendMode::Snapshot { idle, .. } = &mut self.mode {
             *idle = idle.saturating_add(1);
         }
+
         let CatchUp { target, elapsed, is_done } = &mut self.catch_up;
         *elapsed = elapsed.saturating_add(1);
         let is_slow = *elapsed > config.election_ticks_min;
         if self.matched >= *target {
-            (*is_done, *elapsed, *target) = (!is_slow, 0, last);
+            // This round of catching up is complete. The next one aims at the current end of the log.
+            *is_done = !is_slow;
+            *elapsed = 0;
+            *target = last;
         } else if is_slow {
             *is_done = false;
         }
@@ -203,8 +213,8 @@ impl Progress {
     }
 
     /// Whether the leader is still looking for the last entry that both logs share.
-    pub(super) fn is_probed(&self) -> bool {
-        matches!(self.mode, Mode::Probe { .. })
+    pub(super) fn is_probing(&self) -> bool {
+        matches!(self.mode, SendMode::Probe { .. })
     }
 
     /// Whether this learner keeps up well enough to become a voter.
@@ -215,7 +225,7 @@ impl Progress {
     pub(super) fn check_invariants(&self, last: LogIndex) {
         assert!(self.matched < self.next && self.next <= last.next(), "{self:?} at {last}");
         debug_assert_eq!(self.inflight_bytes, self.inflight.iter().map(|(_, bytes)| bytes).sum::<u64>());
-        debug_assert!(self.inflight.is_empty() || self.mode == Mode::Replicate);
+        debug_assert!(self.inflight.is_empty() || self.mode == SendMode::Replicate);
         debug_assert!(self.inflight.iter().all(|(index, _)| *index > self.matched && *index < self.next));
     }
 }

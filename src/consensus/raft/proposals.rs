@@ -1,16 +1,16 @@
-//! Proposals: commands of callers. A leader appends them, and other members forward them to it. Each is
-//! applied once.
+//! Proposals are the commands that callers want to write. A leader appends them to its log, and any other
+//! member forwards them to the leader. Each proposal is applied only once.
 //!
-//! A member numbers its proposals and keeps them, in order, until it has applied them. It sends them to each
-//! new leader again, starting with the first that is not applied. A leader accepts the proposals of one
-//! member only in order: if one is lost, it waits for it. So in every log, the proposals of one boot are in
-//! order, although some may be there twice.
+//! A member numbers its proposals, and keeps them until it has applied them. Whenever the leader changes, it
+//! sends all remaining proposals again. A leader accepts a member's proposals only in order: if one is lost,
+//! the leader refuses the later ones until it is resent. In every log, the proposals from one run of a member
+//! are therefore in order, although some may appear twice.
 //!
-//! A proposal has a deadline ([`Proposal::deadline`]), which each forward converts to the log time of that
-//! leader. No leader appends it after that. Otherwise an old write could overwrite a newer one that was
-//! acknowledged meanwhile. The log must not skip its number, so the member proposes a command without effect
-//! under that number. If an earlier leader has appended the proposal in time, and that entry is committed, the
-//! members skip the second entry.
+//! No leader appends a proposal after its deadline ([`Proposal::deadline`]), because the old write could
+//! overwrite a newer one that was acknowledged in the meantime. A follower converts the deadline to the
+//! leader's log time whenever it forwards the proposal. Sequence numbers must not have gaps, so an expired
+//! proposal is replaced with a no-op under the same number. If an earlier leader did append the original in
+//! time, and that entry is committed, the members skip the no-op as a duplicate.
 //!
 //! ```text
 //!   applied │ waiting: sent … │ not sent …          sent again from the first when the leader changes
@@ -19,7 +19,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::{COUNTER_MAX, Command, DeadlineClock, Message, Output, Proposal, ProposalError, Raft, State};
+use super::{COUNTER_MAX, Command, DeadlineClock, Message, Output, Proposal, ProposalError, Raft, RoleState};
 use crate::base::model::entry::{Entry, Payload, ProposalId};
 use crate::base::model::ids::{BootId, MemberId, Timestamp};
 
@@ -32,26 +32,27 @@ pub(super) struct Proposals {
     boot: BootId,
     /// Number of the last applied proposal.
     applied_sequence: u64,
-    /// Proposals after that one, in order.
+    /// The proposals that are not applied yet, in order. The first one is number `applied_sequence + 1`.
     waiting: VecDeque<Proposal>,
     bytes: u64,
     /// Number of waiting proposals that were sent to the current leader.
     sent: usize,
-    /// Ticks until proposals are sent again, because the leader had no space.
+    /// Ticks to wait before sending proposals again, after the leader has refused some.
     backoff: u32,
-    /// Ticks since a proposal was applied or sent, if this member does not lead.
+    /// For how many ticks a follower's proposals have been waiting without any being sent or applied.
     idle: u32,
-    /// Bytes of entries that the owner has not applied yet.
+    /// The size in bytes of the committed entries that are still queued to be applied.
     pub(super) backlog: u64,
-    /// Newest reading. Without one, deadlines are in log time.
+    /// The latest reading of the clock that measures deadlines. If it was never set, log time is used
+    /// instead.
     clock: Option<DeadlineClock>,
 }
 
-/// Proposals of one member that a leader has accepted in its term.
+/// Records how far a leader has accepted the proposals that one member forwarded in this term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Accepted {
+pub(super) struct AcceptedProposals {
     boot: BootId,
-    /// Number of the next proposal.
+    /// The sequence number that the leader expects next from the member.
     next: u64,
 }
 
@@ -71,7 +72,7 @@ impl Proposals {
     }
 
     fn add(&mut self, proposals: Vec<Proposal>) {
-        self.bytes += weight(&proposals);
+        self.bytes += size_in_bytes(&proposals);
         self.waiting.extend(proposals);
     }
 
@@ -92,7 +93,7 @@ impl Proposals {
         self.idle = 0;
     }
 
-    /// Removes the proposals that these entries contain.
+    /// Removes the waiting proposals that appear in the applied `entries`. `member` is this member's own id.
     pub(super) fn note_applied(&mut self, member: MemberId, entries: &[Entry]) {
         for proposal_id in entries.iter().filter_map(|entry| entry.proposal_id) {
             if proposal_id.member == member && proposal_id.boot == self.boot {
@@ -101,35 +102,39 @@ impl Proposals {
         }
     }
 
-    /// Removes the proposals up to this number.
+    /// Removes the waiting proposals up to and including `sequence`, because they have been applied.
     pub(super) fn note_applied_upto(&mut self, sequence: u64) {
         let count = sequence.saturating_sub(self.applied_sequence).min(self.waiting.len() as u64) as usize;
         if count > 0 {
-            self.bytes -= self.waiting.drain(..count).map(|proposal| weight(&[proposal])).sum::<u64>();
+            self.bytes -= self.waiting.drain(..count).map(|proposal| size_in_bytes(&[proposal])).sum::<u64>();
             self.sent = self.sent.saturating_sub(count);
             self.applied_sequence += count as u64;
             self.idle = 0;
         }
     }
 
-    /// Counts a tick. `is_leader` is for a member that appends its proposals itself, so that none can be
-    /// lost.
+    /// Advances the retry timers by one tick. A leader never counts idle time, because it appends its own
+    /// proposals, so they cannot be lost on the network.
     fn tick(&mut self, is_leader: bool) {
         self.backoff = self.backoff.saturating_sub(1);
         self.idle = if self.waiting.is_empty() || is_leader { 0 } else { self.idle.saturating_add(1) };
     }
 
-    /// Returns proposals that are not sent yet, up to `bytes` bytes but at least one, and the number of the
-    /// first.
+    /// Returns the next batch of unsent proposals, preceded by the sequence number of its first one. The
+    /// batch is limited to `bytes`, except that its first proposal may be of any size.
     fn unsent(&self, bytes: u64) -> (u64, Vec<Proposal>) {
+        let first = self.applied_sequence + self.sent as u64 + 1;
         let mut space = bytes;
-        let unsent = self.waiting.range(self.sent..).enumerate().take_while(|(nth, proposal)| {
-            let bytes = weight(std::slice::from_ref(proposal));
-            let fits = *nth == 0 || bytes <= space;
-            space = space.saturating_sub(bytes);
-            fits
-        });
-        (self.applied_sequence + self.sent as u64 + 1, unsent.map(|(_, proposal)| proposal.clone()).collect())
+        let mut batch = Vec::new();
+        for proposal in self.waiting.range(self.sent..) {
+            let size = size_in_bytes(std::slice::from_ref(proposal));
+            if size > space && !batch.is_empty() {
+                break;
+            }
+            space = space.saturating_sub(size);
+            batch.push(proposal.clone());
+        }
+        (first, batch)
     }
 
     fn has_unsent(&self) -> bool {
@@ -141,28 +146,29 @@ impl Proposals {
     }
 }
 
-fn weight(proposals: &[Proposal]) -> u64 {
+fn size_in_bytes(proposals: &[Proposal]) -> u64 {
     proposals.iter().map(|proposal| PROPOSAL_BYTES + proposal.command.len() as u64).sum()
 }
 
 impl Raft {
-    /// Sets the clock of deadlines for the next steps.
+    /// Sets the time against which the following steps check the deadlines of proposals.
     pub fn set_deadline_clock(&mut self, clock: DeadlineClock) {
         self.proposals.clock = Some(clock);
     }
 
-    /// Returns the time of a step by the clock of deadlines. `now` is its log time.
+    /// Returns the time against which the deadlines of local proposals are checked. This is the last
+    /// [`DeadlineClock`] that was set, or else the log time at `now`.
     #[must_use]
     pub fn deadline_time(&self, now: Timestamp) -> Timestamp {
         self.proposals.clock.map_or_else(|| self.log_time(now), |clock| clock.now)
     }
 
-    /// Whether new proposals get no number. This is so if the leader is the only member, because it proposes
-    /// nothing twice. Proposals that were numbered before and are not appended yet go first, and those after
-    /// them get numbers, too.
+    /// Whether new proposals are appended without a sequence number. The numbers detect duplicates, and a
+    /// leader that is the only member never proposes anything twice. But while numbered proposals are still
+    /// waiting to be appended, new ones are numbered too and queue behind them.
     #[must_use]
     pub fn proposes_unnumbered(&self) -> bool {
-        matches!(self.state, State::Leader(_))
+        matches!(self.state, RoleState::Leader(_))
             && self.memberships.current().is_alone(self.id)
             && !self.proposals.has_unsent()
     }
@@ -175,7 +181,7 @@ impl Raft {
         } else if self.proposes_unnumbered() {
             let payloads = proposals.into_iter().map(|proposal| (None, Payload::Command(proposal.command)));
             return self.append(now, payloads, outputs);
-        } else if self.proposals.bytes + weight(&proposals) > self.config.uncommitted_bytes
+        } else if self.proposals.bytes + size_in_bytes(&proposals) > self.config.uncommitted_bytes
             && !self.proposals.waiting.is_empty()
         {
             ProposalError::Busy
@@ -183,24 +189,30 @@ impl Raft {
             // `send_proposals` sends them at the end of the step.
             return self.proposals.add(proposals);
         };
+
         let commands = proposals.into_iter().map(|proposal| proposal.command).collect();
         outputs.push(Output::Refuse { commands, reason });
     }
 
     /// Appends new proposals, or forwards them to the leader.
     pub(super) fn send_proposals(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
+        // If forwarded proposals have made no progress for a while, ask the leader whether it has received
+        // them.
         let is_check_due = self.proposals.idle > self.config.election_ticks_max;
         if !self.proposals.may_send() && !is_check_due {
             return;
         }
+
         let time = self.deadline_time(now);
         self.proposals.replace_expired(time, &self.config.noop_command);
-        // The time of an earlier leader may be ahead of this one's, and would extend the deadlines.
+
+        // Forward only after log time is synchronized with the current leader. An earlier leader's clock may
+        // have been ahead, and converting the deadlines with it would extend them.
         let term = Some(self.hard_state.term);
         let has_leader_time = self.proposals.clock.is_none_or(|clock| clock.log_time_term == term);
         match (&self.state, self.leader) {
-            (State::Leader(_), _) => self.append_own(now, outputs),
-            (_, Some(leader)) if self.is_booted() && has_leader_time => {
+            (RoleState::Leader(_), _) => self.append_own(now, outputs),
+            (_, Some(leader)) if self.is_boot_id_durable() && has_leader_time => {
                 self.forward(leader, |deadline| now.after(deadline.since(time)), outputs);
             }
             _ => {}
@@ -208,8 +220,8 @@ impl Raft {
     }
 
     fn append_own(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
-        // The entries would show this boot id to others before it is durable.
-        if !self.takes_proposals() || !self.is_booted() {
+        // The entries contain this member's boot id, which other members must not see before it is durable.
+        if !self.accepts_proposals() || !self.is_boot_id_durable() {
             return;
         }
         let (first, proposals) = self.proposals.unsent(self.uncommitted_space());
@@ -222,8 +234,9 @@ impl Raft {
 
     /// Sends the leader all proposals that are not sent yet.
     ///
-    /// If there are none, sends a message without proposals. It arrives after those that were sent, and the
-    /// leader answers if it lacks any. Sending these again at once would make a slow connection slower.
+    /// If everything has been sent, this sends an empty message as a check. It arrives after the earlier
+    /// proposals, and the leader answers if any of them is missing. Simply resending them would make a slow
+    /// connection even slower.
     fn forward(
         &mut self,
         leader: MemberId,
@@ -248,7 +261,8 @@ impl Raft {
         }
     }
 
-    /// Appends proposals that another member has forwarded, in order, each once in a term.
+    /// Appends the proposals that another member has forwarded. The leader accepts them only in order, and
+    /// skips any that it has already accepted in this term.
     #[expect(clippy::too_many_arguments, reason = "they are the message's fields")]
     pub(super) fn handle_forward(
         &mut self,
@@ -262,19 +276,29 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) {
         let is_member = self.memberships.current().contains(from);
-        let State::Leader(leader) = &self.state else { return };
+        let RoleState::Leader(leader) = &self.state else { return };
+
+        // Sequence numbers start again when a member restarts. So disregard what was accepted from an earlier
+        // run of the sender, and ignore the message if it comes from an earlier run itself.
         let accepted = leader.accepted.get(&from).filter(|accepted| accepted.boot >= boot);
         if !is_member || accepted.is_some_and(|accepted| accepted.boot > boot) {
             return;
         }
+
         let known = accepted.map(|accepted| accepted.next);
+
         // Proposals that the member has applied are in this log, even if this leader has not accepted them.
         let next = known.unwrap_or_default().max(applied_sequence.min(COUNTER_MAX) + 1);
-        // The sender replaces the expired proposals and sends the others again.
+
+        // If the deadline has passed, refuse the whole message. The sender then replaces the expired
+        // proposals with no-ops, and retries.
         let is_late = deadline.is_some_and(|deadline| deadline < self.log_time(now));
-        if first > next || is_late || !self.takes_proposals() {
+        if first > next || is_late || !self.accepts_proposals() {
             return self.message_sender().send(from, Message::ForwardAnswer { boot, next: known }, outputs);
         }
+
+        // Accept as many new proposals as fit. If nothing is uncommitted, accept the first one whatever its
+        // size.
         let mut space = self.uncommitted_space();
         let is_idle = self.log.bytes_after(self.committed) == 0;
         let proposal_id = self.proposal_id_of(from, boot);
@@ -289,18 +313,21 @@ impl Raft {
             space = space.saturating_sub(bytes);
             taken.push((proposal_id(number), Payload::Command(command)));
         }
+
         let next = next + taken.len() as u64;
-        let State::Leader(leader) = &mut self.state else { return };
-        leader.accepted.insert(from, Accepted { boot, next });
+        let RoleState::Leader(leader) = &mut self.state else { return };
+        leader.accepted.insert(from, AcceptedProposals { boot, next });
         if is_full {
             self.message_sender().send(from, Message::ForwardAnswer { boot, next: Some(next) }, outputs);
         }
+
         if !taken.is_empty() {
             self.append(now, taken.into_iter(), outputs);
         }
     }
 
-    /// Sends proposals again, a little later, from the one that the leader expects.
+    /// Handles the leader's refusal of forwarded proposals. After one heartbeat interval they are sent again,
+    /// starting at the sequence number `next`.
     pub(super) fn handle_forward_answer(&mut self, from: MemberId, boot: BootId, next: Option<u64>) {
         if self.leader != Some(from) || boot != self.proposals.boot {
             return;
@@ -311,13 +338,13 @@ impl Raft {
     }
 
     pub(super) fn tick_callers(&mut self) {
-        let is_leader = matches!(self.state, State::Leader(_));
+        let is_leader = matches!(self.state, RoleState::Leader(_));
         self.proposals.tick(is_leader);
         self.reads.tick(self.config.election_ticks_min);
         self.requests.tick();
     }
 
-    /// Sends proposals and reads of callers that are due after this step.
+    /// Runs at the end of every step, and moves waiting membership changes, proposals and reads forward.
     pub(super) fn serve_callers(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         self.continue_waiting_changes(now, outputs);
         if !self.is_stopped {
@@ -332,15 +359,15 @@ impl Raft {
         self.reads.refuse_all(outputs);
     }
 
-    /// Returns how many more bytes of proposals a leader accepts before it commits.
+    /// Returns how many more bytes the leader may append before it reaches the limit for uncommitted entries.
     fn uncommitted_space(&self) -> u64 {
         self.config.uncommitted_bytes.saturating_sub(self.log.bytes_after(self.committed))
     }
 
-    /// Whether the leader accepts proposals. It does not during a transfer, because the successor could not
-    /// catch up.
-    fn takes_proposals(&self) -> bool {
-        let State::Leader(leader) = &self.state else { return false };
+    /// Whether this member leads and has room for proposals. It accepts none during a leadership transfer,
+    /// because the successor might otherwise never catch up.
+    fn accepts_proposals(&self) -> bool {
+        let RoleState::Leader(leader) = &self.state else { return false };
         let is_full = self.uncommitted_space() == 0;
         leader.transfer.is_none() && !is_full
     }

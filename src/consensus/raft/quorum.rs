@@ -1,4 +1,4 @@
-//! Quorums: a majority of the voters, and in a joint configuration also a majority of the old voters.
+//! Quorums: a majority of the voters, and in a joint membership also a majority of the old voters.
 
 use std::collections::BTreeSet;
 
@@ -19,19 +19,22 @@ const fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// Returns the sets of which a majority must agree: one, or two in a joint configuration. They are counted
-/// apart, because a majority of their union could come from one set alone.
+/// Returns the sets of voters in each of which a majority must agree: normally one, but two while the voters
+/// change. They are counted separately, because a majority of their union could come from one set alone.
 fn voter_sets(membership: &Membership) -> impl Iterator<Item = &BTreeSet<MemberId>> {
     [&membership.voters, &membership.outgoing].into_iter().filter(|voters| !voters.is_empty())
 }
 
-/// Returns the greatest value that a quorum has reached. `default` if there are no voters.
+/// Returns the greatest value that a quorum has reached, where `reached` gives the value of each voter. For
+/// three voters at 9, 7 and 4, this is 7. Returns `T::default()` if there are no voters.
 pub(super) fn quorum_value<T: Copy + Ord + Default>(
     membership: &Membership,
     reached: impl Fn(MemberId) -> T,
 ) -> T {
     let of_set = |voters: &BTreeSet<MemberId>| {
-        if let (1, Some(&only)) = (voters.len(), voters.first()) {
+        if voters.len() == 1
+            && let Some(&only) = voters.first()
+        {
             return reached(only);
         }
         let mut values: Vec<T> = voters.iter().map(|&member| reached(member)).collect();
@@ -80,7 +83,8 @@ mod tests {
     proptest! {
         #[test]
         fn is_quorum_matches_a_naive_count(new in 1u8.., old: u8, members: u8) {
-            let (membership, members) = (membership(new, old), voters(members));
+            let membership = membership(new, old);
+            let members = voters(members);
             prop_assert_eq!(is_quorum(&membership, |member| members.contains(&member)), naive_quorum(&membership, &members));
         }
 
@@ -97,7 +101,8 @@ mod tests {
         #[test]
         fn two_quorums_share_a_member_of_each_set(new in 1u8.., old: u8, a: u8, b: u8) {
             let membership = membership(new, old);
-            let (a, b) = (voters(a), voters(b));
+            let a = voters(a);
+            let b = voters(b);
             if naive_quorum(&membership, &a) && naive_quorum(&membership, &b) {
                 for voters in voter_sets(&membership) {
                     prop_assert!(voters.iter().any(|member| a.contains(member) && b.contains(member)));
@@ -107,8 +112,10 @@ mod tests {
 
         #[test]
         fn later_votes_do_not_change_a_result(new in 1u8.., old: u8, yes: u8, no: u8, later: u8) {
-            let (membership, no) = (membership(new, old), no & !yes);
-            let (early, late) = (voters(yes), voters(yes | later & !no));
+            let membership = membership(new, old);
+            let no = no & !yes;
+            let early = voters(yes);
+            let late = voters(yes | later & !no);
             let no = voters(no);
             let vote = |yes: &BTreeSet<MemberId>, member| {
                 if yes.contains(&member) { Some(true) } else { no.contains(&member).then_some(false) }

@@ -20,23 +20,26 @@
 use std::collections::VecDeque;
 
 use super::quorum::{is_quorum, quorum_value};
-use super::{Message, Output, ProposalError, Raft, State};
+use super::{Message, Output, ProposalError, Raft, RoleState};
 use crate::base::model::ids::{BootId, LogIndex, MemberId, Timestamp};
 
-/// End of the lease that a leader grants itself.
+/// The expiry time that a leader uses for itself when it checks whether a quorum's leases are still valid.
 const FOREVER: Timestamp = Timestamp::new(u64::MAX);
 
-/// Reads of this member's callers, by token.
+/// The pending linearizable reads of local callers. Each read is represented by the token that its caller
+/// chose.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Reads {
     /// Reads that are not yet part of a request to a leader.
     unsent: Vec<u64>,
     /// Request to the leader that has no answer yet.
     requested: Option<ReadIndexRequest>,
-    /// Reads with a known index that this member has not applied yet, in order.
+    /// Reads that the leader has confirmed, grouped by the log index that must be applied before they can
+    /// run. Sorted by that index.
     confirmed: VecDeque<(LogIndex, Vec<u64>)>,
     /// Number of the newest request.
     number: u64,
+    /// The total number of pending reads, in all stages.
     count: usize,
 }
 
@@ -49,48 +52,52 @@ struct ReadIndexRequest {
     is_due: bool,
 }
 
-/// Rounds of heartbeats that confirm the leader.
+/// The rounds of heartbeats with which a leader confirms that it still leads, before it answers linearizable
+/// reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Rounds {
-    /// Reads for the next round.
+pub(super) struct ReadRounds {
+    /// Reads that wait for the next round of heartbeats to begin.
     waiting: Vec<Reader>,
     /// Round in progress.
-    round: Option<Round>,
+    round: Option<ReadRound>,
+    /// The number of the most recent round of heartbeats.
     newest: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Round {
+struct ReadRound {
     /// Commit index when the round began.
     index: LogIndex,
     readers: Vec<Reader>,
 }
 
-/// Receiver of the index that a round has confirmed.
+/// Someone who waits for the leader to confirm the log index for a linearizable read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Reader {
-    /// Callers of this member, by token.
+    /// The tokens of reads that were started on the leader itself.
     Local(Vec<u64>),
     /// Another member, with the number of its request.
     Peer { member: MemberId, boot: BootId, number: u64 },
 }
 
-impl Rounds {
+impl ReadRounds {
     pub(super) fn newest(&self) -> u64 {
         self.newest
     }
 }
 
 impl Reads {
-    /// Puts reads back whose request may be lost, because the leader or the connection has changed.
+    /// Marks the requested reads as unsent again. Their request may be lost, because the leader or the
+    /// connection has changed.
     pub(super) fn reset_sent(&mut self) {
         if let Some(requested) = self.requested.take() {
             self.unsent.extend(requested.tokens);
         }
     }
 
-    /// Puts this member's own reads back when it stops leading.
-    pub(super) fn requeue(&mut self, rounds: Rounds) {
+    /// When this member stops leading, takes its own unconfirmed reads out of `rounds`, and queues them for
+    /// the next leader.
+    pub(super) fn requeue(&mut self, rounds: ReadRounds) {
         let under_way = rounds.round.into_iter().flat_map(|round| round.readers);
         for reader in under_way.chain(rounds.waiting) {
             if let Reader::Local(tokens) = reader {
@@ -103,20 +110,28 @@ impl Reads {
         if let Some(requested) = &mut self.requested {
             requested.age += 1;
             if requested.age >= timeout {
-                (requested.age, requested.is_due) = (0, true);
+                requested.age = 0;
+                requested.is_due = true;
             }
         }
     }
 
-    /// Returns the number of the request to send now, if there is one.
+    /// Returns the number of the `ReadIndex` request to send now, or `None` if nothing is due. Only one
+    /// request is outstanding at a time, and a new one covers all unsent reads.
     fn next_request(&mut self) -> Option<u64> {
         if self.requested.is_none() && !self.unsent.is_empty() {
             self.number += 1;
             let tokens = std::mem::take(&mut self.unsent);
             self.requested = Some(ReadIndexRequest { number: self.number, tokens, age: 0, is_due: true });
         }
+
         let requested = self.requested.as_mut()?;
-        std::mem::take(&mut requested.is_due).then_some(requested.number)
+        if !requested.is_due {
+            return None;
+        }
+
+        requested.is_due = false;
+        Some(requested.number)
     }
 
     fn confirm(&mut self, index: LogIndex, tokens: Vec<u64>, applied: LogIndex, outputs: &mut Vec<Output>) {
@@ -145,24 +160,24 @@ impl Reads {
 }
 
 impl Raft {
-    /// Takes a read of a caller.
+    /// Queues a linearizable read of a local caller. Refuses it if this member has stopped, or too many reads
+    /// are waiting.
     pub(super) fn read(&mut self, token: u64, outputs: &mut Vec<Output>) {
-        let reason = if self.is_stopped {
-            ProposalError::Stopped
+        if self.is_stopped {
+            outputs.push(Output::ReadRefused { token, reason: ProposalError::Stopped });
         } else if self.reads.count >= self.config.reads {
-            ProposalError::Busy
+            outputs.push(Output::ReadRefused { token, reason: ProposalError::Busy });
         } else {
             // `send_reads` sends the request at the end of the step.
             self.reads.count += 1;
-            return self.reads.unsent.push(token);
-        };
-        outputs.push(Output::ReadRefused { token, reason });
+            self.reads.unsent.push(token);
+        }
     }
 
-    /// Takes a read request of another member.
+    /// On the leader, queues a follower's read request for the next round of heartbeats.
     pub(super) fn handle_read_index(&mut self, member: MemberId, boot: BootId, number: u64) {
         let is_member = self.memberships.current().contains(member);
-        if let State::Leader(leader) = &mut self.state
+        if let RoleState::Leader(leader) = &mut self.state
             && is_member
         {
             // A member has one request at a time, so a newer one replaces the old.
@@ -174,21 +189,22 @@ impl Raft {
         }
     }
 
-    /// Sends the request for new reads, or starts a round if this member leads.
+    /// Gets new reads confirmed: a follower asks the leader, and a leader starts a round of heartbeats.
     pub(super) fn send_reads(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
-        let is_booted = self.is_booted();
+        let is_boot_id_durable = self.is_boot_id_durable();
         match (&mut self.state, self.leader) {
-            (State::Leader(leader), _) => {
+            (RoleState::Leader(leader), _) => {
                 if !self.reads.unsent.is_empty() {
                     leader.rounds.waiting.push(Reader::Local(std::mem::take(&mut self.reads.unsent)));
                 }
                 let has_readers = leader.rounds.round.is_some() || !leader.rounds.waiting.is_empty();
-                // The round may have waited for members that are no longer voters.
+                // Count the current round again even without a new answer, because it may have been waiting
+                // for members that are no longer voters.
                 if has_readers && !self.count_round(now, outputs) {
                     self.begin_round(now, outputs);
                 }
             }
-            (_, Some(leader)) if is_booted => {
+            (_, Some(leader)) if is_boot_id_durable => {
                 if let Some(number) = self.reads.next_request() {
                     let boot = self.hard_state.boot;
                     self.message_sender().send(leader, Message::ReadIndex { boot, number }, outputs);
@@ -198,48 +214,59 @@ impl Raft {
         }
     }
 
+    /// Starts a round of heartbeats for the waiting reads, unless one is in progress. A leader that holds a
+    /// lease confirms the reads at once instead.
     fn begin_round(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
-        let State::Leader(leader) = &self.state else { return };
+        let RoleState::Leader(leader) = &self.state else { return };
         let is_needed = !leader.rounds.waiting.is_empty() && leader.rounds.round.is_none();
+
         // The leader may not know all committed entries before it has committed one of its own term.
         if !is_needed || !self.has_committed_in_term() {
             return;
         }
+
         let index = self.committed;
         let has_lease = self.has_lease(now);
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let readers = std::mem::take(&mut leader.rounds.waiting);
         if has_lease {
             return self.answer_readers(index, readers, outputs);
         }
+
         leader.rounds.newest += 1;
-        leader.rounds.round = Some(Round { index, readers });
+        leader.rounds.round = Some(ReadRound { index, readers });
+
+        // If the leader is a quorum by itself, the round completes without any heartbeat.
         if !self.count_round(now, outputs) {
             self.confirm_leadership(now, outputs);
         }
     }
 
-    /// Sends heartbeats with a new round number, without waiting for the round in progress. The reads of that round
-    /// are then confirmed by the new one, which is safe because it also began after them.
+    /// Sends heartbeats with a new round number, without waiting for the round in progress. The reads of that
+    /// round are then confirmed by the new one, which is safe because it also began after them.
     pub(super) fn send_extra_round(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         leader.rounds.newest += 1;
         self.confirm_leadership(now, outputs);
     }
 
-    /// Ends the round in progress if a quorum has confirmed it. Returns whether it has.
+    /// If a quorum has answered the current round of heartbeats, confirms its reads, starts the next round if
+    /// needed, and returns `true`.
     pub(super) fn count_round(&mut self, now: Timestamp, outputs: &mut Vec<Output>) -> bool {
-        let (me, membership) = (self.id, self.memberships.current());
-        let State::Leader(leader) = &mut self.state else { return false };
+        let me = self.id;
+        let membership = self.memberships.current();
+        let RoleState::Leader(leader) = &mut self.state else { return false };
         let newest = leader.rounds.newest;
         let confirms =
             |member| member == me || leader.peers.get(&member).is_some_and(|peer| peer.round >= newest);
         if leader.rounds.round.is_none() || !is_quorum(membership, confirms) {
             return false;
         }
-        if let Some(Round { index, readers }) = leader.rounds.round.take() {
+
+        if let Some(ReadRound { index, readers }) = leader.rounds.round.take() {
             self.answer_readers(index, readers, outputs);
         }
+
         self.begin_round(now, outputs);
         true
     }
@@ -278,7 +305,11 @@ impl Raft {
 
     /// Whether a quorum has granted leases that still hold, so that no other leader can exist.
     fn has_lease(&self, now: Timestamp) -> bool {
-        let (Some(_), State::Leader(leader)) = (self.config.lease, &self.state) else { return false };
+        if self.config.lease.is_none() {
+            return false;
+        }
+
+        let RoleState::Leader(leader) = &self.state else { return false };
         let lease_until =
             quorum_value(self.memberships.current(), |member| match leader.peers.get(&member) {
                 _ if member == self.id => FOREVER,

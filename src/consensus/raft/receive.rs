@@ -1,4 +1,5 @@
-//! Messages from other members: checks, the terms in which they count, and the function that handles each.
+//! The entry point for messages from other members. It validates each message, compares its term with the
+//! current term, and dispatches it to its handler.
 
 use super::message::{Envelope, Message};
 use super::{COUNTER_MAX, Output, Raft, follower};
@@ -6,7 +7,8 @@ use crate::base::model::entry::EntryId;
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 
 impl Raft {
-    /// Handles a message, if it counts in this term.
+    /// Validates a message and dispatches it to its handler. Most messages from an older term are rejected or
+    /// dropped.
     pub(super) fn receive(&mut self, now: Timestamp, envelope: Envelope, outputs: &mut Vec<Output>) {
         let Envelope { from, to, term, message } = envelope;
         if self.is_stopped {
@@ -18,16 +20,17 @@ impl Raft {
         if self.is_bootstrapping() {
             return self.note_term_while_bootstrapping(from, term, outputs);
         }
-        // These two answers count in any term: a member that is behind answers a pre-vote in its own term,
-        // and a removal is final.
-        let is_answer_from_behind =
-            matches!(message, Message::PreVoteAnswer { .. } | Message::Removed { .. });
-        if term < self.hard_state.term && !is_answer_from_behind {
-            return self.answer_from_newer_term(from, message, outputs);
+
+        // Two messages are valid even from an older term: the answer to a pre-vote, because a voter that is
+        // behind answers in its own term, and the notice of a removal, because a removal is final.
+        let is_valid_in_any_term = matches!(message, Message::PreVoteAnswer { .. } | Message::Removed { .. });
+        if term < self.hard_state.term && !is_valid_in_any_term {
+            return self.reject_stale_message(from, message, outputs);
         }
         if term > self.hard_state.term && !self.follow_newer_term(from, term, &message) {
             return;
         }
+
         // From here on the terms are equal, or the message does not depend on them.
         match message {
             Message::PreVote { term, last } => self.answer_pre_vote(from, term, last, outputs),
@@ -44,7 +47,7 @@ impl Raft {
             }
             Message::AppendAnswer { outcome, round, lease_until, space } => {
                 let heartbeat = follower::HeartbeatReply { round, lease_until };
-                self.count_append(now, from, outcome, heartbeat, space, outputs);
+                self.handle_append_answer(now, from, outcome, heartbeat, space, outputs);
             }
             Message::Forward { boot, first, applied_sequence, commands, deadline } => {
                 self.handle_forward(now, from, boot, first, applied_sequence, commands, deadline, outputs);
@@ -85,7 +88,8 @@ impl Raft {
         }
     }
 
-    /// Checks whether a correct member can have sent this message, as far as the message itself shows.
+    /// Rejects a message that no correct member could have sent, such as one with an impossibly high term.
+    /// The local log is not consulted.
     fn check_envelope(
         &self,
         from: MemberId,
@@ -99,6 +103,7 @@ impl Raft {
         if term.get() > COUNTER_MAX {
             return Err("the term is impossibly high");
         }
+
         match message {
             Message::Append { prev, entries, .. } => follower::check_entries(*prev, entries, term),
             Message::Committed { upto } => follower::check_entries(*upto, &[], term),
@@ -118,10 +123,11 @@ impl Raft {
         }
     }
 
-    /// Follows the newer term of a message if it must. Returns whether to handle the message.
+    /// Handles a message from a newer term, which normally makes this member a follower in that term. Returns
+    /// `false` if the message must be ignored.
     fn follow_newer_term(&mut self, from: MemberId, term: Term, message: &Message) -> bool {
         match message {
-            // A pre-vote starts no term.
+            // A pre-vote is only a question, so it never changes the receiver's term.
             Message::PreVote { .. } => return true,
             // This member hears from a leader, or may have granted a lease before a restart. A candidate must
             // not disturb that leader.
@@ -137,7 +143,7 @@ impl Raft {
     }
 
     /// Answers a message from an older term, so that an old leader steps down and a candidate catches up.
-    fn answer_from_newer_term(&self, from: MemberId, message: Message, outputs: &mut Vec<Output>) {
+    fn reject_stale_message(&self, from: MemberId, message: Message, outputs: &mut Vec<Output>) {
         let answer = match message {
             Message::PreVote { term, .. } => Message::PreVoteAnswer { term, granted: false },
             Message::Vote { boot, .. } => Message::VoteAnswer { boot, granted: false },

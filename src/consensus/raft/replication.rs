@@ -4,14 +4,15 @@
 //! that was sent. So a follower that has missed a message reports that at the next heartbeat at the latest,
 //! even if answers are lost.
 //!
-//! A heartbeat about an entry in flight waits in line behind that entry. In this case the leader also sends
-//! one that bypasses the queue: it names the last entry that the follower has acknowledged.
+//! A heartbeat that names an entry in flight has to queue behind that entry, which can take long. In that
+//! case the leader also sends an *urgent* heartbeat. It may bypass the queue, because it names the last entry
+//! that the follower has acknowledged.
 
 use super::follower::HeartbeatReply;
 use super::leader::Leader;
-use super::log::{Log, weight};
-use super::progress::{Mode, Progress};
-use super::{AppendOutcome, Message, MessageSender, Output, Raft, RaftConfig, State};
+use super::log::{Log, size_in_bytes};
+use super::progress::{Progress, SendMode};
+use super::{AppendOutcome, Message, MessageSender, Output, Raft, RaftConfig, RoleState};
 use crate::base::model::entry::{Entry, EntryId};
 use crate::base::model::ids::{LogIndex, MemberId, Timestamp};
 
@@ -32,7 +33,7 @@ impl Raft {
     /// Returns the leader's state and the context to send appends, if this member leads.
     fn append_context(&mut self, now: Timestamp) -> Option<(&mut Leader, AppendContext<'_>)> {
         let sender = self.message_sender();
-        let State::Leader(leader) = &mut self.state else { return None };
+        let RoleState::Leader(leader) = &mut self.state else { return None };
         let context = AppendContext {
             sender,
             log: &self.log,
@@ -53,11 +54,12 @@ impl Raft {
         }
     }
 
-    /// Sends heartbeats: they prove that the leader is up, and show lost messages.
+    /// Sends the periodic heartbeats. They tell followers that the leader is alive, and let them detect lost
+    /// entries.
     pub(super) fn send_heartbeats(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         let Some((leader, context)) = self.append_context(now) else { return };
         for (&peer, progress) in &mut leader.peers {
-            context.reoffer_snapshot(peer, progress, outputs);
+            context.retry_if_stalled(peer, progress, outputs);
             context.send_urgent_heartbeat(peer, progress, outputs);
             context.send_heartbeat(peer, progress, outputs);
         }
@@ -68,13 +70,14 @@ impl Raft {
         let Some((leader, context)) = self.append_context(now) else { return };
         for (&peer, progress) in &mut leader.peers {
             if !context.send_urgent_heartbeat(peer, progress, outputs) {
-                context.reoffer_snapshot(peer, progress, outputs);
+                context.retry_if_stalled(peer, progress, outputs);
                 context.send_heartbeat(peer, progress, outputs);
             }
         }
     }
 
-    /// Sends the commit index to members that have not received it with entries.
+    /// Sends the commit index in a message of its own to each member that has not already received it along
+    /// with entries.
     pub(super) fn send_commit_index(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         let Some((leader, context)) = self.append_context(now) else { return };
         for (&peer, progress) in &mut leader.peers {
@@ -83,7 +86,7 @@ impl Raft {
     }
 
     /// Handles an answer to an append or a heartbeat.
-    pub(super) fn count_append(
+    pub(super) fn handle_append_answer(
         &mut self,
         now: Timestamp,
         from: MemberId,
@@ -99,10 +102,13 @@ impl Raft {
             return outputs
                 .push(Output::Fault { member: from, what: "it answers a heartbeat that was not sent" });
         }
+
+        // Even a rejection shows that the member is alive and accepts this leader.
         progress.ticks_since_reply = 0;
         progress.round = progress.round.max(heartbeat.round);
         progress.lease_until = progress.lease_until.max(heartbeat.lease_until);
         progress.space = space;
+
         let has_advanced = match outcome {
             AppendOutcome::Matched(index) if index > last => {
                 return outputs.push(Output::Fault {
@@ -116,18 +122,23 @@ impl Raft {
                 false
             }
         };
+
         if has_advanced {
             self.advance_commit_index(now, outputs);
             self.apply_committed(outputs);
             self.continue_transfer(from, outputs);
         }
+
+        // The answer may have made room for more entries. Look the member up again, because committing may
+        // have made this leader step down.
         if let Some((leader, context)) = self.append_context(now)
             && let Some(progress) = leader.peers.get_mut(&from)
         {
             context.replicate(from, progress, outputs);
         }
+
         self.count_round(now, outputs);
-        self.drop_peer(from);
+        self.drop_peer_if_removed(from);
     }
 
     /// Sends entries that the owner has read from the log for a member that is behind.
@@ -142,31 +153,36 @@ impl Raft {
         let Some(progress) = leader.peers.get_mut(&member) else { return };
         let Some(first) = progress.loading.take() else { return };
         let follows =
-            |(entry, index): (&Entry, u64)| entry.id.index.get() == index && context.log.has(entry.id);
-        if first != progress.next || progress.mode != Mode::Replicate {
+            |(entry, index): (&Entry, u64)| entry.id.index.get() == index && context.log.contains(entry.id);
+        if first != progress.next || progress.mode != SendMode::Replicate {
             return;
         }
+
         if entries.is_empty() || !entries.iter().zip(first.get()..).all(follows) {
             // The log was truncated meanwhile, or cannot be read. The next heartbeat probes again.
             return progress.probe(first);
         }
+
         context.send_entries(member, progress, entries, outputs);
         context.replicate(member, progress, outputs);
     }
 
     /// Handles a new connection to a peer. Requests that may have been lost on the old one are sent again.
     pub(super) fn connected(&mut self, member: MemberId, outputs: &mut Vec<Output>) {
-        // A removed member may know no other member to ask.
+        // Tell a removed member of its removal right away, because it may not know any current member that it
+        // could ask.
         if !self.is_stopped && self.notify_removed(member, outputs) {
             return;
         }
+
         if self.leader == Some(member) {
             self.proposals.reset_sent();
             self.reads.reset_sent();
         }
-        if let State::Leader(leader) = &mut self.state
+
+        if let RoleState::Leader(leader) = &mut self.state
             && let Some(progress) = leader.peers.get_mut(&member)
-            && let Mode::Snapshot { idle, .. } = &mut progress.mode
+            && let SendMode::Snapshot { idle, .. } = &mut progress.mode
         {
             // The next heartbeat offers the snapshot again, and the transfer continues from its offset.
             *idle = u32::MAX;
@@ -177,12 +193,14 @@ impl Raft {
         if self.is_stopped {
             return;
         }
-        if let State::Leader(leader) = &mut self.state
+
+        if let RoleState::Leader(leader) = &mut self.state
             && let Some(progress) = leader.peers.get_mut(&member)
-            && progress.mode == Mode::Replicate
+            && progress.mode == SendMode::Replicate
         {
             progress.probe(progress.matched.next());
         }
+
         if self.leader == Some(member) {
             self.handle_leader_disconnect();
         }
@@ -196,15 +214,17 @@ impl AppendContext<'_> {
             if self.log.term_at(progress.next.previous()).is_none() {
                 return self.offer_snapshot(peer, progress, outputs);
             }
-            // A probe to a silent member has no entries: it is repeated at each heartbeat, and most are lost.
-            let is_silent = progress.is_probed() && !progress.is_active(self.config);
+            // Leave the entries out when probing a member that does not answer. The probe is repeated at
+            // every heartbeat, and will probably be lost.
+            let is_silent = progress.is_probing() && !progress.is_active(self.config);
             if progress.next >= self.log.first_in_memory() && !is_silent {
                 let entries = self.log.batch(progress.next, self.config.message_bytes);
                 self.send_entries(peer, progress, entries, outputs);
-            } else if progress.mode == Mode::Replicate {
+            } else if progress.mode == SendMode::Replicate {
                 return self.load(peer, progress, outputs);
             } else {
-                // A probe needs no entries, so none are read.
+                // An empty message is enough to find out where the logs match, so send no entries and read
+                // none from disk.
                 progress.sent(progress.next.previous(), 0);
                 return self.send_heartbeat(peer, progress, outputs);
             }
@@ -232,49 +252,59 @@ impl AppendContext<'_> {
         let (Some(prev), Some(last)) = (self.log.id_at(progress.next.previous()), entries.last()) else {
             return;
         };
-        let (last, bytes) = (last.id.index, entries.iter().map(|entry| weight(&entry.payload)).sum());
+        let last = last.id.index;
+        let bytes = entries.iter().map(|entry| size_in_bytes(&entry.payload)).sum();
         let matched = progress.matched;
         progress.sent(last, bytes);
         progress.commit_sent = progress.commit_sent.max(self.committed.min(last));
         self.send(peer, prev, entries, matched, outputs);
     }
 
-    /// Sends a heartbeat that names the last entry that was sent.
+    /// Sends a heartbeat whose `prev` is the last entry sent to the member, so that the member notices if it
+    /// has missed entries.
     fn send_heartbeat(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
-        let is_snapshot = matches!(progress.mode, Mode::Snapshot { .. });
-        let prev = self.log.id_at(progress.next.previous()).filter(|_| !is_snapshot);
-        // If the log no longer has that entry, only its beginning is certainly the same in both logs.
+        let is_snapshot = matches!(progress.mode, SendMode::Snapshot { .. });
+        let prev = if is_snapshot { None } else { self.log.id_at(progress.next.previous()) };
+
+        // During a snapshot transfer, or if the entry was compacted, fall back to index 0, where all logs
+        // match.
         let prev = prev.unwrap_or_default();
         progress.commit_sent = progress.commit_sent.max(self.committed.min(prev.index));
         self.send(peer, prev, Vec::new(), progress.matched, outputs);
     }
 
-    /// Sends a heartbeat that need not wait for the entries in flight, if there are any: see
-    /// [`Message::bypasses_queue`].
+    /// If entries are in flight to the member, sends a heartbeat that may overtake them (see
+    /// [`Message::bypasses_queue`]). Returns whether a heartbeat was sent.
     fn send_urgent_heartbeat(
         self,
         peer: MemberId,
         progress: &mut Progress,
         outputs: &mut Vec<Output>,
     ) -> bool {
-        let prev = self.log.id_at(progress.matched).filter(|_| progress.has_unacknowledged());
-        if let Some(prev) = prev {
-            progress.commit_sent = progress.commit_sent.max(self.committed.min(prev.index));
-            self.send(peer, prev, Vec::new(), progress.matched, outputs);
+        if !progress.has_unacknowledged() {
+            return false;
         }
-        prev.is_some()
+        let Some(prev) = self.log.id_at(progress.matched) else { return false };
+
+        progress.commit_sent = progress.commit_sent.max(self.committed.min(prev.index));
+        self.send(peer, prev, Vec::new(), progress.matched, outputs);
+        true
     }
 
-    /// Sends the commit index to a member that has these entries. Other members get it with the next append.
+    /// Tells the member how far the entries that it has acknowledged are committed, unless it was told
+    /// already. A member that is being probed or receives a snapshot learns this from a later `Append`.
     fn send_commit(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
         let upto = self.committed.min(progress.matched);
-        if progress.mode != Mode::Replicate || progress.commit_sent >= upto {
+        if progress.mode != SendMode::Replicate || progress.commit_sent >= upto {
             return;
         }
+
         if progress.is_removed {
-            // The leader drops a removed member as soon as it has answered.
+            // Use a heartbeat, because it gets an answer, and that answer lets the leader forget the removed
+            // member.
             return self.send_heartbeat(peer, progress, outputs);
         }
+
         if let Some(upto) = self.log.id_at(upto) {
             progress.commit_sent = upto.index;
             self.sender.send(peer, Message::Committed { upto }, outputs);
@@ -289,28 +319,32 @@ impl AppendContext<'_> {
         matched: LogIndex,
         outputs: &mut Vec<Output>,
     ) {
-        let (round, clock) = (self.round, self.clock);
+        let round = self.round;
+        let clock = self.clock;
         let message = Message::Append { prev, entries, committed: self.committed, matched, round, clock };
         self.sender.send(peer, message, outputs);
     }
 
-    /// Offers a snapshot to a member whose log ends before this one begins.
+    /// Offers the newest snapshot to a member that needs entries which the leader has already compacted.
     fn offer_snapshot(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
         progress.begin_snapshot(self.last_snapshot);
         self.sender.send(peer, Message::SnapshotOffer { snapshot: self.last_snapshot }, outputs);
     }
 
-    /// Offers the newest snapshot again if the last transfer has stalled. Allows the next probe.
-    fn reoffer_snapshot(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
+    /// Runs before a heartbeat, to restart replication that is stuck. Offers the newest snapshot if a
+    /// transfer has stalled, or if the entries that the member needs were compacted. Also lets an unanswered
+    /// probe be repeated.
+    fn retry_if_stalled(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
         match &mut progress.mode {
-            Mode::Snapshot { idle, .. } if *idle > 2 * self.config.election_ticks_max => {
+            SendMode::Snapshot { idle, .. } if *idle > 2 * self.config.election_ticks_max => {
                 self.offer_snapshot(peer, progress, outputs);
             }
-            Mode::Probe { is_waiting } => *is_waiting = false,
+            SendMode::Probe { is_waiting } => *is_waiting = false,
             _ => {}
         }
-        let is_disconnected = self.log.term_at(progress.next.previous()).is_none();
-        if is_disconnected && !matches!(progress.mode, Mode::Snapshot { .. }) {
+
+        let is_compacted = self.log.term_at(progress.next.previous()).is_none();
+        if is_compacted && !matches!(progress.mode, SendMode::Snapshot { .. }) {
             self.offer_snapshot(peer, progress, outputs);
         }
     }

@@ -1,4 +1,5 @@
-//! Snapshots: they shorten the log, and bring up members whose log ends before the leader's begins.
+//! Snapshots allow old entries to be deleted from the log. A member that needs deleted entries catches up by
+//! receiving a snapshot from the leader, in chunks.
 //!
 //! ```text
 //!   leader                                   follower
@@ -15,56 +16,57 @@
 use std::sync::Arc;
 
 use super::follower::HeartbeatReply;
-use super::progress::Mode;
-use super::{Message, Output, Raft, State};
+use super::progress::SendMode;
+use super::{Message, Output, Raft, RoleState};
 use crate::base::model::entry::{EntryId, LogAppend, Membership};
 use crate::base::model::ids::{LogIndex, MemberId, Timestamp};
 
 /// Snapshot that this member is receiving.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Receiving {
+pub(super) struct IncomingSnapshot {
     snapshot: EntryId,
-    /// Leader that sends the snapshot. `None` after a restart. Snapshots of the same entry from two members
-    /// may differ in their bytes.
+    /// The leader that sends the snapshot, or `None` if that is unknown after a restart. Chunks from two
+    /// senders must not be mixed, because their snapshots of the same entry may differ in their bytes.
     from: Option<MemberId>,
     /// Number of bytes that are stored.
     offset: u64,
-    step: Step,
+    stage: ReceiveStage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Step {
-    /// The next part was requested.
+enum ReceiveStage {
+    /// The next chunk was requested.
     Requesting,
-    /// A part is being written.
+    /// A chunk is being written.
     Writing,
-    /// All parts are written, and the owner checks them.
+    /// All chunks are written, and the owner checks them.
     Checking,
 }
 
 impl Raft {
-    /// Marks a snapshot that this member has written itself. It covers the entries up to `snapshot`.
+    /// Records in the log that this member has written a snapshot of its own, which covers the entries up to
+    /// `snapshot`.
     pub(super) fn snapshot_written(&mut self, snapshot: EntryId, outputs: &mut Vec<Output>) {
         let is_newer = snapshot.index > self.last_snapshot.index && snapshot.index <= self.applied.index;
-        if is_newer && self.log.has(snapshot) && !self.is_stopped {
+        if is_newer && self.log.contains(snapshot) && !self.is_stopped {
             self.last_snapshot = snapshot;
             self.persist(LogAppend { snapshot: Some(snapshot), ..LogAppend::default() }, outputs);
         }
     }
 
-    /// Returns the last position that the owner may drop from its log: a snapshot covers it, and no member
-    /// needs it.
+    /// Returns the index up to which entries may be deleted from the log on disk, because a snapshot covers
+    /// them and no follower still needs them.
     ///
-    /// If `is_full`, the log must not grow, so members that need entries do not count. Transfers of snapshots
-    /// still do, because their receivers need the entries that follow. Those of members that do not answer do
-    /// not.
+    /// If `is_full` is set, the log must not grow, so entries are no longer retained for followers that lag.
+    /// The exception is a follower that is receiving a snapshot and still answers, because it will need the
+    /// entries after that snapshot.
     #[must_use]
     pub fn releasable(&self, is_full: bool) -> LogIndex {
-        let State::Leader(leader) = &self.state else { return self.last_snapshot.index };
+        let RoleState::Leader(leader) = &self.state else { return self.last_snapshot.index };
         let needed = leader.peers.values().filter_map(|peer| match peer.mode {
             _ if peer.ticks_since_reply > self.config.retention_ticks => None,
-            Mode::Snapshot { .. } if is_full && !peer.is_active(&self.config) => None,
-            Mode::Snapshot { snapshot, .. } => Some(snapshot.index),
+            SendMode::Snapshot { .. } if is_full && !peer.is_active(&self.config) => None,
+            SendMode::Snapshot { snapshot, .. } => Some(snapshot.index),
             _ if is_full => None,
             _ => Some(peer.matched),
         });
@@ -73,14 +75,14 @@ impl Raft {
 
     /// Returns the snapshots that are being sent. The owner keeps their files, even if there are newer ones.
     pub fn snapshots_under_way(&self) -> impl Iterator<Item = EntryId> + '_ {
-        let leader = if let State::Leader(leader) = &self.state { Some(leader) } else { None };
+        let leader = if let RoleState::Leader(leader) = &self.state { Some(leader) } else { None };
         leader.into_iter().flat_map(|leader| leader.peers.values()).filter_map(|peer| match peer.mode {
-            Mode::Snapshot { snapshot, .. } => Some(snapshot),
+            SendMode::Snapshot { snapshot, .. } => Some(snapshot),
             _ => None,
         })
     }
 
-    /// Handles a request for the next part of a snapshot.
+    /// Handles a request for the next chunk of a snapshot.
     pub(super) fn send_chunk(
         &mut self,
         from: MemberId,
@@ -89,25 +91,28 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) {
         let term = self.hard_state.term;
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let Some(progress) = leader.peers.get_mut(&from) else { return };
         progress.ticks_since_reply = 0;
-        if let Mode::Snapshot { snapshot, idle } = &mut progress.mode
+        if let SendMode::Snapshot { snapshot, idle } = &mut progress.mode
             && *snapshot == wanted
         {
             *idle = 0;
-            let (snapshot, bytes) = (*snapshot, self.config.chunk_bytes);
+            let snapshot = *snapshot;
+            let bytes = self.config.chunk_bytes;
             outputs.push(Output::SendChunk { member: from, term, snapshot, offset, bytes });
         }
     }
 
-    /// Offers a newer snapshot, because the owner cannot read the current one. The same snapshot is not
-    /// offered again at once, or requests and failures would follow each other without a pause.
+    /// Handles a failure to read the snapshot that is being sent to `member`, by offering a newer snapshot if
+    /// there is one. The same snapshot is not offered again at once, because requests and failures would then
+    /// form a busy loop.
     pub(super) fn chunk_failed(&mut self, member: MemberId, outputs: &mut Vec<Output>) {
-        let (sender, newest) = (self.message_sender(), self.last_snapshot);
-        let State::Leader(leader) = &mut self.state else { return };
+        let sender = self.message_sender();
+        let newest = self.last_snapshot;
+        let RoleState::Leader(leader) = &mut self.state else { return };
         if let Some(progress) = leader.peers.get_mut(&member)
-            && matches!(progress.mode, Mode::Snapshot { snapshot, .. } if snapshot != newest)
+            && matches!(progress.mode, SendMode::Snapshot { snapshot, .. } if snapshot != newest)
         {
             progress.begin_snapshot(newest);
             sender.send(member, Message::SnapshotOffer { snapshot: newest }, outputs);
@@ -122,31 +127,33 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) {
         if snapshot.index <= self.committed {
-            // An old snapshot would undo committed entries. The leader may not know yet that this member has
-            // them.
+            // Installing this snapshot would undo committed entries. Tell the leader how far the local log
+            // reaches instead, because it may not know that yet.
             self.receiving = None;
             return self.answer_matched(leader, self.committed, false, HeartbeatReply::default(), outputs);
         }
+
+        // Resume a partial transfer of the same snapshot, unless its chunks came from another leader.
         let known = self
             .receiving
             .take_if(|known| known.snapshot == snapshot && known.from.is_none_or(|from| from == leader));
-        let new = Receiving { snapshot, from: None, offset: 0, step: Step::Requesting };
-        let receiving = Receiving { from: Some(leader), ..known.unwrap_or(new) };
+        let new = IncomingSnapshot { snapshot, from: None, offset: 0, stage: ReceiveStage::Requesting };
+        let receiving = IncomingSnapshot { from: Some(leader), ..known.unwrap_or(new) };
         self.receiving = Some(receiving);
         self.request_chunk(outputs);
     }
 
     fn request_chunk(&self, outputs: &mut Vec<Output>) {
         if let (Some(receiving), Some(leader)) = (&self.receiving, self.leader)
-            && receiving.step == Step::Requesting
+            && receiving.stage == ReceiveStage::Requesting
             && receiving.from == Some(leader)
         {
-            let Receiving { snapshot, offset, .. } = *receiving;
+            let IncomingSnapshot { snapshot, offset, .. } = *receiving;
             self.message_sender().send(leader, Message::SnapshotRequest { snapshot, offset }, outputs);
         }
     }
 
-    /// Handles a part of a snapshot.
+    /// Handles a chunk of a snapshot.
     pub(super) fn handle_chunk(
         &mut self,
         snapshot: EntryId,
@@ -157,38 +164,41 @@ impl Raft {
     ) {
         let Some(receiving) = &mut self.receiving else { return };
         let is_next = receiving.snapshot == snapshot && receiving.offset == offset;
-        if !is_next || receiving.step != Step::Requesting || receiving.from != self.leader {
+        if !is_next || receiving.stage != ReceiveStage::Requesting || receiving.from != self.leader {
             return;
         }
-        receiving.step = if is_last { Step::Checking } else { Step::Writing };
+        receiving.stage = if is_last { ReceiveStage::Checking } else { ReceiveStage::Writing };
         outputs.push(Output::StoreChunk { snapshot, offset, bytes, is_last });
     }
 
-    /// Notes that the owner has stored the snapshot up to `offset`, and requests the next part.
+    /// Notes that the owner has stored the snapshot up to `offset`, and requests the next chunk.
     pub(super) fn chunk_stored(&mut self, snapshot: EntryId, offset: u64, outputs: &mut Vec<Output>) {
         if self.is_stopped {
             return;
         }
+
         match &mut self.receiving {
             Some(receiving) if receiving.snapshot == snapshot => {
                 receiving.offset = offset;
                 if offset == 0 {
-                    // There was no space, or the snapshot was damaged. It starts again at the leader's next
-                    // offer, not at once, or it would be sent again and again at full speed.
-                    receiving.step = Step::Requesting;
-                } else if receiving.step != Step::Checking {
-                    receiving.step = Step::Requesting;
+                    // The disk was full, or the snapshot was damaged. Wait for the leader's next offer,
+                    // because retrying at once would transfer the snapshot over and over at full speed.
+                    receiving.stage = ReceiveStage::Requesting;
+                } else if receiving.stage != ReceiveStage::Checking {
+                    receiving.stage = ReceiveStage::Requesting;
                     self.request_chunk(outputs);
                 }
             }
             None if snapshot.index > self.committed => {
-                self.receiving = Some(Receiving { snapshot, from: None, offset, step: Step::Requesting });
+                self.receiving =
+                    Some(IncomingSnapshot { snapshot, from: None, offset, stage: ReceiveStage::Requesting });
             }
             _ => {}
         }
     }
 
-    /// Installs a snapshot that is complete and durable, unless the log has passed it meanwhile.
+    /// Installs a received snapshot that is complete and durable, unless the commit index has reached it in
+    /// the meantime.
     pub(super) fn snapshot_stored(
         &mut self,
         snapshot: EntryId,
@@ -201,16 +211,20 @@ impl Raft {
         if self.is_stopped || !is_awaited {
             return;
         }
+
         self.receiving = None;
-        // Committed entries stay. A leader never replaces its log.
-        if snapshot.index <= self.committed || !matches!(self.state, State::Follower) {
+
+        // A snapshot must not undo committed entries, and only a follower may replace its log.
+        if snapshot.index <= self.committed || !matches!(self.state, RoleState::Follower) {
             return;
         }
+
         outputs.push(Output::Install { snapshot });
         let truncate_from = self.install_snapshot(snapshot, membership, time);
         self.committed = snapshot.index;
         self.applied = snapshot;
         self.memberships.forget_before(snapshot.index);
+
         self.persist(LogAppend { truncate_from, snapshot: Some(snapshot), ..LogAppend::default() }, outputs);
         self.last_snapshot = snapshot;
         self.proposals.note_applied_upto(applied_sequence);
@@ -220,8 +234,9 @@ impl Raft {
         }
     }
 
-    /// Replaces the start of the log by a snapshot. If the log has the snapshot's last entry, the entries
-    /// after it stay. Otherwise the whole log is dropped, and the first position to truncate is returned.
+    /// Replaces the start of the log with a received snapshot. If the log contains the snapshot's last entry,
+    /// the later entries are kept. Otherwise the whole log is discarded. Returns the index from which the log
+    /// on disk must be truncated, or `None` if there is nothing to truncate.
     fn install_snapshot(
         &mut self,
         snapshot: EntryId,
@@ -229,7 +244,7 @@ impl Raft {
         time: Timestamp,
     ) -> Option<LogIndex> {
         let first_uncovered = self.last_snapshot.index.next();
-        if self.log.has(snapshot) {
+        if self.log.contains(snapshot) {
             self.log.release(snapshot.index);
             self.memberships.install(snapshot.index, membership);
             return None;
@@ -237,6 +252,6 @@ impl Raft {
         let had_entries = self.log.last().index >= first_uncovered;
         self.log.reset(snapshot, time);
         self.memberships = super::MembershipHistory::new([(snapshot.index, membership)].into());
-        had_entries.then_some(first_uncovered)
+        if had_entries { Some(first_uncovered) } else { None }
     }
 }

@@ -1,7 +1,8 @@
-//! Terms of the log: the first entry of each term, and its log time.
+//! A compact summary of the log: where each term begins, and the timestamps of its first and last entries.
 //!
-//! Log time belongs to the entries. When a follower truncates entries of a deposed leader, their log time must
-//! not count any more: it may be hours ahead, and keys would expire too early under the next leader.
+//! Timestamps are tracked per term so that they disappear with their entries. When a follower truncates the
+//! entries of a deposed leader, it must forget that leader's clock too. The clock may have been hours ahead,
+//! and keys would then expire too early under the next leader.
 
 use std::collections::VecDeque;
 
@@ -9,26 +10,27 @@ use crate::base::model::entry::EntryId;
 use crate::base::model::ids::{LogIndex, Term, Timestamp};
 use crate::base::model::term_history::EntryMark;
 
-/// Entries of one term, which are consecutive.
+/// A range of consecutive log entries that all belong to one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Run {
+struct TermRun {
     first: EntryId,
     /// Log time of the entry with which the run began.
     began: Timestamp,
-    /// Log time of the last entry, or a later one of the same leader.
+    /// The latest timestamp in this term. It is not lowered if only some of the term's entries are truncated.
     time: Timestamp,
 }
 
 /// Terms of the entries in a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Terms {
-    runs: VecDeque<Run>,
-    /// Log time of the entry before the first run, or a later one of the same leader.
+    runs: VecDeque<TermRun>,
+    /// The timestamp of the entry just before the start of the log, or a later timestamp from the same term.
     time_before: Timestamp,
 }
 
 impl Terms {
-    /// Creates the terms of an empty log. `time_before` is the log time of its snapshot.
+    /// Creates the summary of an empty log that follows a snapshot. `time_before` is the timestamp of that
+    /// snapshot.
     pub(super) fn after(time_before: Timestamp) -> Self {
         Self { runs: VecDeque::new(), time_before }
     }
@@ -39,16 +41,17 @@ impl Terms {
         let time = time.max(self.time());
         match self.runs.back_mut() {
             Some(run) if run.first.term == id.term => run.time = time,
-            _ => self.runs.push_back(Run { first: id, began, time }),
+            _ => self.runs.push_back(TermRun { first: id, began, time }),
         }
     }
 
-    /// Returns the log time of the last entry, or a later one of the same leader.
+    /// Returns the timestamp of the last entry. After a truncation, this may be the later timestamp of a
+    /// removed entry of the same term.
     pub(super) fn time(&self) -> Timestamp {
         self.runs.back().map_or(self.time_before, |run| run.time)
     }
 
-    /// Returns the term of the entry at `index`, which the log has.
+    /// Returns the term of the entry at `index`, which must lie within the log.
     pub(super) fn at(&self, index: LogIndex) -> Option<Term> {
         let later = self.runs.partition_point(|run| run.first.index <= index);
         self.runs.get(later.checked_sub(1)?).map(|run| run.first.term)
@@ -59,7 +62,8 @@ impl Terms {
         self.runs.get(self.runs.partition_point(|run| run.first.term <= term)).map(|run| run.first)
     }
 
-    /// Iterates over the first entries of the terms after `term`. No entry of those terms may have been released.
+    /// Iterates over the first entry of each term that is newer than `term`. The result is correct only if no
+    /// entry of those terms has been compacted.
     pub(super) fn starts_after(&self, term: Term) -> impl Iterator<Item = EntryMark> {
         let later = self.runs.partition_point(|run| run.first.term <= term);
         self.runs.range(later..).map(|run| EntryMark { time: run.began, id: run.first })
@@ -70,7 +74,8 @@ impl Terms {
         self.runs.truncate(self.runs.partition_point(|run| run.first.index < from));
     }
 
-    /// Drops the entries before `first`. The log ends with `last`.
+    /// Forgets the entries before `first`, which were compacted. `last` is the index of the last entry of the
+    /// log.
     pub(super) fn release(&mut self, first: LogIndex, last: LogIndex) {
         while let Some(run) = self.runs.front_mut() {
             if run.first.index >= first {

@@ -120,8 +120,8 @@ fn one_vote_of_three_is_no_quorum() {
     assert_eq!(raft.role(), Role::Candidate);
 }
 
-/// Other members receive the request as soon as the candidate's vote is durable. They may answer before the
-/// candidate learns of that itself.
+/// Vote requests are sent as soon as the candidate's own vote is durable, so the answers may arrive before
+/// the candidate receives `Input::Persisted`.
 #[test]
 fn votes_of_others_do_not_replace_its_own_durable_vote() {
     let voters = [1, 2, 3].map(MemberId::new);
@@ -220,7 +220,8 @@ fn a_leader_does_not_wait_for_proposals_that_an_earlier_leader_accepted() {
 }
 
 proptest! {
-    /// Between any other inputs, a commit in memory leaves the core as a proposal does that is durable at once.
+    /// Whatever inputs came before, `commit_in_memory` must leave the same state as `Propose` followed by
+    /// `Persisted`.
     #[test]
     fn a_commit_in_memory_is_a_proposal_that_is_durable_at_once(
         steps in proptest::collection::vec((0..8, 0_u64..100), 1..40),

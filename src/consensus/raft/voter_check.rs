@@ -1,20 +1,21 @@
 //! Before the leader changes the voters, it checks that a majority of the new voters works right now.
 //!
-//! A membership takes effect as soon as it is appended. Suppose that one of three voters has just frozen, and an
-//! operator removes another one. The frozen voter is then needed for every commit and election, including those that
-//! could take the change back. Its last answer proves nothing, however recent it is.
+//! A membership takes effect as soon as it is appended. Suppose that one of three voters has just frozen, and
+//! an operator removes another one. The frozen voter is then needed for every commit and election, including
+//! those that could take the change back. Its last answer proves nothing, however recent it is.
 //!
-//! So the leader holds the request back and sends a round of heartbeats. It appends the change when a majority of the
-//! new voters has answered that round, and refuses the change if that takes longer than an election timeout.
+//! So the leader holds the request back and sends a round of heartbeats. It appends the change when a
+//! majority of the new voters has answered that round, and refuses the change if that takes longer than an
+//! election timeout.
 
 use std::collections::BTreeSet;
 
 use super::leader_requests::Requester;
-use super::{Change, LeaderError, LeaderResponse, Output, Raft, State};
+use super::{Change, LeaderError, LeaderResponse, Output, Raft, RoleState};
 use crate::base::model::ids::{LogIndex, MemberId, Timestamp};
 
-/// Maximum number of changes that wait at a time. There can be several, so that a request that fails again and again
-/// does not keep out the one that would repair the cluster.
+/// Maximum number of membership changes that may wait at a time. Several are allowed, so that a request that
+/// keeps failing does not block the one that would repair the cluster.
 const WAITING_CHANGES_MAX: usize = 8;
 
 /// A requested change that is not in the log yet.
@@ -25,8 +26,8 @@ pub(super) struct WaitingChange {
     expected: Option<LogIndex>,
     /// First round of heartbeats that was sent after the request arrived.
     round: u64,
-    /// Commit index when the request arrived. A voter must have stored the log up to here, because a member with a
-    /// stalled disk still answers heartbeats.
+    /// Commit index when the request arrived. A voter must have stored the log up to here, because a member
+    /// with a stalled disk still answers heartbeats.
     committed: LogIndex,
     ticks: u32,
 }
@@ -44,7 +45,8 @@ impl Raft {
         !self.requests.waiting_changes.is_empty()
     }
 
-    /// Handles a request for a change on the leader. Returns `None` if the answer comes in a later step.
+    /// Handles a request for a membership change on the leader. Returns `None` if the change has to wait for
+    /// the new voters to respond, in which case a later step answers the request.
     pub(super) fn request_change(
         &mut self,
         now: Timestamp,
@@ -53,7 +55,7 @@ impl Raft {
         expected: Option<LogIndex>,
         outputs: &mut Vec<Output>,
     ) -> Option<Result<LeaderResponse, LeaderError>> {
-        let State::Leader(leader) = &self.state else { return Some(Err(LeaderError::NoLeader)) };
+        let RoleState::Leader(leader) = &self.state else { return Some(Err(LeaderError::NoLeader)) };
         let round = leader.rounds.newest() + 1;
         let change =
             WaitingChange { requester, changes, expected, round, committed: self.committed, ticks: 0 };
@@ -66,17 +68,18 @@ impl Raft {
         {
             return Some(Err(LeaderError::NotNow));
         }
+
         waiting.push(change);
         self.send_extra_round(now, outputs);
         None
     }
 
-    /// Appends or refuses the waiting changes that can be decided. This runs at the end of each step, so no change
-    /// outlasts the leadership in which it was requested.
+    /// Appends or refuses the waiting changes that can be decided. This runs at the end of each step, so no
+    /// change outlasts the leadership in which it was requested.
     pub(super) fn continue_waiting_changes(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         for change in std::mem::take(&mut self.requests.waiting_changes) {
             let result = match self.state {
-                State::Leader(_) => self.try_change(now, &change, outputs),
+                RoleState::Leader(_) => self.try_change(now, &change, outputs),
                 // Nothing was appended, so the requester may try again with the next leader.
                 _ => Some(Err(LeaderError::NotNow)),
             };
@@ -87,7 +90,8 @@ impl Raft {
         }
     }
 
-    /// Appends or refuses a change. Returns `None` while answers of voters are missing.
+    /// Appends or refuses a membership change. Returns `None` if it must keep waiting for the new voters to
+    /// respond.
     fn try_change(
         &mut self,
         now: Timestamp,
@@ -99,6 +103,7 @@ impl Raft {
             Ok(valid) => valid,
             Err(error) => return Some(Err(error)),
         };
+
         let keeps_voters = new.voters == self.memberships.current().voters;
         if keeps_voters || self.has_majority_answered(&new.voters, change) {
             return Some(Ok(self.append_change(now, &new, added, outputs)));
