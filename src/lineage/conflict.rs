@@ -1,4 +1,5 @@
-//! Compares the data of two members: first their lineages, and within one lineage their logs.
+//! Finds out whether the data of two members conflicts. It first compares their lineages (the creation,
+//! restores and recoveries that led to the data), and if those agree, their logs.
 
 use std::collections::BTreeMap;
 
@@ -11,37 +12,39 @@ use crate::base::model::term_history::{EntryMark, TermHistory};
 use crate::consensus::raft::Role;
 use crate::state::replica::Replica;
 
-/// Describes a member's data well enough to compare it with that of another member.
+/// A summary of a member's data, with enough detail to detect a conflict with the data of another member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataSummary {
     /// The cluster that the member's directory belongs to.
     pub cluster: ClusterId,
-    /// Unknown if the member is empty, or runs a version before 0.4.
+    /// The creation, restores and recoveries that led to this data. Unknown if the member is empty, or runs a
+    /// version before 0.4.
     pub lineage: Lineage,
     /// Index of the last change of the tree, which is the index that users see.
     pub index: Index,
     /// The member's current term.
     pub term: Term,
-    /// Whether the member is the leader of that term.
+    /// Whether the member is the leader of its current term.
     pub is_leader: bool,
     /// The last entry that the member has applied. It is committed.
     pub applied: EntryId,
-    /// The recent terms of the log, including those that are not committed yet.
+    /// The first entry of each recent term in the log, including entries that are not committed yet.
     pub terms: TermHistory,
-    /// The last applied entry and the last entry of the log, as far as the member knows their times.
+    /// The ids and timestamps of the last applied entry and of the last entry in the log. Each is `None` if
+    /// the member does not know its timestamp.
     pub newest_entries: [Option<EntryMark>; 2],
 }
 
-/// Why two members must not exchange entries, from the point of view of the first.
+/// Why this member must not exchange log entries with another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Conflict {
-    /// The other member's data was restored or recovered later, and replaces this one's.
+    /// The other member's data comes from a later restore or recovery, and replaces this member's data.
     Superseded,
-    /// This member's data replaces the other one's.
+    /// This member's data comes from a later restore or recovery, and replaces the other member's data.
     Supersedes,
-    /// The two have no history in common.
+    /// The two members belong to unrelated stores, which were created independently.
     Strangers,
-    /// They share a history, but have continued it with different entries.
+    /// The two members started from the same log, but have continued it with different entries.
     Forked,
 }
 
@@ -63,7 +66,8 @@ impl DataSummary {
         }
     }
 
-    /// Returns the conflict between the two, if the summaries prove one. They may have been taken at different times.
+    /// Returns how this data conflicts with `other`, or `None` if the summaries prove no conflict. The two
+    /// summaries need not have been taken at the same time.
     #[must_use]
     pub fn conflict_with(&self, other: &Self) -> Option<Conflict> {
         match self.lineage.relation_to(&other.lineage) {
@@ -75,34 +79,41 @@ impl DataSummary {
                 let is_forked = self.has_term_with_two_leaders(other)
                     || self.lacks_committed_entry_of(other)
                     || other.lacks_committed_entry_of(self);
-                is_forked.then_some(Conflict::Forked)
+                if is_forked { Some(Conflict::Forked) } else { None }
             }
         }
     }
 
-    /// Whether a term begins with different entries in the two logs. That counts even if the entries are not committed,
-    /// because Raft would take them for the same ones, and never replace them.
+    /// Whether some term begins with different entries in the two logs. This is a fork even if the entries
+    /// are not committed, because Raft assumes that entries with the same term and index are equal, and would
+    /// never repair them.
     fn has_term_with_two_leaders(&self, other: &Self) -> bool {
         let own: BTreeMap<_, _> = self.terms.iter().map(|first| (first.id.term, first)).collect();
         other.terms.iter().any(|theirs| own.get(&theirs.id.term).is_some_and(|own| *own != theirs))
     }
 
-    /// Whether this log would have to contain the entry that `other` applied last, but has another one in its place.
+    /// Whether this log should contain the last entry that `other` has applied, but contains a different
+    /// entry at that index.
     fn lacks_committed_entry_of(&self, other: &Self) -> bool {
         let entry = other.applied;
-        // A leader has every entry that was committed up to its term. Any other member may simply be behind.
+
+        // A current leader must store every committed entry. Any other member may simply be behind, which
+        // proves nothing.
         let is_current_leader = self.is_leader && self.term >= other.term;
         if entry.index > self.applied.index && !is_current_leader {
             return false;
         }
+
         match self.term_at(entry.index) {
             Some(term) => term != entry.term,
-            // The term is forgotten, but it cannot be later than that of a later entry.
+            // The local term at that index is no longer known. But terms never decrease along a log, so an
+            // entry before the last applied one cannot be from a newer term.
             None => entry.index < self.applied.index && entry.term > self.applied.term,
         }
     }
 
-    /// Returns the term of the entry at `index`. Beyond the end of a leader's log, that is the leader's term.
+    /// Returns the term of the entry at `index`, or `None` if the summary does not reach back that far. For
+    /// an index beyond the end of a leader's log, returns the leader's term.
     fn term_at(&self, index: LogIndex) -> Option<Term> {
         if index == self.applied.index {
             return Some(self.applied.term);
@@ -110,15 +121,15 @@ impl DataSummary {
         self.terms.term_start_at(index).map(|first| first.id.term)
     }
 
-    /// Returns the first entry of the first term that this log has and a forked one lacks. `None` if this log is still
-    /// in the last term that they share.
+    /// For two logs that have forked, returns the entry that begins the first term that this log does not
+    /// share with `other`. Returns `None` if this log has begun no new term since the fork.
     pub(super) fn branch_from(&self, other: &Self) -> Option<EntryMark> {
         self.terms
             .iter()
             .find(|own| other.terms.term_start_at(own.id.index).is_some_and(|theirs| theirs != *own))
     }
 
-    /// Describes the data for people.
+    /// Describes the data for messages to the operator.
     #[must_use]
     pub fn describe(&self) -> String {
         if self.lineage.is_known() {
@@ -129,21 +140,26 @@ impl DataSummary {
     }
 }
 
-/// Whether the log of `replica` proves a fork from `other` that the two summaries may not show.
+/// Whether the full log of `replica` proves that it has diverged from the log that `other` summarizes.
 ///
-/// A leader whose machine goes back to a snapshot of its memory continues in the same term, so only the times of
-/// single entries differ. The log may also reach further back than the [`TermHistory`].
+/// This finds forks that a comparison of two summaries misses. If a leader's virtual machine is rolled back
+/// to a memory snapshot, the leader continues in the same term, so only the timestamps of single entries
+/// differ. The log may also reach further back than the [`TermHistory`] in a summary.
 #[must_use]
 pub fn disputes_log(replica: &Replica, other: &DataSummary) -> bool {
     let raft = replica.raft();
     if other.cluster != replica.identity().cluster {
         return false;
     }
+
     let have_both_applied = other.applied.index <= replica.applied().index;
     if have_both_applied && raft.term_at(other.applied.index).is_some_and(|term| term != other.applied.term) {
         return true;
     }
+
     other.newest_entries.iter().flatten().any(|theirs| {
+        // A leader wrote every entry of its own term. If the peer stores one beyond the end of the leader's
+        // log, the leader has lost it.
         let is_of_own_term = raft.role() == Role::Leader && theirs.id.term == raft.hard_state().term;
         let was_forgotten = is_of_own_term && theirs.id.index > raft.last().index;
         was_forgotten || replica.mark_of(theirs.id).is_some_and(|own| own != *theirs)

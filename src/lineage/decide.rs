@@ -15,27 +15,29 @@ use crate::consensus::raft::InitialMemberReply;
 /// What a member does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Run as an initial member, and pass these replies of the others to Raft. Raft takes part once they show that this
-    /// member cannot have lost a vote or an entry that matters.
+    /// Start as one of the members that form the cluster, and pass these replies of the others to Raft. Raft
+    /// takes part once the replies show that this member cannot have lost a vote or an entry that matters.
     Bootstrap(BTreeMap<MemberId, InitialMemberReply>),
     /// Ask the members at these addresses to add this one as a new member.
     Join(Vec<String>),
-    /// Take part with the data in the directory.
+    /// Take part in the cluster normally, using the data in the data directory.
     Serve,
-    /// Tell the operator what is missing, and ask again. A member with data still takes part in elections.
+    /// Tell the operator what the member is waiting for, and contact the peers again. In the meantime, a
+    /// member with data still takes part in elections.
     Wait(WaitReason),
-    /// Stop.
+    /// Stop taking part in the cluster, for the given reason.
     Retire(StopReason),
 }
 
-/// Decides what a member does next. `replies` are those of one round of questions, or a single profile that has just
-/// arrived.
+/// Decides whether a member bootstraps, joins, serves, waits or stops. `replies` contains either the results
+/// of asking all known addresses once, or a single profile that a peer has just sent.
 #[must_use]
 pub fn decide(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Decision {
     if own.is_bootstrapping {
         return decide_without_data(own, config, replies);
     }
 
+    // Look at all replies before deciding to wait, because a reason to stop takes priority.
     let mut contested = None;
     for reply in replies {
         match retirement_for(own, config, reply) {
@@ -46,6 +48,7 @@ pub fn decide(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Decisio
             None => {}
         }
     }
+
     if let Some(reason) = contested {
         return Decision::Wait(reason);
     }
@@ -70,8 +73,9 @@ fn decide_without_data(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -
         return Decision::Bootstrap(founder_replies(&own.profile, config, replies));
     };
 
-    // A member that already listens under its initial id has to stop first. With `waits_for_peers`, it is then opened
-    // again, and joins.
+    // The cluster already exists, so this member needs a new id. If it already listens under its initial id,
+    // it has to stop first. With `waits_for_peers` it is then reopened and joins; otherwise the operator has
+    // to make it join.
     if !config.waits_for_peers || own.profile.is_listening() {
         return Decision::Retire(StopReason::because_of(
             StopKind::MustRejoin,
@@ -80,6 +84,8 @@ fn decide_without_data(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -
             first,
         ));
     }
+
+    // Only a peer that has a leader can add this member.
     let serving =
         existing.iter().filter(|reply| reply.profile().is_some_and(|peer| peer.phase == Phase::Serving));
     let addresses: Vec<_> = serving.filter_map(|reply| reply.address()).map(str::to_owned).collect();
@@ -89,7 +95,8 @@ fn decide_without_data(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -
     Decision::Join(addresses)
 }
 
-/// Decides for a member that its cluster has forgotten. It joins only members whose data does not conflict with its own.
+/// Decides for a member that was removed after a long absence. It joins again through a peer that has a
+/// leader, and whose data does not conflict with its own.
 fn decide_rejoin(own: &OwnState, replies: &[Reply]) -> Decision {
     for peer in replies.iter().filter_map(Reply::profile) {
         if peer.phase == Phase::Serving && peer.conflict_for(&own.profile.data).is_none() {
@@ -99,6 +106,8 @@ fn decide_rejoin(own: &OwnState, replies: &[Reply]) -> Decision {
     Decision::Wait(WaitReason::NoMemberToRejoin)
 }
 
+/// Explains why this member has no leader: either a peer's data conflicts with its own, or voters are
+/// missing.
 fn why_no_leader(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> WaitReason {
     let own = &own.profile;
     for reply in replies {
@@ -118,6 +127,7 @@ fn why_no_leader(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Wait
         let mut peers = replies.iter().filter_map(Reply::profile);
         peers.any(|peer| peer.member == member && !peer.runs_with_data())
     };
+
     let mut missing = Vec::new();
     for (&member, known) in &own.members {
         if known.is_voter && member != own.member && (!known.is_connected || is_empty(member)) {

@@ -1,6 +1,8 @@
-//! Tells an initial member with an empty directory what the profiles of the others mean for it.
+//! An initial member ("founder") that starts with an empty directory must find out whether its cluster
+//! already exists. This file translates the profiles of its peers into the replies that Raft needs for that
+//! check.
 //!
-//! `raft/bootstrap.rs` explains why such a member must ask, and when the replies are enough.
+//! `consensus/raft/bootstrap.rs` explains why such a member must ask, and when the replies are enough.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +14,9 @@ use crate::base::model::entry::LogPosition;
 use crate::base::model::ids::{ClusterId, MemberId};
 use crate::consensus::raft::InitialMemberReply;
 
-/// Returns the reply of `peer` to the empty initial member `asking`, which expected the initial member `expected` at
-/// that address. `None` if `peer` is another member, and knows nothing that matters.
+/// Translates the profile `peer` into a reply for the bootstrap check of `asking`, an initial member with an
+/// empty directory. `expected` is the member that the settings place at the peer's address. Returns `None` if
+/// a different member answered there, and its profile does not show that the cluster already exists.
 #[must_use]
 pub fn founder_reply(
     peer: &Profile,
@@ -22,22 +25,26 @@ pub fn founder_reply(
 ) -> Option<InitialMemberReply> {
     let (cluster, _) = expected;
     if (peer.data.cluster, peer.member) != expected {
-        // A member with the expected settings has run alone, or was restored or recovered. The cluster must grow from it.
-        // Without it, the other initial members would begin a second cluster, which has no data.
+        // If the peer is configured as the expected member but its data has another identity, it has run
+        // alone, or was restored or recovered. The others must join it. Otherwise they would form a second
+        // cluster without its data.
         let has_expected_settings = peer.configured == Some(expected);
         let is_in_changed_cluster = peer.data.cluster == cluster && peer.has_membership_changed;
         return (has_expected_settings || is_in_changed_cluster).then_some(InitialMemberReply::MustRejoin);
     }
 
-    // A stopped member may lack entries that it has acknowledged, so its position means nothing.
+    // A peer that has stopped reports no log position, because it may lack entries that it has acknowledged.
     let Some(reply) = peer.bootstrap else { return Some(InitialMemberReply::NoPosition) };
+
+    // If the asking member has taken part before and is empty now, it has lost its disk.
     if peer.members.get(&asking).is_some_and(|known| known.was_seen) {
         return Some(InitialMemberReply::MustRejoin);
     }
     Some(reply)
 }
 
-/// Whether `reply` shows a cluster in which the empty member `own` can only become a new member.
+/// Whether `reply` shows that the cluster already exists, so that the empty member `own` must join it as a
+/// new member.
 pub(super) fn shows_existing_cluster(own: &Profile, reply: &Reply) -> bool {
     let Some(peer) = reply.profile() else { return false };
     if let Some(founder) = reply.target().and_then(|target| target.founder)
@@ -47,7 +54,8 @@ pub(super) fn shows_existing_cluster(own: &Profile, reply: &Reply) -> bool {
         return true;
     }
 
-    // For example, a backup was restored on a machine that is not among the peers.
+    // The cluster may also exist under a different id, for example if a backup was restored on a machine that
+    // is not among the configured peers.
     let has_heard_of_no_cluster = own.bootstrap == Some(InitialMemberReply::Position(LogPosition::default()));
     (has_heard_of_no_cluster || peer.data.lineage.includes_cluster(own.data.cluster))
         && peer.runs_with_data()
@@ -72,12 +80,15 @@ pub fn founder_replies(
                 Some(reply) => reply,
                 // Another member of the cluster uses this address now.
                 None if peer.data.cluster == own.data.cluster => InitialMemberReply::Unreachable,
-                // A member of another cluster may have the data. Without it, a second cluster would begin.
+                // The member at this address belongs to another cluster, but may hold the real data. Counting
+                // it as unreachable could start a second cluster.
                 None => InitialMemberReply::NoPosition,
             },
         };
 
-        // Two members that ask before they listen can miss each other, so absence counts only afterwards.
+        // Two members that both ask before they listen would each think that the other is down. So a peer
+        // counts as unreachable only once this member listens, and never if this member must wait for all
+        // peers.
         if new == InitialMemberReply::Unreachable && (config.waits_for_peers || !own.is_listening()) {
             new = InitialMemberReply::NoPosition;
         }
@@ -89,7 +100,8 @@ pub fn founder_replies(
     by_founder
 }
 
-/// If a member has several addresses, the reply with the greatest weight counts.
+/// Ranks replies by how much they tell. If a member was asked at several addresses, the highest ranked reply
+/// is used.
 fn weight(reply: InitialMemberReply) -> u8 {
     match reply {
         InitialMemberReply::Unreachable => 0,

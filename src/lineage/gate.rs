@@ -4,8 +4,9 @@
 //!   a connection opens ──► both sides send a greeting ──► no conflict ──► Raft's messages pass
 //!   a member becomes leader ──► it greets each peer again, before its first entry
 //! ```
-//! The second greeting is needed because a fork can arise later: members that lag may elect a leader that lacks
-//! committed entries. In between, nothing is compared, so replication pays only for a lookup.
+//! A greeting describes the sender's data. A new leader greets again because logs can diverge after the
+//! connection was opened: members that lag may elect a leader that lacks committed entries. Ordinary
+//! replication messages trigger no comparison, so they cost only a map lookup.
 
 use std::collections::BTreeMap;
 
@@ -18,53 +19,61 @@ use crate::base::model::ids::{MemberId, Term};
 use crate::consensus::raft::{Envelope, Message, Raft, RaftConfig, Role};
 use crate::state::replica::Replica;
 
-/// Number of ticks between two greetings in a conflict. Which side stops depends on phases, and those change.
+/// While the data of two members conflicts, they resend their profiles at this interval. Which of them stops
+/// depends on which has a leader, and that can change.
 const CONFLICT_GREETING_TICKS: u64 = 25;
 
-/// Number of longest election timeouts for which a voter that is ahead keeps others from being elected. There is a limit
-/// because that voter may be unable to win.
+/// After a voter connects, candidates that lack entries which it has applied are blocked for this many
+/// maximum election timeouts. The time is limited because that voter may be unable to win an election itself.
 const HEAD_START_TIMEOUTS: u64 = 10;
 
-/// The first message on a connection between members.
+/// Describes the sender and its data to a peer. It is the first message on every connection between members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Greeting {
     /// Describes the sender.
     pub profile: Profile,
-    /// Whether the sender has found a conflict, and so needs current profiles of the receiver.
+    /// True if the sender has found that its data conflicts with the receiver's data. The receiver then
+    /// resends its profile periodically.
     pub is_in_conflict: bool,
 }
 
-/// Decides which messages of connected members reach Raft.
+/// Filters incoming Raft messages, so that none gets through from a member whose data conflicts with the
+/// local data.
 #[derive(Clone, Debug)]
 pub struct Gate {
-    peers: BTreeMap<MemberId, Peer>,
-    /// The leader whose log was last found to continue this member's log.
+    peers: BTreeMap<MemberId, GatePeer>,
+    /// The last leader, with its term, whose log was found compatible with the local log. Its messages pass
+    /// without another comparison.
     checked_leader: Option<(MemberId, Term)>,
+    /// Ticks since the gate was created.
     now: u64,
     head_start_ticks: u64,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Peer {
-    /// Versions before 0.4 send no greeting. They are trusted, as they always were.
+struct GatePeer {
+    /// True if the peer runs a version before 0.4. Those versions do not describe their data, so they are
+    /// trusted without a check.
     is_older_version: bool,
     /// The newest greeting on this connection.
     greeting: Option<Greeting>,
     connected_at: u64,
+    /// True if the peer's messages may reach Raft.
     is_admitted: bool,
-    /// Whether this member's own log has shown a fork from the peer.
+    /// True if the local log has proved that the peer's log has diverged from it.
     is_log_disputed: bool,
     is_greeting_due: bool,
-    /// The newest term in which this member has greeted the peer as its leader.
+    /// If this member was the leader when it last greeted the peer, the term in which it led.
     greeted_as_leader: Option<Term>,
 }
 
-impl Peer {
+impl GatePeer {
     fn is_in_conflict(&self) -> bool {
         self.greeting.is_some() && !self.is_admitted
     }
 
-    /// Compares the peer's greeting with the current data of `replica`.
+    /// Compares the data that the peer has described with the current data of `replica`, and admits the peer
+    /// only if they do not conflict.
     fn compare(&mut self, replica: &Replica) {
         let Some(greeting) = &self.greeting else { return };
         self.is_admitted = greeting.profile.conflict_for(&DataSummary::of(replica)).is_none();
@@ -81,12 +90,12 @@ impl Gate {
 
     /// Handles a new connection, which replaces any earlier one with that member.
     pub fn connected(&mut self, member: MemberId, is_older_version: bool) {
-        let peer = Peer {
+        let peer = GatePeer {
             is_older_version,
             is_admitted: is_older_version,
             is_greeting_due: true,
             connected_at: self.now,
-            ..Peer::default()
+            ..GatePeer::default()
         };
         self.peers.insert(member, peer);
     }
@@ -96,7 +105,8 @@ impl Gate {
         self.peers.remove(&member);
     }
 
-    /// Handles a tick.
+    /// Advances time by one tick, and periodically schedules a new greeting for each peer whose data
+    /// conflicts.
     pub fn tick(&mut self) {
         self.now += 1;
         if !self.now.is_multiple_of(CONFLICT_GREETING_TICKS) {
@@ -110,14 +120,14 @@ impl Gate {
         }
     }
 
-    /// Lets all peers receive a new greeting, because this member has stopped.
+    /// Schedules a new greeting for every peer, so that they all learn that this member has stopped.
     pub fn greet_all_again(&mut self) {
         for peer in self.peers.values_mut() {
             peer.is_greeting_due = true;
         }
     }
 
-    /// Whether `member` is connected, and its data does not conflict with that of this member.
+    /// Whether `member` is connected, and its data does not conflict with the local data.
     #[must_use]
     pub fn is_admitted(&self, member: MemberId) -> bool {
         self.peers.get(&member).is_some_and(|peer| peer.is_admitted)
@@ -132,10 +142,11 @@ impl Gate {
         !peer.is_older_version && (peer.is_greeting_due || is_new_leader)
     }
 
-    /// Greets `member` with this member's current `profile`. If `send` returns false, the greeting stays due.
+    /// Sends this member's current `profile` to `member` by calling `send`. If `send` returns `false`, the
+    /// greeting was not sent and remains due.
     pub fn greet(&mut self, member: MemberId, mut profile: Profile, send: impl FnOnce(Greeting) -> bool) {
         let Some(peer) = self.peers.get_mut(&member) else { return };
-        let led_term = profile.data.is_leader.then_some(profile.data.term);
+        let led_term = if profile.data.is_leader { Some(profile.data.term) } else { None };
         profile.members.retain(|known, _| *known == member || *known == profile.member);
         profile.is_log_disputed = peer.is_log_disputed;
         if send(Greeting { profile, is_in_conflict: peer.is_in_conflict() }) {
@@ -144,7 +155,8 @@ impl Gate {
         }
     }
 
-    /// Handles a greeting of `member`. Returns its profile for [`decide`](super::decide).
+    /// Handles a greeting from `member`, and admits the member unless its data conflicts. Returns its profile
+    /// for [`decide`](super::decide()), or `None` if it is not connected.
     pub fn receive(
         &mut self,
         replica: &Replica,
@@ -152,11 +164,14 @@ impl Gate {
         mut greeting: Greeting,
     ) -> Option<Profile> {
         let peer = self.peers.get_mut(&member)?;
-        // The proof may be compacted away later, so it counts for the whole connection.
+
+        // Remember a fork for as long as the connection lasts, because the entries that prove it may be
+        // compacted later.
         if !peer.is_log_disputed && disputes_log(replica, &greeting.profile.data) {
             peer.is_log_disputed = true;
             peer.is_greeting_due = true;
         }
+
         greeting.profile.is_log_disputed |= peer.is_log_disputed;
         let profile = greeting.profile.clone();
         peer.greeting = Some(greeting);
@@ -164,19 +179,22 @@ impl Gate {
         Some(profile)
     }
 
-    /// Returns whether Raft may receive this message. Afterwards, its sender may no longer be admitted.
+    /// Returns whether this message may be passed to Raft. Some messages cause the sender's data to be
+    /// compared again, and if that finds a conflict, the sender's later messages are blocked too.
     pub fn lets_pass(&mut self, replica: &Replica, envelope: &Envelope) -> bool {
         let Envelope { from, term, message, .. } = envelope;
         let Some(peer) = self.peers.get_mut(from) else { return false };
         if !peer.is_admitted {
             return false;
         }
+
         match message {
             Message::Append { .. }
             | Message::Committed { .. }
             | Message::SnapshotOffer { .. }
             | Message::SnapshotChunk { .. }
             | Message::TimeoutNow { .. } => {
+                // Only a leader sends these messages. Compare its data once per term.
                 if self.checked_leader == Some((*from, *term)) {
                     return true;
                 }
@@ -186,7 +204,8 @@ impl Gate {
                 if !has_greeted_as_leader && !peer.is_older_version {
                     return false;
                 }
-                // This member may have followed another leader since that greeting.
+                // Compare the data again, because this member may have received entries from another leader
+                // since the greeting arrived.
                 peer.compare(replica);
                 if peer.is_admitted {
                     self.checked_leader = Some((*from, *term));
@@ -195,11 +214,14 @@ impl Gate {
             }
             Message::PreVote { last, .. } | Message::Vote { last, .. } => {
                 peer.compare(replica);
-                // A removed member learns of its removal from the answer.
+                // Let the request of a removed member through even if its log is behind, because Raft's
+                // answer tells it of its removal.
                 let is_removed = replica.raft().is_removed(*from);
                 peer.is_admitted && (is_removed || !self.would_lose_entries(replica.raft(), *last))
             }
             Message::PreVoteAnswer { granted: true, .. } => {
+                // This member must not win an election either if it lacks entries that another voter has
+                // applied.
                 !self.would_lose_entries(replica.raft(), replica.raft().last())
             }
             Message::Removed { .. } => {
@@ -212,7 +234,8 @@ impl Gate {
 
     /// Whether a leader whose log ends with `last` would lack entries that another voter has applied.
     ///
-    /// Normally such a candidate finds no majority. But it does if a voter has forgotten those entries.
+    /// Normally Raft never elects such a candidate. But it can win if one of the voters has lost those
+    /// entries, for example by starting from an old copy of its disk.
     fn would_lose_entries(&self, raft: &Raft, last: EntryId) -> bool {
         self.peers.iter().any(|(&member, peer)| {
             let Some(Greeting { profile, .. }) = &peer.greeting else { return false };

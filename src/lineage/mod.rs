@@ -1,8 +1,9 @@
-//! Decides whether a member may take part with the data that it has.
+//! Decides whether a member may take part in its cluster with the data in its directory.
 //!
-//! Raft assumes that a member never forgets what it has written, and that all members belong to one cluster for ever.
-//! Operators break both assumptions when they wipe disks, boot old copies of them, or restore backups. So each member
-//! describes itself in a [`Profile`], and compares it with the profiles of the others:
+//! Raft assumes that a member never forgets what it has written, and that all members belong to one cluster
+//! for ever. Operators break both assumptions when they wipe disks, boot old copies of them, or restore
+//! backups. So each member describes itself in a [`Profile`], and compares it with the profiles of the
+//! others:
 //!
 //! ```text
 //!   replies to this member's questions ──┐
@@ -10,8 +11,24 @@
 //!   greetings of connected members ──┬───┘
 //!                                    └──────► Gate ────► whether Raft receives their messages
 //! ```
-//! The [`Gate`] provides safety: members whose data conflicts exchange no entries. [`decide`] chooses which of them
-//! stops. Nothing here uses a thread, a clock or a socket. `docs/design/lineage.md` gives the reasons for the rules.
+//! The [`Gate`] provides safety, by keeping members whose data conflicts from exchanging entries.
+//! [`decide()`] chooses which of them stops, and is the place to start reading. Nothing here uses a thread, a
+//! clock or a socket. `docs/design/lineage.md` gives the reasons for the rules.
+//!
+//! # Vocabulary
+//!
+//! - A *history* begins when a store is created, restored or recovered. The *lineage* of some data lists the
+//!   histories that led to it. Members whose lineages share no history are *strangers*.
+//! - Two logs of the same lineage have *forked* if they were continued with different entries, for example
+//!   because a member was started from an old copy of its disk.
+//! - To *ask* an address means to send this member's profile there, and to receive the other member's
+//!   profile. A *greeting* is a profile that is sent over a Raft connection.
+//! - A *founder* is an initial member: one of those that form a cluster from the setting `peers`.
+//! - A *rival* is a process that claims to serve clients with conflicting data.
+//! - A *stray* ran as a single store and was then configured for a cluster, but has not become part of it.
+//! - To *retire* means to stop taking part, with a [`StopReason`] for the operator.
+//!
+//! # Where to find it
 //!
 //! | question | open |
 //! | --- | --- |

@@ -1,4 +1,5 @@
-//! [`Phase`]: whether a member serves. In a conflict, that decides which member stops.
+//! Tracks whether a member has data and a leader: its [`Phase`]. If the data of two members conflicts, their
+//! phases decide which of them stops.
 
 use std::collections::BTreeMap;
 
@@ -8,70 +9,86 @@ use crate::base::model::ids::{BootId, Index};
 use crate::consensus::raft::RaftConfig;
 use crate::state::replica::Replica;
 
-/// Number of longest election timeouts without a leader after which a member no longer expects one.
+/// After this many maximum election timeouts without a leader, a member no longer assumes that an ordinary
+/// election is in progress.
 const LEADERLESS_TIMEOUTS: u64 = 8;
 
-/// Number of longest election timeouts within which a member notices that its leader has no majority: one until the
-/// leader steps down, and one until its followers miss it.
+/// A member notices within this many maximum election timeouts that its leader has lost the majority. It
+/// takes one for the leader to step down, and one for its followers to time out.
 const CONTEST_TIMEOUTS: u64 = 2;
 
-/// Number of ticks after which a rival that is no longer heard is forgotten: longer than the slowest round of questions.
+/// A rival (a process that claims to serve conflicting data) is forgotten after this many ticks of silence.
+/// This is longer than the slowest round of asking all peers.
 const RIVAL_MEMORY_TICKS: u64 = 600;
 
-/// Maximum number of rivals that are remembered: all members of one cluster.
+/// Maximum number of processes with conflicting data that are tracked. It is enough for all members of one
+/// cluster.
 const RIVALS_MAX: usize = 128;
 
-/// Whether a member serves.
+/// How close a member is to serving clients: whether it has data, and whether it has a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
-    /// It has applied no change, whatever its term is.
+    /// The member has not applied any change to its keys, although it may have taken part in elections.
     #[default]
     Empty,
-    /// It has data, and answers no client until its first round of questions has ended.
+    /// The member has data, but answers no client until it has asked its peers once whether their data
+    /// conflicts.
     Starting,
-    /// It has had no leader since its start, or for longer than an election takes.
+    /// The member has had no leader since it started, or for longer than an election takes.
     Leaderless,
-    /// It had a leader until a moment ago.
+    /// The member lost its leader only a moment ago, so an election is probably in progress.
     Electing,
-    /// It has a leader.
+    /// The member has data and knows a leader.
     Serving,
-    /// It takes no part any more.
+    /// The member has stopped taking part in its cluster.
     Stopped,
 }
 
-/// How long a process has run, in hundredths of its longest election timeout. Time in which it was suspended does not count.
+/// How long a process has been running, where 100 equals its maximum election timeout. Time during which it
+/// was suspended does not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RunningTime(pub u64);
 
-/// The claim of a process with conflicting data that it serves.
+/// A statement by a rival, a process whose data conflicts with the local data, that it has a leader and
+/// serves clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RivalClaim {
-    /// The process.
+    /// Identifies the process that made the claim.
     pub boot: BootId,
-    /// When it made the claim.
+    /// How long the claiming process had been running when it made the claim.
     pub at: RunningTime,
 }
 
 impl RivalClaim {
-    /// Whether the process repeats an `earlier` claim after it would have noticed that it has no leader.
+    /// Whether this claim comes from the same process as `earlier`, and so much later that the process would
+    /// have noticed in between if it had no leader.
     ///
-    /// A process that was suspended still believes in its former leader for a moment. That must not stop a working
-    /// cluster, so a single claim does not count.
+    /// A process that was suspended still believes in its former leader for a moment. That must not stop a
+    /// working cluster, so a single claim does not count.
     #[must_use]
     pub fn confirms(self, earlier: Self) -> bool {
         self.boot == earlier.boot && self.at.0.saturating_sub(earlier.at.0) > CONTEST_TIMEOUTS * 100
     }
 }
 
-/// Follows the phase of this member, and of the members that it would have to stop for. Time is counted in ticks.
+/// Tracks the [`Phase`] of this member, and its rivals: processes that claim to serve conflicting data, and
+/// may force this member to stop. Time is counted in ticks.
 #[derive(Clone, Debug)]
 pub struct PhaseTracker {
     election_ticks: u64,
     now: u64,
     is_starting: bool,
     leader_seen_at: Option<u64>,
-    /// The first claim of each rival process, and the tick of its last one.
-    rivals: BTreeMap<BootId, (RivalClaim, u64)>,
+    /// The processes that currently claim to serve conflicting data.
+    rivals: BTreeMap<BootId, Rival>,
+}
+
+/// A process that claims to serve data which conflicts with the local data.
+#[derive(Clone, Debug)]
+struct Rival {
+    first_claim: RivalClaim,
+    /// The tick at which the process last made its claim.
+    last_heard_at: u64,
 }
 
 impl PhaseTracker {
@@ -87,22 +104,24 @@ impl PhaseTracker {
         }
     }
 
-    /// Handles a tick.
+    /// Advances time by one tick, records whether there is a leader, and forgets rivals that have gone
+    /// silent.
     pub fn tick(&mut self, replica: &Replica) {
         self.now += 1;
         if replica.raft().leader().is_some() {
             self.leader_seen_at = Some(self.now);
         }
-        self.rivals.retain(|_, (_, last)| self.now - *last < RIVAL_MEMORY_TICKS);
+        self.rivals.retain(|_, rival| self.now - rival.last_heard_at < RIVAL_MEMORY_TICKS);
     }
 
-    /// Whether the first round of questions has yet to end.
+    /// True until this member has finished asking its peers for their profiles for the first time since it
+    /// started.
     #[must_use]
     pub fn is_starting(&self) -> bool {
         self.is_starting
     }
 
-    /// Notes that the first round of questions has ended.
+    /// Records that this member has finished asking its peers for their profiles for the first time.
     pub fn finish_starting(&mut self) {
         self.is_starting = false;
     }
@@ -136,28 +155,30 @@ impl PhaseTracker {
         self.now - self.leader_seen_at.unwrap_or(0) >= LEADERLESS_TIMEOUTS * self.election_ticks
     }
 
-    /// Notes that this member would have to stop if `claim` is true.
+    /// Records that another process claims to serve conflicting data. This member will have to stop if the
+    /// claim is confirmed later.
     pub fn note_rival(&mut self, claim: RivalClaim) {
-        if let Some((_, last)) = self.rivals.get_mut(&claim.boot) {
-            *last = self.now;
+        if let Some(rival) = self.rivals.get_mut(&claim.boot) {
+            rival.last_heard_at = self.now;
         } else if self.rivals.len() < RIVALS_MAX {
-            self.rivals.insert(claim.boot, (claim, self.now));
+            self.rivals.insert(claim.boot, Rival { first_claim: claim, last_heard_at: self.now });
         }
     }
 
-    /// Notes that the newest profile of the process `boot` is no reason for this member to stop.
+    /// Stops tracking the process `boot`, because its latest profile no longer gives this member a reason to
+    /// stop.
     pub fn forget_rival(&mut self, boot: BootId) {
         self.rivals.remove(&boot);
     }
 
-    /// Returns the first claim of each rival.
+    /// Returns the earliest claim of each process that currently claims to serve conflicting data.
     #[must_use]
     pub fn rival_claims(&self) -> Vec<RivalClaim> {
-        self.rivals.values().map(|(first, _)| *first).collect()
+        self.rivals.values().map(|rival| rival.first_claim).collect()
     }
 
-    /// Whether a rival claims to serve. This member then holds back writes and linearizable reads, so that the two do not
-    /// both answer.
+    /// Whether another process claims to serve conflicting data. This member then holds back writes and
+    /// linearizable reads, so that clients do not get answers from both.
     #[must_use]
     pub fn is_contested(&self) -> bool {
         !self.rivals.is_empty()

@@ -1,4 +1,5 @@
-//! [`Profile`]: what a member tells the others about itself. Its encoding is part of the protocol between members.
+//! [`Profile`]: what a member tells the others about itself. Its encoding is part of the protocol between
+//! members.
 
 use std::collections::BTreeMap;
 
@@ -15,56 +16,62 @@ use crate::state::replica::Replica;
 /// What a member tells the others about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
-    /// Its id in the cluster of `data`.
+    /// The member's id within the cluster that its data belongs to.
     pub member: MemberId,
-    /// Tells this process from other processes of the same member.
+    /// Distinguishes this process from other processes that run, or have run, as the same member.
     pub boot: BootId,
-    /// Its name in the settings.
+    /// The member's configured name.
     pub name: String,
-    /// Where it listens for other members. Empty until it listens.
+    /// The addresses at which the member listens for peers. Empty until it has started to listen.
     pub addresses: Vec<String>,
-    /// The identity that its setting `peers` describes. The directory has another one if the member has run alone, has
-    /// joined, or was restored or recovered.
+    /// The cluster id and member id that follow from the member's setting `peers`. They differ from the ids
+    /// in its data directory if the member has run alone, has joined later, or was restored or recovered.
     pub configured: Option<(ClusterId, MemberId)>,
-    /// Whether its settings describe another cluster than its own, which could run beside it.
+    /// True if the member's settings describe a different cluster than the one that its data belongs to, and
+    /// both clusters could run at the same time.
     pub is_outside_settings: bool,
-    /// Whether it serves.
+    /// Whether the member has data and a leader.
     pub phase: Phase,
     /// How long the process had run when it made this profile.
     pub running_time: RunningTime,
-    /// Its data.
+    /// A summary of the member's data, to detect conflicts.
     pub data: DataSummary,
-    /// Whether the sender or the receiver of this profile has found a fork by [`disputes_log`](super::disputes_log).
+    /// True if the sender or the receiver of this profile has found, with
+    /// [`disputes_log`](super::disputes_log), that their logs have diverged.
     pub is_log_disputed: bool,
-    /// The lineage that the member has stopped for. Its peers then stop as well, even if they cannot reach that cluster.
+    /// If the member has stopped because a restored or recovered cluster replaced its own, the lineage of
+    /// that new cluster. Its peers then stop as well, even if they cannot reach the new cluster themselves.
     pub successor: Option<Lineage>,
-    /// Its reply to an initial member with an empty directory. `None` if it takes no part in Raft.
+    /// What the member answers when an initial member with an empty directory asks for its log position.
+    /// `None` if the member takes no part in Raft.
     pub bootstrap: Option<InitialMemberReply>,
-    /// Whether members were added, removed, promoted or demoted since its cluster began.
+    /// Whether any member was added, removed, promoted or demoted since the cluster was formed.
     pub has_membership_changed: bool,
-    /// The members of its cluster, including itself. A greeting lists only its sender and its receiver.
+    /// The members of the sender's cluster, including the sender. In a [`Greeting`](super::Greeting), only
+    /// the sender and the receiver are listed.
     pub members: BTreeMap<MemberId, KnownMember>,
 }
 
 /// What one member knows about another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownMember {
-    /// Empty if it was added, but has not started yet.
+    /// The member's name. Empty if the member was added, but has not started yet.
     pub name: String,
-    /// The addresses that it has published for other members.
+    /// The addresses that the member has published for its peers.
     pub addresses: Vec<String>,
-    /// Whether it votes.
+    /// Whether the member is a voter.
     pub is_voter: bool,
-    /// Whether the two members are connected.
+    /// Whether the sender of the profile is connected to this member.
     pub is_connected: bool,
-    /// Whether it has ever taken part.
+    /// Whether the member is known to have ever taken part in the cluster.
     pub was_seen: bool,
-    /// The newest of its boots that the applied entries record.
+    /// The id of the member's most recent start, according to the applied log entries.
     pub boot: BootId,
 }
 
 impl Profile {
-    /// Describes the member that has `replica`. The caller adds `addresses`, `running_time` and `successor`.
+    /// Builds the profile of the local member from its `replica`. The caller fills in `addresses`,
+    /// `running_time` and `successor`.
     #[must_use]
     pub fn of(
         replica: &Replica,
@@ -86,6 +93,7 @@ impl Profile {
             };
             members.insert(member, known);
         }
+
         Self {
             member: raft.id(),
             boot: raft.boot(),
@@ -104,7 +112,8 @@ impl Profile {
         }
     }
 
-    /// Returns the conflict that a member with the data `own` has with the sender of this profile.
+    /// Returns how the local data `own` conflicts with the data in this profile, seen from the local member.
+    /// Returns `None` if no conflict is known.
     #[must_use]
     pub fn conflict_for(&self, own: &DataSummary) -> Option<Conflict> {
         match own.conflict_with(&self.data) {
@@ -113,13 +122,15 @@ impl Profile {
         }
     }
 
-    /// False for the first questions of a start, which come before anything is written to the directory.
+    /// Whether the member listens for peers yet. A starting member first contacts its peers before it listens
+    /// or writes anything to its directory.
     #[must_use]
     pub fn is_listening(&self) -> bool {
         !self.addresses.is_empty()
     }
 
-    /// Whether the member runs and has data. Only such a member can be in the way of another one.
+    /// Whether the member has data and has not stopped. Only such a member can compete with another one for
+    /// clients.
     #[must_use]
     pub fn runs_with_data(&self) -> bool {
         !matches!(self.phase, Phase::Empty | Phase::Stopped)
@@ -131,8 +142,8 @@ impl Profile {
         self.runs_with_data() && !self.data.lineage.is_known()
     }
 
-    /// Whether the member ran by itself before it got settings for a cluster, and has not become that cluster. A restored
-    /// member is no stray, because the operator has chosen its data.
+    /// Whether the member ran as a single store, was then configured for a cluster, and has not become part
+    /// of that cluster. A restored member is never a stray, because the operator chose its data on purpose.
     #[must_use]
     pub fn is_stray(&self) -> bool {
         self.is_outside_settings && !self.data.lineage.has_ancestors()
@@ -145,7 +156,8 @@ impl Profile {
         let mut running: BTreeMap<_, _> =
             connected.map(|(member, known)| (*member, known.addresses.clone())).collect();
         if self.is_listening() {
-            // The membership may still have the addresses from before a move.
+            // Prefer the addresses at which the member really listens. If it has moved, the membership may
+            // still list the old ones.
             running.insert(self.member, self.addresses.clone());
         }
         running

@@ -8,20 +8,24 @@ use crate::base::model::ids::{BootId, Index};
 /// What a member knows about itself.
 #[derive(Clone, Debug, Default)]
 pub struct OwnState {
-    /// What it tells the others.
+    /// The description of itself that this member sends to its peers.
     pub profile: Profile,
-    /// The newest boot that its directory had recorded before this start. `None` if the directory was empty.
+    /// The id of this member's previous start, according to its data directory. `None` if the directory was
+    /// empty.
     pub stored_boot: Option<BootId>,
-    /// Whether it is an initial member with an empty directory that takes no part yet.
+    /// True while this is an initial member that started with an empty directory, and may not take part yet.
     pub is_bootstrapping: bool,
-    /// Whether the cluster has removed it after a long absence, so that it has to join again.
+    /// True if the cluster removed this member after a long absence, so that it has to join again.
     pub is_forgotten: bool,
-    /// Whether it has had no leader for longer than an election takes. The phase of an empty member does not show that.
+    /// True if this member has had no leader for longer than an election takes. This is needed for a member
+    /// without data, whose phase is `Empty` with or without a leader.
     pub is_leader_overdue: bool,
-    /// See [`PhaseTracker::rival_claims`](super::PhaseTracker::rival_claims).
+    /// The earliest claim of each process that claims to serve conflicting data, from
+    /// [`PhaseTracker::rival_claims`](super::PhaseTracker::rival_claims).
     pub rival_claims: Vec<RivalClaim>,
-    /// The index that a restore would have given at the time of its last change. Versions before 0.4 record no ancestors,
-    /// so a greater index is the only sign that their data was restored later.
+    /// A restore derives the store's new index from the current time. This is the index that a restore would
+    /// have produced at the time of this member's last change. Versions before 0.4 do not record what a store
+    /// was restored from, so a greater index is the only sign that a peer's data was restored later.
     pub restored_index: Index,
 }
 
@@ -30,36 +34,36 @@ pub struct OwnState {
 pub struct Reply {
     /// Which side began the exchange.
     pub source: ReplySource,
-    /// What came of it.
+    /// The other member's profile, or the reason why none was received.
     pub response: Response,
 }
 
 /// Which side began an exchange of profiles.
 #[derive(Clone, Debug)]
 pub enum ReplySource {
-    /// This member asked at this target.
+    /// This member contacted the given target and asked for its profile.
     Asked(Target),
-    /// The other member asked, or sent a greeting.
+    /// The other member made contact, and sent its profile without being asked.
     Told,
 }
 
-/// Result of a question.
+/// The result of asking an address for the profile of the member that runs there.
 #[derive(Clone, Debug)]
 pub enum Response {
     /// No member runs at the address.
     Absent,
     /// A connection timed out. The machine may be off, or the member may be suspended.
     TimedOut,
-    /// An error of this machine prevented the question, such as too many open files.
+    /// The request could not be sent because of a local error, such as too many open files.
     NotAsked,
-    /// A member runs there, or did so a moment ago, but has sent no profile.
+    /// A member runs at the address, or did a moment ago, but has sent no profile.
     Silent,
     /// A member has described itself.
     Member(Box<Profile>),
 }
 
 impl Reply {
-    /// Creates the reply for a profile that another member has sent by itself.
+    /// Wraps a profile that another member has sent without being asked.
     #[must_use]
     pub fn told(profile: Profile) -> Self {
         Self { source: ReplySource::Told, response: Response::Member(Box::new(profile)) }
@@ -74,7 +78,7 @@ impl Reply {
         }
     }
 
-    /// The target that this member asked.
+    /// Returns the target that this member contacted, or `None` if the other member made contact.
     #[must_use]
     pub fn target(&self) -> Option<&Target> {
         match &self.source {
@@ -92,7 +96,7 @@ impl Reply {
         }
     }
 
-    /// Names the other member for people, such as `n2 at 10.0.0.2:2380`.
+    /// Names the other member for messages to the operator, such as `n2 at 10.0.0.2:2380`.
     #[must_use]
     pub fn describe_sender(&self) -> String {
         let name = match self.profile() {

@@ -1,4 +1,4 @@
-//! The rules by which a member stops for another one.
+//! The rules that decide whether a member must stop ("retire") because of what a peer's profile shows.
 //!
 //! Both members apply the same rules to the same two profiles, so they agree on which of them stops.
 
@@ -9,23 +9,26 @@ use super::reply::{OwnState, Reply};
 use super::stop_reason::{StopKind, StopReason};
 use super::targets::JoinConfig;
 
-/// Whether a member stops at once.
+/// A verdict that this member must stop, either now or after a confirmation.
 pub(super) enum Retirement {
     Now(StopReason),
-    /// It stops if this process still claims to serve after it would have noticed the loss of its leader.
+    /// A process with conflicting data claims to serve. This member stops only if the process repeats the
+    /// claim after it has had time to notice a lost leader.
     IfRivalLasts(RivalClaim),
 }
 
-/// Returns whether the member `own` has to stop because of `reply`.
+/// Decides whether the local member `own` has to stop because of `reply`. Returns `None` if it may continue.
 pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply) -> Option<Retirement> {
     let peer = reply.profile()?;
     let data = &own.profile.data;
     let reason = |kind| StopReason::because_of(kind, config, data, reply);
 
-    // An empty member has nothing to offer in place of this one's data.
+    // Never stop because of an empty peer, since it has no data that could replace the local data.
     if peer.phase == Phase::Empty {
         return None;
     }
+
+    // The peer may have stopped for a restored or recovered cluster that replaces this member's data too.
     if let Some(successor) = &peer.successor
         && data.lineage.relation_to(successor).is_superseded()
     {
@@ -34,8 +37,9 @@ pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply)
 
     let kind = match peer.conflict_for(data) {
         Some(Conflict::Supersedes) => return None,
-        // Its start may still fail, or it may only be checking its former address for a running original. If it is meant
-        // to replace this cluster, it asks again once it listens.
+        // The peer's data is newer, but the peer does not listen yet. Its start may still fail, or it may
+        // only be checking whether the member that it was copied from still runs. If it is meant to replace
+        // this cluster, it will make contact again once it listens.
         Some(Conflict::Superseded) if !peer.is_listening() => return None,
         Some(Conflict::Superseded) => return Some(Retirement::Now(reason(StopKind::Superseded))),
         None if is_running_original(&own.profile, peer) => {
@@ -52,10 +56,12 @@ pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply)
         },
     };
 
-    // Neither side has a better claim, so the one that serves continues. While neither serves, both wait for a majority.
+    // Neither side's data takes precedence, so the side with a leader continues. While neither has a leader,
+    // both wait for a majority.
     if peer.phase != Phase::Serving {
         return None;
     }
+
     let claim = RivalClaim { boot: peer.boot, at: peer.running_time };
     match own.profile.phase {
         Phase::Electing | Phase::Stopped => None,
@@ -73,8 +79,8 @@ fn is_running_original(own: &Profile, peer: &Profile) -> bool {
     peer.member == own.member && peer.runs_with_data() && !own.is_listening()
 }
 
-/// Whether the cluster has recorded a start of this member that its directory does not know. The directory then is a
-/// copy from before that start, and lacks the votes and the entries since.
+/// Whether `peer` knows of a start of this member that the member's own directory does not record. The
+/// directory must then be a copy from before that start, and lacks all later votes and entries.
 fn knows_lost_boot(own: &OwnState, peer: &Profile) -> bool {
     let (Some(stored_boot), Some(known)) = (own.stored_boot, peer.members.get(&own.profile.member)) else {
         return false;
@@ -82,10 +88,12 @@ fn knows_lost_boot(own: &OwnState, peer: &Profile) -> bool {
     known.boot > stored_boot && known.boot != own.profile.boot
 }
 
-/// Of two sides that both serve, whether that of `own` was there first.
+/// Breaks the tie when two clusters with conflicting data both serve. Returns `true` if the cluster of `own`
+/// is the older one, which continues.
 fn began_first(own: &Profile, peer: &Profile, kind: StopKind) -> bool {
     if kind == StopKind::Forked {
-        // If neither has begun a term since the fork, nothing tells them apart, and both stop.
+        // Compare the first term that each side began after the logs diverged. If neither has begun one, the
+        // result is `false` on both sides, and both stop.
         own.data.branch_from(&peer.data) < peer.data.branch_from(&own.data)
     } else {
         own.data.lineage.origin() < peer.data.lineage.origin()
@@ -94,49 +102,58 @@ fn began_first(own: &Profile, peer: &Profile, kind: StopKind) -> bool {
 
 /// Which of two unrelated clusters with different ids continues.
 enum Precedence {
-    /// This member continues. The other one may do so too, if the two are meant to be separate.
+    /// This member continues. The other cluster may continue too, if the two are meant to be separate.
     Own,
+    /// The other cluster continues, and this member stops.
     Theirs,
-    /// It depends on which of them serves.
+    /// Neither cluster takes precedence, so the one that has a leader continues.
     Equal,
 }
 
+/// Decides which side continues when this member meets a peer from an unrelated cluster with a different id.
 fn precedence_of_clusters(state: &OwnState, peer: &Profile, reply: &Reply) -> Precedence {
     let own = &state.profile;
     if !own.runs_with_data() || !peer.runs_with_data() {
         return Precedence::Own;
     }
+
     let theirs_if = |condition| if condition { Precedence::Theirs } else { Precedence::Own };
 
-    // A restore by a version before 0.4 has recorded no ancestor. Only the index shows that this member is a leftover.
+    // Versions before 0.4 do not record what a store was restored from, so the restored cluster looks
+    // unrelated. Only its higher index shows that this member is left over from the cluster that it replaces.
     let is_from_older_restore = !peer.data.lineage.has_ancestors() && peer.data.index > state.restored_index;
     if is_from_older_restore && own.phase == Phase::Leaderless && peer.phase == Phase::Starting {
         return Precedence::Theirs;
     }
 
     if !is_meant_as_one_cluster(own, peer) {
-        // The address may have been reused for an unrelated cluster. But a member that is still alone was told to become
-        // one cluster with whatever runs there.
+        // Normally the peer is ignored, because its address may have been reused for an unrelated cluster.
+        // The exception is a member that is still alone, and whose settings tell it to form a cluster with
+        // whatever runs at this address.
         let is_configured = reply.target().is_some_and(|target| target.is_configured);
         let is_alone = own.is_outside_settings && own.members.len() == 1;
         let has_yet_to_join = own.is_stray() && own.configured.is_none();
         return theirs_if(is_configured && is_alone && (own.phase == Phase::Starting || has_yet_to_join));
     }
 
+    // If both members are starting, the one with the higher rank stops: a stray, or else the one with the
+    // younger store.
     let rank = |member: &Profile| (member.is_stray(), member.data.lineage.origin());
     match (own.phase, peer.phase) {
         (Phase::Starting, Phase::Starting) => theirs_if(peer.is_older_version() || rank(own) > rank(peer)),
         // The other cluster was there first, even if it has no leader at the moment, as during an upgrade.
         (Phase::Starting, _) => Precedence::Theirs,
         (_, Phase::Starting) => Precedence::Own,
-        // Of two strays, the one stops that finds the other.
+        // A member that ran alone (a stray) gives way to a real cluster. If both are strays, the one that
+        // made contact stops.
         _ if own.is_stray() => theirs_if(!peer.is_stray() || reply.target().is_some()),
         _ if peer.is_stray() || peer.is_older_version() => Precedence::Own,
         _ => Precedence::Equal,
     }
 }
 
-/// Whether the settings of one member describe the cluster of the other, so that clients take the two for one store.
+/// Whether the settings of either member describe the cluster of the other, so that clients would treat the
+/// two as one store.
 #[must_use]
 pub fn is_meant_as_one_cluster(one: &Profile, other: &Profile) -> bool {
     let describes = |member: &Profile, peer: &Profile| {

@@ -1,4 +1,5 @@
-//! Stores why a member has stopped in its data directory, so that a supervisor cannot bring it back by a restart.
+//! Stores the reason why a member has stopped in its data directory, so that an automatic restart cannot
+//! bring the member back.
 //!
 //! ```text
 //!   spinney stop reason 1
@@ -6,8 +7,9 @@
 //!   3b2f09aa                          CRC-32 of the kind and the finding
 //!   member n2 has lost data that …
 //! ```
-//! The member stays out for as long as the file exists, whatever it contains. So it needs no temporary name, and even the
-//! empty file that a full disk leaves has the right effect. Versions before 0.4 ignore it.
+//! The member refuses to take part for as long as the file exists, whatever it contains. The file therefore
+//! need not be written atomically: even an empty file, left by a full disk, has the right effect. Versions
+//! before 0.4 ignore the file.
 
 use std::io::{self, Read, Write};
 
@@ -16,11 +18,11 @@ use crate::consensus::wal::{Disk, STOP_FILE, WalError};
 
 const FIRST_LINE: &str = "spinney stop reason 1";
 
-/// Maximum number of bytes that are read. A finding has a few hundred.
+/// Maximum number of bytes that are read from the file. A normal file contains a few hundred.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// The kinds that are facts about the directory, with their names in the file. The other kinds depend on which processes
-/// run, so the next start finds them out again.
+/// The reasons to stop that are stored, with their names in the file. These are lasting facts about the data
+/// directory. The other reasons depend on which processes are running, so each start checks them anew.
 const STORED_KINDS: [(StopKind, &str); 4] = [
     (StopKind::Removed, "removed"),
     (StopKind::LostData, "lost-data"),
@@ -28,14 +30,16 @@ const STORED_KINDS: [(StopKind, &str); 4] = [
     (StopKind::Forked, "forked"),
 ];
 
-/// Stores `reason` durably, if it is of a kind that holds after a restart.
+/// Stores `reason` durably. Does nothing if the reason may no longer apply after a restart.
 pub fn write(disk: &dyn Disk, reason: &StopReason) -> Result<(), WalError> {
     let Some((_, kind)) = STORED_KINDS.iter().find(|(kind, _)| *kind == reason.kind()) else { return Ok(()) };
     let text = format!("{FIRST_LINE}\n{kind}\n{}\n{}\n", checksum(kind, &reason.finding), reason.finding);
 
     let mut file = disk.create(STOP_FILE).map_err(io_error(disk, "create"))?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync());
-    // The name has to become durable even if the content has failed.
+
+    // Sync the directory even if writing the content has failed, because the mere existence of the file keeps
+    // the member stopped.
     disk.sync_directory().and(written).map_err(io_error(disk, "write"))
 }
 
@@ -44,16 +48,20 @@ pub fn read(disk: &dyn Disk) -> Result<Option<StopReason>, WalError> {
     if !exists(disk)? {
         return Ok(None);
     }
+
     let mut text = String::new();
     let read = disk.open(STOP_FILE).and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text));
-    let (kind, finding) = read.ok().and_then(|_| parse(&text)).unwrap_or_else(|| {
-        let path = disk.path(STOP_FILE);
-        (
-            StopKind::Unknown,
-            format!("this member has stopped for good, but the reason in {} cannot be read", path.display()),
-        )
-    });
-    Ok(Some(StopReason::new(kind, finding, &disk.path(""))))
+    if read.is_ok()
+        && let Some((kind, finding)) = parse(&text)
+    {
+        return Ok(Some(StopReason::new(kind, finding, &disk.path(""))));
+    }
+
+    // A file that is damaged or unreadable still keeps the member stopped.
+    let path = disk.path(STOP_FILE);
+    let finding =
+        format!("this member has stopped for good, but the reason in {} cannot be read", path.display());
+    Ok(Some(StopReason::new(StopKind::Unknown, finding, &disk.path(""))))
 }
 
 /// Removes the stored reason, if there is one.

@@ -8,19 +8,19 @@ use super::reply::Reply;
 use super::targets::JoinConfig;
 use crate::base::model::lineage::Lineage;
 
-/// Why a member no longer takes part in its cluster, from `Cluster::stop_reason`.
+/// Why a member no longer takes part in its cluster. `Cluster::stop_reason` returns it.
 ///
-/// A program matches on [`kind`](Self::kind). The text for people says which data the member has, which data its cluster
-/// has, and what to do.
+/// Programs should match on [`kind`](Self::kind). The `Display` text is for operators: it describes the data
+/// of the member and of its cluster, and says what to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StopReason {
     kind: StopKind,
-    /// What the member has found out. The way out follows from the kind.
+    /// The part of the message that says what happened. `Display` adds advice that depends on `kind`.
     pub(super) finding: String,
     directory: PathBuf,
     /// Address of the member that has caused the stop.
     known_at: Option<String>,
-    /// The lineage that has replaced that of this member.
+    /// If a restore or a recovery has replaced this member's cluster, the lineage of the new cluster.
     successor: Option<Lineage>,
 }
 
@@ -30,22 +30,24 @@ pub struct StopReason {
 pub enum StopKind {
     /// The member was removed from its cluster.
     Removed,
-    /// Its directory is an old copy, which lacks data that the member had acknowledged.
+    /// The member's data directory is an old copy, which lacks data that the member had acknowledged.
     LostData,
-    /// Its directory is empty, but the cluster exists already. It can only join as a new member.
+    /// The member's data directory is empty, but the cluster already exists. It can only join as a new
+    /// member.
     MustRejoin,
-    /// One of its peers runs in an unrelated cluster. The directory may have the only copy of its data.
+    /// One of the member's peers belongs to an unrelated cluster. Keep the member's data directory, because
+    /// it may hold the only copy of its data.
     OtherCluster,
-    /// Its cluster was replaced by one that was restored from a backup, or recovered.
+    /// The member's cluster was replaced by one that was restored from a backup, or recovered.
     Superseded,
-    /// Its cluster has lost writes that this member has, and has continued without them. The directory may have the only
-    /// copy of those writes.
+    /// The cluster has lost writes that this member stores, and has continued without them. The member's data
+    /// directory may hold the only copy of those writes.
     Forked,
     /// Another process is, or has been, running as the same member.
     RunsElsewhere,
-    /// Its log cannot be written any more.
+    /// The member can no longer write to its log.
     DiskFailed,
-    /// It stopped at an earlier start, but the file with the reason is damaged.
+    /// The member stopped during an earlier run, but the file that records the reason is damaged.
     Unknown,
 }
 
@@ -56,14 +58,15 @@ impl StopReason {
         self.kind
     }
 
-    /// Creates a reason from what the member has found out.
+    /// Creates a reason. `finding` tells the operator what happened, and `directory` is the member's data
+    /// directory.
     #[doc(hidden)]
     #[must_use]
     pub fn new(kind: StopKind, finding: String, directory: &Path) -> Self {
         Self { kind, finding, directory: directory.to_owned(), known_at: None, successor: None }
     }
 
-    /// The lineage that has replaced that of this member.
+    /// If a restore or a recovery has replaced this member's cluster, returns the lineage of the new cluster.
     #[doc(hidden)]
     #[must_use]
     pub fn successor(&self) -> Option<&Lineage> {
@@ -77,7 +80,8 @@ impl StopReason {
         self.known_at.as_deref()
     }
 
-    /// Creates the reason for a stop that the member has found out without the profile of another one.
+    /// Creates a reason with the standard text for `kind`, which describes only this member and mentions no
+    /// peer.
     #[doc(hidden)]
     #[must_use]
     pub fn of_kind(kind: StopKind, config: &JoinConfig, own: &DataSummary) -> Self {
@@ -88,7 +92,7 @@ impl StopReason {
         Self::new(kind, finding, &config.directory)
     }
 
-    /// Adds that the next start will not know this reason, because of `error`.
+    /// Adds a warning not to restart the member, because storing this reason on disk failed with `error`.
     #[cfg(feature = "cluster")]
     pub(crate) fn not_stored(mut self, error: &str) -> Self {
         self.finding += &format!("; do not restart it, because this reason may not be stored ({error})");
@@ -106,6 +110,7 @@ impl StopReason {
             Some(successor) => format!(", and {sender} has found {}", successor.describe()),
             None => format!(", and {sender} has {}", peer.data.describe()),
         };
+
         if kind == StopKind::Superseded {
             reason.successor = Some(peer.successor.as_ref().unwrap_or(&peer.data.lineage).clone());
         }
@@ -114,7 +119,7 @@ impl StopReason {
 }
 
 impl StopKind {
-    /// What has happened, as the rest of a sentence that begins with the member.
+    /// Says what happened, worded to follow the member's name: "member n1 has been removed from the cluster".
     fn headline(self) -> &'static str {
         match self {
             Self::Removed => "has been removed from the cluster",
@@ -134,11 +139,14 @@ impl StopKind {
 impl fmt::Display for StopReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let directory = shell_word(&self.directory);
-        // Unless the cluster is known to have all of its writes, the directory may be needed again.
+
+        // Advise deleting the directory only if the cluster is known to store all writes in it. Otherwise it
+        // may be needed again.
         let make_room = match self.kind {
             StopKind::Removed | StopKind::MustRejoin | StopKind::LostData => format!("delete {directory}"),
             _ => format!("move {directory} away"),
         };
+
         let join = format!("to join as a new member, {make_room} and start with setting `join`");
         let export = format!("`spinney export --all --data-dir {directory} /` shows its keys");
         let recover = format!("stop all members and run `spinney recover {directory}`");

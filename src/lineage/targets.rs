@@ -1,4 +1,5 @@
-//! The settings that lead a member to its cluster, and the addresses that it asks.
+//! The settings with which a member finds its cluster, and the addresses that it contacts to compare its
+//! data.
 
 use std::path::PathBuf;
 
@@ -12,24 +13,27 @@ use crate::consensus::wal::Identity;
 pub struct JoinConfig {
     /// Name of the member.
     pub name: String,
-    /// Its data directory, for messages.
+    /// The member's data directory. It is used only in messages to the operator.
     pub directory: PathBuf,
-    /// The cluster that the setting `peers` describes, if it names other members, and this member's identity in it.
+    /// This member's identity and the initial membership, as derived from the setting `peers`. `None` if that
+    /// setting names no other member.
     pub peers: Option<(Identity, Membership)>,
     /// The addresses in the setting `join`.
     pub join: Vec<String>,
-    /// Whether an empty member begins a cluster only together with all of its peers, and otherwise joins theirs.
+    /// If set, a member with an empty directory forms a new cluster only after all its peers have answered.
+    /// If they already run a cluster, it joins that cluster.
     pub waits_for_peers: bool,
 }
 
-/// An address that a member asks.
+/// An address that this member contacts to learn which member runs there, and with which data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Target {
     /// `HOST:PORT`. A host name may stand for several servers.
     pub address: String,
-    /// The initial member that should listen there, by the setting `peers`.
+    /// The initial member that should listen at this address, according to the setting `peers`.
     pub founder: Option<MemberId>,
-    /// Whether the address is in the settings. Otherwise it comes from the data directory, or from another member.
+    /// Whether the address is in the settings. Otherwise it comes from the data directory, or from another
+    /// member.
     pub is_configured: bool,
 }
 
@@ -51,9 +55,11 @@ impl Target {
 }
 
 impl JoinConfig {
-    /// Returns the addresses in the settings, and those of the other voters in the stored `membership`.
+    /// Returns the addresses to contact: all that the settings name, and those of the other voters in the
+    /// stored `membership`.
     ///
-    /// Standbys are left out, because there may be many that have ended for good. Those that run ask the voters.
+    /// Non-voting members (standbys) are left out, because many of them may be gone for good. The ones that
+    /// still run contact the voters themselves.
     #[must_use]
     pub fn targets(&self, own: MemberId, membership: &Membership) -> Vec<Target> {
         let mut targets = Vec::new();
@@ -69,9 +75,11 @@ impl JoinConfig {
                 }
             }
         }
+
         for address in &self.join {
             targets.push(Target { address: address.clone(), founder: None, is_configured: true });
         }
+
         for (&member, stored) in &membership.contacts {
             if member != own && membership.is_voter(member) {
                 Target::add_all(&mut targets, &stored.peer_addresses);
@@ -80,20 +88,23 @@ impl JoinConfig {
         targets
     }
 
-    /// Whether the settings describe a cluster that could run beside the one with this identity and `membership`.
+    /// Whether the settings describe a second cluster that could run at the same time as the member's actual
+    /// cluster, which `own` and `membership` describe.
     #[must_use]
     pub fn describes_other_cluster(&self, own: Identity, membership: &Membership) -> bool {
         match &self.peers {
             Some((configured, peers)) => {
                 configured.cluster != own.cluster && !has_majority_of(membership, peers)
             }
-            // The member has never used its setting `join`.
+            // The member is configured to join a cluster, but is still alone in the one that it created
+            // itself.
             None => !self.join.is_empty() && is_initial_member(own.member) && membership.is_alone(own.member),
         }
     }
 }
 
-/// Whether a majority of `peers` are in `membership`, by name or address. The others cannot begin a cluster then.
+/// Whether a majority of the configured `peers` are already in `membership`, matched by name or address. If
+/// so, the remaining peers are too few to form a cluster of their own.
 fn has_majority_of(membership: &Membership, peers: &Membership) -> bool {
     let is_member = |peer: &&MemberAddresses| {
         membership.contacts.values().any(|known| {

@@ -6,33 +6,33 @@ use std::path::PathBuf;
 use super::phase::RivalClaim;
 use super::stop_reason::shell_word;
 
-/// What a member waits for. The text for people also says what the operator can do.
+/// Why a member cannot serve yet. The `Display` text also tells the operator what to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
     /// An initial member with an empty directory needs the replies of the members with these names.
     Founders(Vec<String>),
     /// An empty member has found its cluster, which has no leader that could add it.
     NoLeaderToJoin {
-        /// A member of that cluster.
+        /// The name and address of a member of the cluster that was found.
         peer: String,
     },
     /// The cluster has not added this member yet, for this reason.
     NotAdded(String),
-    /// A member that its cluster has forgotten reaches no member that could add it again.
+    /// This member was removed after a long absence, and cannot reach any member that could add it again.
     NoMemberToRejoin,
-    /// A member has begun or joined a cluster, but no leader has sent it any data.
+    /// This member has formed or joined a cluster, but no leader has sent it any data yet.
     NoData {
         /// This member's directory.
         directory: PathBuf,
     },
     /// A member with data has no leader.
     NoMajority {
-        /// Names of the voters that take no part.
+        /// The names of the voters that are disconnected, empty or stopped.
         missing: Vec<String>,
         /// This member's directory.
         directory: PathBuf,
     },
-    /// A member with data has no leader, and a peer cannot vote with it because their data conflicts.
+    /// This member has no leader, and cannot elect one together with a peer, because their data conflicts.
     OtherData {
         /// Describes this member's data.
         own: String,
@@ -41,11 +41,12 @@ pub enum WaitReason {
         /// Describes the peer's data.
         theirs: String,
     },
-    /// A member with conflicting data claims to serve. This one stops unless that turns out to be wrong.
+    /// A peer with conflicting data claims to have a leader and to serve clients. This member will stop if
+    /// the claim is confirmed.
     Contested {
-        /// The claim of that member.
+        /// Identifies the peer's process, and the time at which it claimed to serve.
         rival: RivalClaim,
-        /// Names that member.
+        /// The name and address of the peer whose data conflicts.
         peer: String,
     },
 }
