@@ -1,16 +1,24 @@
-//! [`Debounce`]: one reaction to changes that come together.
+//! [`Debounce`] merges a burst of changes into a single reaction, such as one restart of a program.
 
 use std::time::Duration;
 
-/// Timer that is due after a quiet period without changes, or at the latest `max` after the first change.
+/// A timer that fires once no change has occurred for the time `quiet`, but no later than `max` after the
+/// first change.
 ///
-/// It reads no clock: times are durations from any origin.
+/// It reads no clock. The caller passes the current time, as a duration since any fixed origin.
 #[derive(Debug)]
 pub(crate) struct Debounce {
     quiet: Duration,
     max: Duration,
-    /// Times of the first and the last change without a reaction.
-    changes: Option<(Duration, Duration)>,
+    /// The changes to which the caller has not yet reacted, if any.
+    changes: Option<Burst>,
+}
+
+/// The times of the first and the most recent change in a series of changes.
+#[derive(Clone, Copy, Debug)]
+struct Burst {
+    first: Duration,
+    last: Duration,
 }
 
 impl Debounce {
@@ -18,18 +26,24 @@ impl Debounce {
         Self { quiet, max, changes: None }
     }
 
-    /// Records a change.
+    /// Records a change at the time `now`, which starts or postpones the timer.
     pub(crate) fn change(&mut self, now: Duration) {
-        self.changes.get_or_insert((now, now)).1 = now;
+        let burst = self.changes.get_or_insert(Burst { first: now, last: now });
+        burst.last = now;
     }
 
-    /// Returns the time at which the reaction is due, if there was a change.
+    /// Returns when the timer fires, or `None` if no change is pending.
     pub(crate) fn deadline(&self) -> Option<Duration> {
-        self.changes.map(|(first, last)| last.saturating_add(self.quiet).min(first.saturating_add(self.max)))
+        let Burst { first, last } = self.changes?;
+        Some(last.saturating_add(self.quiet).min(first.saturating_add(self.max)))
     }
 
-    /// Returns whether the reaction is due, and then forgets the changes.
+    /// Returns true if it is time to react to the pending changes. In that case, the timer is also reset.
     pub(crate) fn take(&mut self, now: Duration) -> bool {
-        self.deadline().is_some_and(|deadline| deadline <= now) && self.changes.take().is_some()
+        let is_due = self.deadline().is_some_and(|deadline| deadline <= now);
+        if is_due {
+            self.changes = None;
+        }
+        is_due
     }
 }

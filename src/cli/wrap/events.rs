@@ -1,4 +1,5 @@
-//! [`Events`]: the one queue at which a wrapper or a supervisor waits.
+//! The event queue of a wrapper or supervisor process. Signals, messages and wake-ups of futures all arrive
+//! in this queue, so that the main loop can wait for them in one place.
 
 use std::io;
 use std::sync::Arc;
@@ -13,43 +14,56 @@ use super::{Order, now};
 use crate::base::os::calls::unix::is_ignored;
 use crate::base::os::threads::spawn;
 
-/// Reason to look at the state again.
-pub(super) enum Event {
+/// An event that wakes the main loop of a wrapper or supervisor.
+pub(super) enum WrapEvent {
+    /// This process received the signal with this number.
     Signal(i32),
+    /// The supervisor received a message from its wrapper.
     Order(Order),
-    /// A waker was called, or the time is over.
+    /// A future is ready to be polled again, or the wait has timed out.
     Wake,
 }
 
-/// Queue of events. Its owner never blocks on anything else while a command runs, so it stays short.
+/// The queue on which the main loop waits. It is unbounded, but stays short, because the loop blocks on
+/// nothing else while a command runs.
 pub(super) struct Events {
-    pub(super) sender: Sender<Event>,
-    receiver: Receiver<Event>,
+    pub(super) sender: Sender<WrapEvent>,
+    receiver: Receiver<WrapEvent>,
 }
 
 impl Events {
-    /// Returns a queue that gets the signals of this process, in place of their default effect.
+    /// Creates the queue, and installs signal handlers. From then on, the handled signals arrive as events
+    /// instead of having their default effect.
     pub(super) fn new() -> io::Result<Arc<Self>> {
-        let handled = [SIGCHLD, SIGCONT, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH];
-        // A handler would undo `nohup`, for the command too.
-        let mut signals = Signals::new(handled.into_iter().chain((!is_ignored(SIGHUP)).then_some(SIGHUP)))?;
+        let mut handled = vec![SIGCHLD, SIGCONT, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH];
+        // Under `nohup`, SIGHUP is ignored. Installing a handler would undo that, both for this process and
+        // for the command that it starts.
+        if !is_ignored(SIGHUP) {
+            handled.push(SIGHUP);
+        }
+        let mut signals = Signals::new(handled)?;
+
         let (sender, receiver) = unbounded();
         let queue = sender.clone();
         spawn("spinney-signal", move || {
-            let _ = signals.forever().try_for_each(|signal| queue.send(Event::Signal(signal)));
+            for signal in signals.forever() {
+                if queue.send(WrapEvent::Signal(signal)).is_err() {
+                    break;
+                }
+            }
         })?;
         Ok(Arc::new(Self { sender, receiver }))
     }
 
-    /// Waits for the next event, but not beyond the time `until`.
-    pub(super) fn next(&self, until: Option<Duration>) -> Event {
+    /// Waits for the next event. Returns [`WrapEvent::Wake`] if the monotonic clock reaches `until` first.
+    pub(super) fn next(&self, until: Option<Duration>) -> WrapEvent {
         let timeout = until.map_or(Duration::MAX, |until| until.saturating_sub(now()));
-        self.receiver.recv_timeout(timeout).unwrap_or(Event::Wake)
+        self.receiver.recv_timeout(timeout).unwrap_or(WrapEvent::Wake)
     }
 }
 
 impl Wake for Events {
     fn wake(self: Arc<Self>) {
-        let _ = self.sender.send(Event::Wake);
+        let _ = self.sender.send(WrapEvent::Wake);
     }
 }

@@ -1,8 +1,10 @@
-//! [`Family`]: the processes that have to end with a command.
+//! Finds and signals a command's *family*: the processes that have to exit together with the command.
 //!
-//! These are its process group and, on Linux, its other descendants in the same session, such as those of a nested
-//! wrapper or of `timeout`. This process adopts them when their parents end, so it finds them among its own children.
-//! A daemon, which starts a session of its own, is no part of the family.
+//! The family consists of the command's process group and, on Linux, all its other descendants in the same
+//! session. Programs such as `timeout` or a nested `spinney lock` create such additional groups. This process
+//! adopts those descendants when their parents exit, and can then find them among its own children.
+//!
+//! A daemon starts its own session, so it is not part of the family and keeps running.
 
 use std::collections::HashSet;
 use std::{fs, process};
@@ -14,12 +16,15 @@ use rustix::process::{
 
 use crate::base::os::calls::unix::group_and_session;
 
-/// Process groups of a command.
+/// The process groups that have to be stopped together with a command.
 pub(super) struct Family {
-    /// The command's own group. `None` once it is empty, because its number may then be used again.
+    /// The command's own process group. Set to `None` once the group is empty, because the system may then
+    /// reuse its ID.
     group: Option<Pid>,
-    /// Group of the wrapper, which has the caller's processes, too.
+    /// The wrapper's process group. It is never signalled, because it can also contain unrelated processes,
+    /// such as the script that called the wrapper.
     spared: i32,
+    /// The groups that have already been sent SIGTERM.
     terminated: HashSet<Pid>,
 }
 
@@ -28,59 +33,100 @@ impl Family {
         Self { group, spared, terminated: HashSet::new() }
     }
 
-    /// Sends `signal` to each group, but SIGTERM only once. Returns whether any is left.
+    /// Sends `signal`, if given, to each remaining process group of the command. No group receives SIGTERM
+    /// twice. Returns true if any group still exists.
     ///
-    /// Zombies count, so call [`reap`] first.
-    pub(super) fn end(&mut self, signal: Option<Signal>) -> bool {
-        self.group.take_if(|group| test_kill_process_group(*group) == Err(Errno::SRCH));
+    /// A zombie process keeps its group in existence, so call [`reap`] first.
+    pub(super) fn signal_remaining(&mut self, signal: Option<Signal>) -> bool {
+        if let Some(group) = self.group
+            && test_kill_process_group(group) == Err(Errno::SRCH)
+        {
+            self.group = None;
+        }
+
         let mut groups = groups_of_children();
-        // To `kill`, group 1 means all processes.
+        // Never signal process group 1, because `kill(-1, …)` signals all processes.
         groups.retain(|group| group.as_raw_pid() != self.spared && !group.is_init());
         groups.extend(self.group);
-        for (&group, signal) in groups.iter().zip(signal.into_iter().cycle()) {
-            if signal != Signal::TERM || self.terminated.insert(group) {
-                signal_and_continue(group, signal);
+
+        if let Some(signal) = signal {
+            for &group in &groups {
+                if signal != Signal::TERM || self.terminated.insert(group) {
+                    signal_and_continue(group, signal);
+                }
             }
         }
         !groups.is_empty()
     }
 }
 
-/// Sends `signal` to a group, and continues it: a stopped process would not run its handler.
+/// Sends `signal` to a process group, followed by SIGCONT, because a suspended process would not run its
+/// signal handler.
 pub(super) fn signal_and_continue(group: Pid, signal: Signal) {
-    let _ = (kill_process_group(group, signal), kill_process_group(group, Signal::CONT));
+    let _ = kill_process_group(group, signal);
+    let _ = kill_process_group(group, Signal::CONT);
 }
 
-/// Makes this process the parent of its orphaned descendants. Returns whether a [`Family`] can find them.
+/// On Linux, makes this process the new parent of any descendant whose parent exits. Returns true if such
+/// orphans can also be listed, which requires `/proc`.
 pub(super) fn adopt_orphans() -> bool {
     #[cfg(target_os = "linux")]
     let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
     has_proc()
 }
 
-/// Returns a child that has ended or stopped, without waiting.
+/// Returns the ID and status of one child process that has exited or was suspended, or `None` if there is
+/// none. Never blocks.
 pub(crate) fn reap() -> Option<(Pid, WaitStatus)> {
     wait(WaitOptions::NOHANG | WaitOptions::UNTRACED).ok()?
 }
 
-/// Returns whether Linux's `/proc` is mounted, and is not that of another PID namespace.
+/// Returns true if Linux's `/proc` is mounted and describes the PID namespace of this process.
 pub(super) fn has_proc() -> bool {
     let is_own = |link: std::path::PathBuf| link.as_os_str() == &*process::id().to_string();
     cfg!(target_os = "linux") && fs::read_link("/proc/self").is_ok_and(is_own)
 }
 
-/// Returns the groups of this process's children in its own session.
+/// Returns the process groups of all children that are in the same session as this process. Without a usable
+/// `/proc`, the result is empty.
 fn groups_of_children() -> HashSet<Pid> {
-    let own = (process::id().cast_signed(), group_and_session().1);
-    let group_of_child = |entry: fs::DirEntry| {
-        entry.file_name().to_str()?.parse::<u32>().ok()?;
-        // The line is `PID (NAME) STATE PARENT GROUP SESSION …`, and the name may have any bytes.
+    let mut groups = HashSet::new();
+    if !has_proc() {
+        return groups;
+    }
+    let Ok(entries) = fs::read_dir("/proc") else { return groups };
+
+    let own_id = process::id().cast_signed();
+    let (_, own_session) = group_and_session();
+    for entry in entries.flatten() {
+        if let Some(stat) = ProcessStat::read(&entry)
+            && stat.parent == own_id
+            && stat.session == own_session
+            && let Some(group) = Pid::from_raw(stat.group)
+        {
+            groups.insert(group);
+        }
+    }
+    groups
+}
+
+/// The IDs of a process's parent, group and session, from `/proc/PID/stat`.
+struct ProcessStat {
+    parent: i32,
+    group: i32,
+    session: i32,
+}
+
+impl ProcessStat {
+    /// Reads the IDs for an entry of `/proc`. Returns `None` if the entry is not a process, or is unreadable.
+    fn read(entry: &fs::DirEntry) -> Option<Self> {
+        let _process_id: u32 = entry.file_name().to_str()?.parse().ok()?;
+
+        // The line is `PID (NAME) STATE PARENT GROUP SESSION …`. The name may contain any bytes, so start
+        // parsing after the last closing parenthesis.
         let line = fs::read(entry.path().join("stat")).ok()?;
         let fields = str::from_utf8(line.rsplit(|byte| *byte == b')').next()?).ok()?;
         let mut numbers = fields.split_whitespace().skip(1).map_while(|field| field.parse().ok());
-        let (parent, group, session) = (numbers.next()?, numbers.next()?, numbers.next()?);
-        ((parent, session) == own).then(|| Pid::from_raw(group))?
-    };
-    let entries = has_proc().then(|| fs::read_dir("/proc").ok()).flatten();
-    entries.into_iter().flatten().flatten().filter_map(group_of_child).collect()
+        Some(Self { parent: numbers.next()?, group: numbers.next()?, session: numbers.next()? })
+    }
 }

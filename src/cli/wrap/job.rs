@@ -1,4 +1,4 @@
-//! [`Job`]: the wrapper's end of a supervisor.
+//! [`Job`]: the handle with which a wrapper starts a supervisor process and talks to it.
 
 use std::ffi::OsString;
 use std::io::{self, Read as _, Write as _};
@@ -20,47 +20,64 @@ use crate::base::os::calls::unix::group_and_session;
 use crate::cli::failure::Failure;
 use crate::cli::output;
 
-/// Command under a supervisor. Dropping it stops the command, and waits for its end.
+/// A command that runs under a supervisor process. Dropping the job stops the command, and blocks until it
+/// has exited.
 pub(crate) struct Job {
     supervisor: Pid,
     socket: UnixStream,
 }
 
 impl Job {
-    /// Returns the command line of a supervisor. The job inherits its environment and its standard streams.
+    /// Returns a `Command` for this executable, to be passed to [`Job::start`]. The caller may set its
+    /// environment and standard streams, which the supervised program inherits.
     pub(crate) fn command() -> io::Result<Command> {
-        // This link still leads to the running version after an upgrade has replaced the file.
+        // Prefer `/proc/self/exe`, which refers to the running version even after an upgrade has replaced the
+        // file.
         Ok(Command::new(if family::has_proc() { "/proc/self/exe".into() } else { env::current_exe()? }))
     }
 
-    /// Starts the program in `words` with `command`, which is from [`Job::command`].
+    /// Spawns a supervisor that runs `words`, a program and its arguments, within the time limits of `plan`.
+    /// `command` must come from [`Job::command`].
     pub(crate) fn start(mut command: Command, words: &[OsString], plan: Plan) -> io::Result<Self> {
         let (mut socket, other_end) = UnixStream::pair()?;
-        // Only this thread starts processes, so no other one inherits the socket.
+        // Clear close-on-exec, so that the supervisor inherits its end of the socket. No other child can
+        // inherit it by accident, because only this thread spawns processes.
         fcntl_setfd(&other_end, FdFlags::empty())?;
-        socket.write_all(output::json(&(plan, group_and_session().0)).as_bytes())?;
+        let (own_group, _) = group_and_session();
+        socket.write_all(output::json(&(plan, own_group)).as_bytes())?;
         socket.set_nonblocking(true)?;
+
         command.arg0("spinney").args([supervisor::FLAG, &other_end.as_raw_fd().to_string()]).args(words);
-        Ok(Self { supervisor: Pid::from_child(&command.process_group(0).spawn()?), socket })
+        let supervisor = command.process_group(0).spawn()?;
+        Ok(Self { supervisor: Pid::from_child(&supervisor), socket })
     }
 
-    /// Sends an order. Call [`Job::ending`] between a wait and this, since the supervisor's id is free after its end.
+    /// Sends an order to the supervisor.
+    ///
+    /// After waiting for events, first check with [`Job::ending`] that the job is still running. The wait may
+    /// have reaped the supervisor, and this method would then signal a process ID that may have been reused.
     pub(crate) fn send(&self, order: Order) {
-        // A frozen supervisor would miss its deadline.
+        // Resume the supervisor in case it was suspended, because it could not enforce the deadline
+        // otherwise.
         let _ = kill_process(self.supervisor, Signal::CONT);
-        // If this fails, the supervisor has ended.
+        // A write error is ignored, because it means that the supervisor has already exited.
         let _ = (&self.socket).write_all(output::json(&order).as_bytes());
     }
 
-    /// Returns how the command has ended, once all its processes are gone. Do not call this again afterwards.
+    /// Returns how the command ended, or `None` while any of its processes is still running. Does not wait
+    /// for the command. Fails if the supervisor was killed. Do not call this again after a result or an
+    /// error.
     pub(crate) fn ending(&self) -> Result<Option<Ending>, Failure> {
         match Ending::deserialize(&mut serde_json::Deserializer::from_reader(&self.socket)) {
             Ok(ending) => return Ok(Some(ending)),
             Err(error) if error.io_error_kind() == Some(io::ErrorKind::WouldBlock) => return Ok(None),
             Err(_) => {}
         }
-        let mut family = Family::new(None, group_and_session().0);
-        while family.end(Some(Signal::KILL)) {
+
+        // The supervisor died without sending a result, so this process has to kill the command.
+        let (own_group, _) = group_and_session();
+        let mut family = Family::new(None, own_group);
+        while family.signal_remaining(Some(Signal::KILL)) {
             thread::sleep(Duration::from_millis(10));
             while family::reap().is_some() {}
         }
@@ -70,7 +87,10 @@ impl Job {
 
 impl Drop for Job {
     fn drop(&mut self) {
-        let _ = (self.socket.shutdown(Shutdown::Write), self.socket.set_nonblocking(false));
+        // Closing our direction of the socket makes the supervisor stop the command. The supervisor exits
+        // when the command is gone, which ends the read.
+        let _ = self.socket.shutdown(Shutdown::Write);
+        let _ = self.socket.set_nonblocking(false);
         let _ = self.socket.read_to_end(&mut Vec::new());
     }
 }

@@ -1,4 +1,6 @@
-//! The pure parts of the wrappers: the supervisor's machine and the debounce against models, and the variables.
+//! Tests of the parts of the wrappers that need no real processes. The supervisor's state machine and the
+//! debounce timer are compared with simple models on random input. The conversion of keys to environment
+//! variables is tested with examples.
 
 use std::time::Duration;
 
@@ -6,11 +8,11 @@ use rustix::process::Signal;
 use signal_hook::consts::{SIGKILL, SIGTERM};
 
 use super::debounce::Debounce;
-use super::supervisor::machine::{DETACH_TIME, Ending, Machine, Order, Plan, Step};
+use super::supervisor::machine::{DETACH_TIME, Ending, Order, Plan, SupervisorMachine, SupervisorStep};
 use super::variables;
 use crate::store::Store;
 
-/// Unit of time in the models.
+/// The smallest step of simulated time.
 const TICK: Duration = Duration::from_millis(100);
 
 const NEVER: Duration = Duration::from_secs(1 << 40);
@@ -30,27 +32,29 @@ impl Random {
     }
 }
 
-/// Simulated process. The first of a list is the command.
+/// A simulated process. In a list of processes, the first is the command's main process.
 struct Process {
     ends_at: Duration,
     ending: Ending,
-    /// Time that it needs after SIGTERM.
+    /// How long the process takes to exit after SIGTERM.
     cleanup: Duration,
 }
 
 impl Process {
+    /// Makes the process die of `signal` at `ends_at`, unless it exits earlier anyway.
     fn signal(&mut self, ends_at: Duration, signal: i32) {
         if ends_at < self.ends_at {
-            (self.ends_at, self.ending) = (ends_at, Ending::Signal(signal));
+            self.ends_at = ends_at;
+            self.ending = Ending::Signal(signal);
         }
     }
 }
 
-/// Plays one life of a supervisor, which sleeps exactly as long as its machine allows. Returns the ending and the
-/// last signal.
+/// Simulates one random run of a supervisor, and checks the timing of each step. The supervisor always sleeps
+/// as long as its state machine allows. Returns how the command ended, and the last signal sent to it.
 fn supervise(seed: u64) -> (Ending, Option<i32>) {
     let mut random = Random(seed);
-    let deadline = (random.below(4) > 0).then(|| random.time(40));
+    let deadline = if random.below(4) > 0 { Some(random.time(40)) } else { None };
     let plan = Plan { grace: random.time(15), deadline, margin: random.time(8) };
     let mut processes: Vec<_> = (0..=random.below(3))
         .map(|code| Process {
@@ -59,8 +63,10 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
             cleanup: random.time(20),
         })
         .collect();
-    // The wrapper falls silent after its last order, as a frozen one does.
-    let (mut orders, mut at) = (Vec::new(), Duration::ZERO);
+
+    // Generate the wrapper's orders. After the last one, the wrapper stays silent, as if it were frozen.
+    let mut orders = Vec::new();
+    let mut at = Duration::ZERO;
     for _ in 0..random.below(10) {
         at += random.time(10) + TICK;
         let order = match random.below(12) {
@@ -72,10 +78,15 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
         orders.insert(0, (at, order));
     }
 
-    let (mut machine, mut now, mut deadline) = (Machine::new(plan), Duration::ZERO, deadline);
-    let (mut has_started, mut signal) = (false, None);
-    let (mut stopped_at, mut expected) = (NEVER, None);
+    let mut machine = SupervisorMachine::new(plan);
+    let mut now = Duration::ZERO;
+    let mut deadline = deadline;
+    let mut has_started = false;
+    let mut signal = None;
+    let mut stopped_at = NEVER;
+    let mut expected = None;
     for _ in 0..200 {
+        // Report the events that are due to the state machine, and work out independently what it should do.
         if let Some((_, order)) = orders.pop_if(|(at, _)| *at <= now) {
             machine.order(now, order);
             match order {
@@ -85,18 +96,19 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
             }
         }
         if has_started && processes[0].ends_at <= now {
-            machine.exited(now, processes[0].ending);
-            (expected, stopped_at) =
-                (expected.or(Some(processes[0].ending)), stopped_at.min(now + DETACH_TIME));
+            machine.record_ending(now, processes[0].ending);
+            expected.get_or_insert(processes[0].ending);
+            stopped_at = stopped_at.min(now + DETACH_TIME);
         }
         if deadline.is_some_and(|deadline| deadline <= now + plan.margin) {
-            (expected, stopped_at) = (expected.or(Some(Ending::Expired)), stopped_at.min(now));
+            expected.get_or_insert(Ending::Expired);
+            stopped_at = stopped_at.min(now);
         }
         let kill_at = deadline.unwrap_or(NEVER).min(stopped_at + plan.grace);
         let is_alive = has_started && processes.iter().any(|process| process.ends_at > now);
 
         let until = match machine.next(now) {
-            Step::Start => {
+            SupervisorStep::Start => {
                 assert!(
                     !has_started && expected.is_none(),
                     "seed {seed}: a start without a lock, or a second one"
@@ -104,34 +116,38 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
                 has_started = true;
                 continue;
             }
-            Step::Finish(ending) => {
+            SupervisorStep::Finish(ending) => {
                 assert!(!is_alive, "seed {seed}: a process is left");
                 assert_eq!(Some(ending), expected, "seed {seed}");
                 return (ending, signal);
             }
-            Step::End(..) if !is_alive => {
-                machine.emptied();
+            SupervisorStep::End { .. } if !is_alive => {
+                machine.mark_all_gone();
                 continue;
             }
-            Step::End(None, until) => {
+            SupervisorStep::End { signal: None, until } => {
                 let stop_at = deadline.map_or(NEVER, |deadline| deadline - plan.margin).min(stopped_at);
                 assert!(now < until && until <= stop_at, "seed {seed}: SIGTERM is late");
                 Some(until)
             }
-            Step::End(Some(Signal::KILL), _) => {
+            SupervisorStep::End { signal: Some(Signal::KILL), .. } => {
                 assert!(kill_at <= now, "seed {seed}: SIGKILL is early");
-                processes.iter_mut().for_each(|process| process.signal(now, SIGKILL));
+                for process in &mut processes {
+                    process.signal(now, SIGKILL);
+                }
                 signal = Some(SIGKILL);
                 continue;
             }
-            Step::End(Some(_), until) => {
+            SupervisorStep::End { signal: Some(_), until } => {
                 assert!(stopped_at <= now, "seed {seed}: SIGTERM without a reason");
                 assert!(now < until && until <= kill_at, "seed {seed}: SIGKILL is late");
-                processes.iter_mut().for_each(|process| process.signal(now + process.cleanup, SIGTERM));
+                for process in &mut processes {
+                    process.signal(now + process.cleanup, SIGTERM);
+                }
                 signal = Some(SIGTERM);
                 Some(until)
             }
-            Step::Wait(until) => {
+            SupervisorStep::Wait(until) => {
                 assert!(stopped_at == NEVER, "seed {seed}: the command has to end");
                 assert_eq!(
                     until,
@@ -141,6 +157,8 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
                 until
             }
         };
+
+        // Advance the clock to the next exit of a process, timeout or order.
         let ends = processes.iter().map(|process| process.ends_at);
         let ends =
             ends.filter(|at| *at > now || (*at == now && expected.is_none() && *at == processes[0].ends_at));
@@ -164,8 +182,11 @@ fn a_supervisor_signals_neither_early_nor_late_and_finishes_last() {
 fn each_change_gets_one_reaction_after_a_quiet_period_or_the_maximum_wait() {
     for seed in 0..2_000 {
         let mut random = Random(seed);
-        let (quiet, max, rarity) = (random.time(8), random.time(20), random.below(12) + 1);
-        let (mut debounce, mut waiting) = (Debounce::new(quiet, max), Vec::new());
+        let quiet = random.time(8);
+        let max = random.time(20);
+        let rarity = random.below(12) + 1;
+        let mut debounce = Debounce::new(quiet, max);
+        let mut waiting = Vec::new();
         for now in (0..100).map(|ticks| TICK * ticks) {
             if random.below(rarity) == 0 {
                 debounce.change(now);
@@ -174,13 +195,16 @@ fn each_change_gets_one_reaction_after_a_quiet_period_or_the_maximum_wait() {
             let is_due = waiting.iter().any(|at| now - *at >= max)
                 || waiting.last().is_some_and(|at| now - *at >= quiet);
             assert_eq!(debounce.take(now), is_due, "seed {seed} at {now:?}");
-            waiting.retain(|_| !is_due);
+            if is_due {
+                waiting.clear();
+            }
             assert_eq!(debounce.deadline().is_some(), !waiting.is_empty(), "seed {seed} at {now:?}");
         }
     }
 }
 
-/// Returns the variables for these files below `/a/app`, as one line. Only `PYTHONPATH` is allowed.
+/// Stores `files` below `/a/app`, and returns the resulting environment variables as `NAME=value;…`. Of the
+/// dangerous variables, only `PYTHONPATH` is allowed.
 fn variables_of(prefix: &str, files: &[(&str, &str)]) -> Result<String, String> {
     let store = Store::in_memory();
     for (name, value) in files {

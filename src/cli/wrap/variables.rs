@@ -1,4 +1,7 @@
-//! The keys below a directory as environment variables, with the names that `SettingsBuilder::environment` reads.
+//! Converts the keys below a directory to environment variables, for `spinney run`.
+//!
+//! With the prefix `APP`, the key `db/url` becomes `APP__DB__URL`. `SettingsBuilder::environment` uses the
+//! same naming scheme when it reads variables.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -12,38 +15,39 @@ use crate::settings::{is_variable_for, variable_key};
 /// Maximum size of `NAME=VALUE` on Linux.
 const VARIABLE_BYTES_MAX: usize = (128 << 10) - 1;
 
-/// Maximum size of all variables. Linux usually starts no program with more than 2 MiB.
+/// Maximum total size of the variables. Linux usually refuses to start a program whose arguments and
+/// environment exceed 2 MiB.
 const TOTAL_BYTES_MAX: usize = 1 << 20;
 
-/// Variables that make a loader, a shell, an interpreter or a client run other code or talk to another host. A `*` at
-/// either end stands for any text.
+/// Names of environment variables that can make a loader, shell, interpreter or client run other code or
+/// contact another host. A key may set one only if the user allows it. A `*` at either end of a name matches
+/// any text.
 const DANGEROUS: &str = "*PATH LD_* DYLD_* GLIBC_* MALLOC_* HOME TMPDIR XDG_* HOSTALIASES RES_OPTIONS LOCALDOMAIN \
     SHELL SHELLOPTS BASH* ENV IFS PS4 PROMPT_COMMAND ZDOTDIR EDITOR VISUAL *PAGER BROWSER LESS* *ASKPASS GIT_* SSH_* \
     PYTHON* PERL* RUBY* GEM_* BUNDLE_* NODE_OPTIONS NODE_EXTRA_* NODE_TLS_* NPM_CONFIG_* *JAVA_OPTIONS JAVA_* LUA_* \
     PHPRC PHP_INI_* DOTNET_* CORECLR_* OPENSSL_* SSL_CERT_* *CA_BUNDLE *_PROXY ETCD* SPINNEY_*";
 
-/// Values by the names of their variables.
+/// Environment variables, as a map from name to value.
 pub(crate) type Variables = BTreeMap<String, OsString>;
 
-/// Returns the variables for the files below `directory`, except hidden ones. Without a `prefix`, the dangerous ones must
-/// be in `allowed`. An error names the key, and never has its value.
+/// Returns one environment variable for each file below `directory`, except for hidden files.
+///
+/// If `prefix` is empty, a key could set a dangerous variable such as `PATH`. That is an error unless
+/// `allowed` lists the variable. Error messages name the key, but never contain its value, which may be a
+/// secret.
 pub(crate) fn read(directory: &Node, prefix: &str, allowed: &[String]) -> Result<Variables, String> {
-    let (mut files, mut total) = (BTreeMap::new(), 0);
+    let mut files = BTreeMap::new();
+    let mut total = 0;
     for file in directory.descendants().filter(|node| !node.is_dir()) {
         let path: Vec<_> = file.key().parts().skip(directory.key().parts().count()).collect();
         let name = path.join("__").to_ascii_uppercase().replace('-', "_");
         let name = if prefix.is_empty() { name } else { format!("{prefix}__{name}") };
-        let is_read_back = |key: Key| {
-            key.parts().count() == path.len()
-                && key.parts().zip(&path).all(|(part, name)| is_variable_for(part, name))
-        };
         let bytes = name.len() + 1 + file.value().len();
         total += bytes;
+
         let problem = if let Some(other) = files.insert(name.clone(), file) {
             format!("so does {}; rename one of them", terminal::name(other.key()))
-        } else if !name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'=')
-            || !(prefix.is_empty() || variable_key(&Key::root(), prefix, &name).is_some_and(is_read_back))
-        {
+        } else if !is_readable_name(&name, prefix, &path) {
             "programs cannot read that name as this key; rename the key".to_owned()
         } else if prefix.is_empty() && is_dangerous(&name) && !allowed.contains(&name) {
             format!("that variable controls programs; use a prefix, or --allow {name}")
@@ -57,6 +61,20 @@ pub(crate) fn read(directory: &Node, prefix: &str, allowed: &[String]) -> Result
         return Err(format!("{} gives {}, but {problem}", terminal::name(file.key()), terminal::name(&name)));
     }
     Ok(files.into_iter().map(|(name, file)| (name, OsStr::from_bytes(file.value()).to_owned())).collect())
+}
+
+/// Returns true if `name` is a valid name for an environment variable. With a `prefix`, the name must also
+/// convert back to the key at `path`. For example, the key `a__b` fails, because it would be read as `a/b`.
+fn is_readable_name(name: &str, prefix: &str, path: &[&str]) -> bool {
+    if !name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'=') {
+        return false;
+    }
+    if prefix.is_empty() {
+        return true;
+    }
+
+    let Some(key) = variable_key(&Key::root(), prefix, name) else { return false };
+    key.parts().count() == path.len() && key.parts().zip(path).all(|(part, name)| is_variable_for(part, name))
 }
 
 fn is_dangerous(name: &str) -> bool {

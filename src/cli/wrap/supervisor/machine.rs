@@ -1,75 +1,91 @@
-//! [`Machine`]: the decisions of a supervisor, without processes or a clock.
+//! Decides when a supervisor starts, terminates and kills its command.
 //!
-//! Invariants:
-//! - The command starts only while more than `margin` is left before the deadline.
-//! - Its processes get SIGTERM `margin` before the deadline, after a stop, and [`DETACH_TIME`] after the command's own end.
-//! - They get SIGKILL at the deadline, or `grace` after SIGTERM if that is earlier.
-//! - The supervisor finishes only when all of them are gone.
+//! [`SupervisorMachine`] touches no process and reads no clock, so that tests can simulate it. With the limits in a
+//! [`Plan`], it guarantees the following:
+//!
+//! - The command starts only if more than `margin` is left before the deadline.
+//! - The command's processes receive SIGTERM at the earliest of three moments: `margin` before the deadline,
+//!   when the wrapper orders a stop, or [`DETACH_TIME`] after the main process has exited.
+//! - They receive SIGKILL at the deadline, or `grace` after SIGTERM if that is earlier.
+//! - The supervisor finishes only when all of these processes are gone.
 
 use std::time::Duration;
 
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-/// Time for a daemon that the command has just forked to start its own session.
+/// After a command exits, the processes that it leaves behind are terminated with this delay. The delay lets
+/// a daemon that was just forked start its own session, which exempts it from being terminated.
 pub(crate) const DETACH_TIME: Duration = Duration::from_millis(200);
 
-/// Limits of a command. Deadlines are times of the monotonic clock, so a late message extends none.
+/// The time limits that a supervisor enforces on its command.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Plan {
+    /// The longest time between SIGTERM and SIGKILL.
     pub(crate) grace: Duration,
+    /// When the command is killed at the latest, for example because its lock may expire then. This is an
+    /// absolute time on the monotonic clock, so that a message that arrives late cannot extend it.
     pub(crate) deadline: Option<Duration>,
+    /// How long before the deadline the command receives SIGTERM.
     pub(crate) margin: Duration,
 }
 
-/// Message of the wrapper.
+/// A message from the wrapper process to the supervisor of its command.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum Order {
-    /// Replaces the deadline.
+    /// Moves the command's deadline to this time on the monotonic clock.
     Deadline(Duration),
-    /// Ends the command, with the grace of the plan.
+    /// Stops the command with SIGTERM, followed by SIGKILL if it outlasts [`Plan::grace`].
     Stop,
-    /// Forwards a signal.
+    /// Forwards the signal with this number to the command.
     Signal(i32),
 }
 
-/// End of a command.
+/// How a supervised command ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Ending {
+    /// The command exited with this exit code.
     Code(u8),
+    /// The command was killed by the signal with this number.
     Signal(i32),
-    /// The deadline has stopped the command, or has prevented its start.
+    /// The supervisor stopped the command, or never started it, because its deadline was too close.
     Expired,
 }
 
-/// Next thing for the supervisor to do.
+/// What the supervisor has to do next. All times are absolute times on the monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum SupervisorStep {
+    /// Start the command.
     Start,
-    /// Waits for an event, but not beyond this time.
+    /// Let the command run, and wait for an event. If a time is given, wake up then at the latest.
     Wait(Option<Duration>),
-    /// Sends this signal, if any, to the processes that are left, and waits, but not beyond this time.
-    End(Option<Signal>, Duration),
+    /// The command is shutting down. Send `signal`, if there is one, to its remaining processes. Then wait
+    /// for an event, but wake up at `until` at the latest.
+    End { signal: Option<Signal>, until: Duration },
+    /// No process of the command is left. Report this result to the wrapper, and exit.
     Finish(Ending),
 }
 
-/// State of a supervisor.
+/// The state machine of a supervisor. The caller reports what has happened, and asks [`SupervisorMachine::next`] what
+/// to do.
 #[derive(Debug, Default)]
-pub(crate) struct Machine {
+pub(crate) struct SupervisorMachine {
     plan: Plan,
     has_started: bool,
-    /// Time of SIGTERM. `None` until the command has to end.
+    /// When SIGTERM is due. `None` while there is no reason to stop the command.
     terminate_at: Option<Duration>,
-    /// The first of the command's own end and its expiry.
+    /// The result to report: the command's exit status or [`Ending::Expired`], whichever occurred first.
     ending: Option<Ending>,
-    is_empty: bool,
+    /// True once all processes of the command have exited.
+    all_gone: bool,
 }
 
-impl Machine {
+impl SupervisorMachine {
     pub(crate) fn new(plan: Plan) -> Self {
         Self { plan, ..Self::default() }
     }
 
+    /// Applies an order from the wrapper. Forwarding signals is left to the caller.
     pub(crate) fn order(&mut self, now: Duration, order: Order) {
         match order {
             Order::Deadline(deadline) => self.plan.deadline = Some(deadline),
@@ -78,35 +94,51 @@ impl Machine {
         }
     }
 
-    /// Records that the command's first process has ended, or could not be started.
-    pub(crate) fn exited(&mut self, now: Duration, ending: Ending) {
+    /// Records that the command's main process has exited, could not be started, or has run out of time, and
+    /// schedules SIGTERM for the remaining processes. If this is called again, the first `ending` is kept.
+    pub(crate) fn record_ending(&mut self, now: Duration, ending: Ending) {
         self.ending.get_or_insert(ending);
-        self.stop(if ending == Ending::Expired { now } else { now + DETACH_TIME });
+        let terminate_at = if ending == Ending::Expired { now } else { now + DETACH_TIME };
+        self.stop(terminate_at);
     }
 
-    /// Records that no process is left.
-    pub(crate) fn emptied(&mut self) {
-        self.is_empty = true;
+    /// Records that all processes of the command have exited.
+    pub(crate) fn mark_all_gone(&mut self) {
+        self.all_gone = true;
     }
 
-    pub(crate) fn next(&mut self, now: Duration) -> Step {
-        let stop_at = self.plan.deadline.map(|deadline| deadline.saturating_sub(self.plan.margin));
-        if stop_at.is_some_and(|stop_at| stop_at <= now) {
-            self.exited(now, Ending::Expired);
+    /// Returns what the supervisor has to do at the time `now`.
+    pub(crate) fn next(&mut self, now: Duration) -> SupervisorStep {
+        // The command expires ahead of its deadline, so that it has time to shut down cleanly.
+        let expires_at = self.plan.deadline.map(|deadline| deadline.saturating_sub(self.plan.margin));
+        if expires_at.is_some_and(|expires_at| expires_at <= now) {
+            self.record_ending(now, Ending::Expired);
         }
-        let kill_at = |at: Duration| {
-            at.saturating_add(self.plan.grace).min(self.plan.deadline.unwrap_or(Duration::MAX))
-        };
-        match (self.ending, self.terminate_at) {
-            (Some(ending), _) if self.is_empty || !self.has_started => Step::Finish(ending),
-            _ if !std::mem::replace(&mut self.has_started, true) => Step::Start,
-            (_, Some(at)) if kill_at(at) <= now => Step::End(Some(Signal::KILL), Duration::MAX),
-            (_, Some(at)) if at <= now => Step::End(Some(Signal::TERM), kill_at(at)),
-            (_, Some(at)) => Step::End(None, at.min(stop_at.unwrap_or(at))),
-            (_, None) => Step::Wait(stop_at),
+
+        if let Some(ending) = self.ending
+            && (self.all_gone || !self.has_started)
+        {
+            return SupervisorStep::Finish(ending);
+        }
+        if !self.has_started {
+            self.has_started = true;
+            return SupervisorStep::Start;
+        }
+        let Some(terminate_at) = self.terminate_at else { return SupervisorStep::Wait(expires_at) };
+
+        let deadline = self.plan.deadline.unwrap_or(Duration::MAX);
+        let kill_at = terminate_at.saturating_add(self.plan.grace).min(deadline);
+        if kill_at <= now {
+            SupervisorStep::End { signal: Some(Signal::KILL), until: Duration::MAX }
+        } else if terminate_at <= now {
+            SupervisorStep::End { signal: Some(Signal::TERM), until: kill_at }
+        } else {
+            // The main process has just exited, and the daemons that it forked still get time to detach.
+            SupervisorStep::End { signal: None, until: terminate_at.min(expires_at.unwrap_or(Duration::MAX)) }
         }
     }
 
+    /// Schedules SIGTERM for the time `at`, unless it is already scheduled for an earlier time.
     fn stop(&mut self, at: Duration) {
         self.terminate_at = Some(self.terminate_at.map_or(at, |earlier| earlier.min(at)));
     }
