@@ -1,4 +1,5 @@
-//! Connection settings of a command, from the global flags.
+//! Turns the global flags into what a command needs to reach the cluster: an HTTP client or a mirror,
+//! credentials, and deadlines.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -17,17 +18,18 @@ use crate::store::{Connector, Store};
 use crate::tls::mirror::ClientTls;
 
 /// Default of `--endpoints`.
-const ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
+const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 
-/// Minimum timeout for a transaction of an import.
+/// Each transaction of an import gets at least this much time, even if `--total-timeout` is shorter.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The global flags, and what follows from them.
+/// The global flags of a command, with methods that connect to the cluster as those flags specify.
 pub(crate) struct CommandContext {
     pub(super) global: Global,
     /// Whether stdout is reserved for the result, so that the password prompt goes to the terminal.
     prompts_on_terminal: bool,
-    /// User of mirrors. It is kept, so that the password is asked for once.
+    /// The credentials for mirrors and child processes, or `None` for anonymous access. They are cached, so
+    /// that the user is asked for the password only once.
     user: OnceLock<Option<Credentials>>,
     pub(crate) format: Format,
 }
@@ -38,43 +40,52 @@ impl CommandContext {
         Self { global, prompts_on_terminal: false, user: OnceLock::new(), format }
     }
 
-    /// Keeps the password prompt out of stdout. etcdctl's commands write it there.
+    /// Makes the password prompt go to the terminal, so that it cannot mix with the command's output. By
+    /// default, the prompt can go to stdout, as in etcdctl.
     pub(crate) fn prompting_on_terminal(self) -> Self {
         Self { prompts_on_terminal: true, ..self }
     }
 
-    /// Returns the cluster, with the endpoints in its list of members unless `--no-sync` is set.
+    /// Returns a client of the cluster. Unless `--no-sync` is set, it first fetches the list of members, and
+    /// uses their URLs as its endpoints.
     pub(crate) fn cluster(&self) -> Result<Cluster, Failure> {
-        let cluster = self.given_cluster()?;
+        let cluster = self.build_cluster()?;
         if !self.global.no_sync {
             self.synchronize(&cluster)?;
         }
-        Ok(self.shown(cluster))
+        Ok(self.with_debug_output(cluster))
     }
 
-    /// Returns the cluster with the given endpoints only.
+    /// Returns a client that uses only the endpoints in the flags, without fetching the list of members.
     pub(crate) fn cluster_as_given(&self) -> Result<Cluster, Failure> {
-        Ok(self.shown(self.given_cluster()?))
+        Ok(self.with_debug_output(self.build_cluster()?))
     }
 
-    /// As [`CommandContext::cluster`]. With `--debug`, the endpoints are printed twice, as by etcdctl's
-    /// commands for users and roles.
+    /// Like [`CommandContext::cluster`], but with `--debug` it prints the endpoints twice, because etcdctl's
+    /// commands for users and roles do so.
     pub(crate) fn cluster_for_auth(&self) -> Result<Cluster, Failure> {
-        Ok(self.shown(self.cluster()?))
+        Ok(self.with_debug_output(self.cluster()?))
     }
 
-    /// Opens a mirror of `prefixes`. Without a leader, it may have old content.
+    /// Opens a mirror, a local copy that follows the cluster, of the keys below `prefixes`. If the cluster
+    /// has no leader, the content may be stale.
     pub(crate) fn mirror(&self, prefixes: &[&str]) -> Result<Store, Failure> {
-        Ok(prefixes.iter().fold(self.connector()?, Connector::mirror).connect()?)
+        let mut connector = self.connector()?;
+        for prefix in prefixes {
+            connector = connector.mirror(prefix);
+        }
+        Ok(connector.connect()?)
     }
 
-    /// Returns the options of a mirror with the endpoints, the user and the certificates in the flags.
+    /// Returns a builder for a mirror, configured with the endpoints, credentials and certificates from the
+    /// flags.
     pub(crate) fn connector(&self) -> Result<Connector, Failure> {
         let Global { ca_file, cert_file, key_file, total_timeout, .. } = &self.global;
         let urls = self.urls()?;
         let mut connector = Store::connector(&urls).request_timeout(*total_timeout);
         if urls.iter().any(|url| url.starts_with("https:")) {
-            // Reports missing and mismatched files as other commands do.
+            // Build a transport only for its checks, so that missing or mismatched certificate files give the
+            // same errors as in other commands.
             self.transport()?;
             let own = non_empty(cert_file).zip(non_empty(key_file));
             connector = connector.tls(ClientTls::of_program(non_empty(ca_file), own)?);
@@ -85,20 +96,24 @@ impl CommandContext {
         })
     }
 
-    /// Puts the endpoints and the certificate files into the environment of `command`, for a `spinney` in it. Removes the
-    /// password from all variables, and sets it only `with_password`.
+    /// Puts the endpoints and certificate paths into the environment of `command`, so that the child can call
+    /// `spinney` and reach the same cluster. Inherited `ETCDCTL_*` variables that can contain a password are
+    /// removed. The child receives the credentials only if `with_password` is true.
     pub(crate) fn share_connection(&self, command: &mut Command, with_password: bool) -> Result<(), Failure> {
         command.env_remove("ETCDCTL_USERNAME").env_remove("ETCDCTL_ENDPOINT").env_remove("ETCDCTL_PEERS");
         if self.named_endpoints().is_some() {
             command.env("ETCDCTL_ENDPOINTS", self.urls()?.join(","));
         }
+
         let Global { ca_file, cert_file, key_file, .. } = &self.global;
         for (name, file) in [("CA", ca_file), ("CERT", cert_file), ("KEY", key_file)] {
             if let Some(file) = non_empty(file) {
                 command.env(format!("ETCDCTL_{name}_FILE"), std::path::absolute(file)?);
             }
         }
-        if let Some(Credentials { user, password }) = self.user()?.filter(|_| with_password) {
+
+        let credentials = self.user()?;
+        if with_password && let Some(Credentials { user, password }) = credentials {
             command.env("ETCDCTL_USERNAME", format!("{user}:{}", password.0));
         }
         Ok(())
@@ -107,7 +122,8 @@ impl CommandContext {
     /// Returns the flags that a suggested command needs to reach the same cluster as the same user, quoted for a shell.
     /// They never contain a password.
     pub(crate) fn connection_flags(&self) -> Vec<String> {
-        // A value that comes from a variable needs no flag, because the next command reads that variable, too.
+        // A value that comes from an environment variable needs no flag, because the suggested command will
+        // read the same variable.
         let is_in = |variable: &str, value: &OsStr| env::var_os(variable).is_some_and(|set| set == value);
         let mut flags = Vec::new();
         let mut user = None;
@@ -146,10 +162,12 @@ impl CommandContext {
         flags
     }
 
+    /// Returns the URLs of the endpoints, without any credentials in them.
     fn urls(&self) -> Result<Vec<String>, Failure> {
         Ok(self.endpoints()?.iter().map(Endpoint::without_user).collect())
     }
 
+    /// Returns the credentials, if the user gave any. The first call may prompt for the password.
     fn user(&self) -> Result<Option<&Credentials>, Failure> {
         if self.user.get().is_none() {
             let _ = self.user.set(self.credentials(&self.endpoints()?, true)?);
@@ -173,7 +191,8 @@ impl CommandContext {
         Deadline::after(self.global.total_timeout.max(IMPORT_TIMEOUT))
     }
 
-    /// Returns a transport without credentials.
+    /// Creates the low-level HTTP client, with the certificates and timeouts from the flags, but without a
+    /// user or password.
     pub(crate) fn transport(&self) -> Result<Transport, Failure> {
         let Global { ca_file, cert_file, key_file, timeout, total_timeout, .. } = &self.global;
         let files =
@@ -182,21 +201,21 @@ impl CommandContext {
     }
 
     /// Prints the endpoints of `cluster` if `--debug` is set.
-    fn shown(&self, cluster: Cluster) -> Cluster {
+    fn with_debug_output(&self, cluster: Cluster) -> Cluster {
         if self.global.debug {
             eprintln!("Cluster-Endpoints: {}", cluster.endpoints(", "));
         }
         cluster
     }
 
-    fn given_cluster(&self) -> Result<Cluster, Failure> {
+    fn build_cluster(&self) -> Result<Cluster, Failure> {
         let endpoints = self.endpoints()?;
         let mut transport = self.transport()?;
         if let Some(credentials) = self.credentials(&endpoints, self.prompts_on_terminal)? {
-            transport.authorize(credentials);
+            transport.set_credentials(credentials);
         }
         if self.global.debug {
-            transport.debug();
+            transport.enable_debug();
         }
         Ok(Cluster::new(transport, endpoints, self.message()))
     }
@@ -207,7 +226,7 @@ impl CommandContext {
         non_empty(&self.global.ca_file)
     }
 
-    /// Returns the value of `--endpoints` or of its old names, unless all are empty.
+    /// Returns the first non-empty value of `--endpoints` and its older aliases, `--endpoint` and `--peers`.
     pub(crate) fn named_endpoints(&self) -> Option<&str> {
         let Global { endpoints, endpoint, peers, .. } = &self.global;
         let given = [endpoints, endpoint, peers].into_iter().flatten();
@@ -219,18 +238,21 @@ impl CommandContext {
             let what = "--discovery-srv is not supported; name the servers with --endpoints";
             return Err(Failure::plain(what));
         }
-        let urls = self.named_endpoints().unwrap_or(ENDPOINTS);
+
+        let urls = self.named_endpoints().unwrap_or(DEFAULT_ENDPOINTS);
         let endpoints: Result<_, _> = urls.split(',').map(Endpoint::parse_given).collect();
-        endpoints.map_err(|why| match urls.contains('@') {
-            // The comma of a password has split the URL.
-            true if urls.split(',').any(|url| !url.contains("://")) => {
+        endpoints.map_err(|why| {
+            // A comma in a password splits its URL in two, and leaves a piece without a scheme.
+            if urls.contains('@') && urls.split(',').any(|url| !url.contains("://")) {
                 Failure::plain("--endpoints has an invalid URL; write a comma in a password as %2C")
+            } else {
+                Failure::plain(why)
             }
-            _ => Failure::plain(why),
         })
     }
 
-    /// Returns the user in `--username`, or else the first one in the endpoints' URLs.
+    /// Returns the credentials from `--username`, or else from the first endpoint URL that contains any. If
+    /// `--username` lacks a password, prompts for it. `on_terminal` keeps that prompt out of stdout.
     fn credentials(&self, endpoints: &[Endpoint], on_terminal: bool) -> Result<Option<Credentials>, Failure> {
         match self.global.username.as_deref().filter(|username| !username.is_empty()) {
             Some(username) if on_terminal && !username.contains(':') => {
@@ -245,7 +267,8 @@ impl CommandContext {
         }
     }
 
-    /// Replaces the endpoints by those in the cluster's list of members.
+    /// Replaces the endpoints of `cluster` with the URLs of its members, and reports failures as etcdctl
+    /// does.
     fn synchronize(&self, cluster: &Cluster) -> Result<(), Failure> {
         if self.global.debug {
             eprintln!("start to sync cluster using endpoints({})", cluster.endpoints(","));
@@ -257,8 +280,10 @@ impl CommandContext {
                 eprintln!("Try '--no-sync' if you want to access non-published client endpoints({given}).");
                 return Err(Failure::server(&error));
             }
-            Err(error) if error.is_absence() => return Err(Failure::client(&error, exit::BAD_CONNECTION)),
-            // If there is another problem, the command itself will report it.
+            Err(error) if error.is_cluster_down() => {
+                return Err(Failure::client(&error, exit::BAD_CONNECTION));
+            }
+            // Other errors are ignored here, because the command's own request will report them.
             Err(_) | Ok(()) => {}
         }
         if self.global.debug {
@@ -291,8 +316,8 @@ pub(crate) fn ask_password(prompt: &str) -> io::Result<String> {
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// As [`ask_password`], but writes nothing to stdout. If stdin has ended, for example after the file of an
-/// import, it asks on the terminal.
+/// Like [`ask_password`], but never writes to stdout. If stdin is exhausted, for example because `import` has
+/// read its file from there, it prompts on the terminal.
 fn ask_password_on_terminal(prompt: &str) -> io::Result<String> {
     let mut line = String::new();
     if io::stdin().is_terminal() || io::stdin().lock().read_line(&mut line)? == 0 {

@@ -7,7 +7,8 @@ use super::client::ClientError;
 pub(crate) use crate::error::explain;
 use crate::error::{Error, ErrorKind::Unavailable};
 
-/// Exit codes, which are those of etcdctl up to 5. The higher ones belong to commands that run another one.
+/// The program's exit codes. Codes up to 5 mean the same as in etcdctl. The higher ones are used by `run`,
+/// `lock` and `register`, which run another program.
 pub(crate) mod exit {
     /// Invalid arguments, and all failures without a code of their own.
     pub(crate) const BAD_ARGUMENTS: u8 = 1;
@@ -19,17 +20,20 @@ pub(crate) mod exit {
     pub(crate) const SERVER_ERROR: u8 = 4;
     /// A member of the cluster is not healthy.
     pub(crate) const NOT_HEALTHY: u8 = 5;
-    /// `lock --try` has not found the lock free.
+    /// `lock --try` gave up because the lock was not free.
     pub(crate) const LOCK_BUSY: u8 = 123;
     /// The command was stopped because the lock was lost.
     pub(crate) const LOCK_LOST: u8 = 124;
-    /// Any failure of the wrapper itself. This and the next two are as in `env` and `timeout`.
+    /// `run`, `lock` or `register` failed itself, as opposed to the program that it runs. `env` and `timeout`
+    /// use the codes 125 to 127 in the same way.
     pub(crate) const WRAPPER_FAILED: u8 = 125;
+    /// The program to run exists, but could not be started.
     pub(crate) const CANNOT_RUN: u8 = 126;
+    /// The program to run was not found.
     pub(crate) const NOT_FOUND: u8 = 127;
 }
 
-/// Failure of a command.
+/// The error with which a command ends: a text for stderr, and an exit code.
 #[derive(Debug)]
 pub(crate) struct Failure {
     /// Text for stderr, with its line breaks; may be empty.
@@ -38,39 +42,44 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// Invalid arguments of a command about keys, in etcdctl's format.
+    /// Creates the failure for invalid arguments, in the format `Error:  …` that etcdctl uses for `get`,
+    /// `set` and the like.
     pub(crate) fn arguments(what: &str) -> Self {
         Self { text: format!("Error:  {what}\n"), code: exit::BAD_ARGUMENTS }
     }
 
-    /// Error of a server or of the connection, in the format of etcdctl's commands about keys.
+    /// Creates the failure for an unsuccessful request, in the format `Error:  …` that etcdctl uses for
+    /// `get`, `set` and the like.
     pub(crate) fn server(error: &ClientError) -> Self {
         Self::client(error, exit::SERVER_ERROR)
     }
 
-    /// As [`Failure::server`], with another exit code.
+    /// Like [`Failure::server`], but exits with `code`.
     pub(crate) fn client(error: &ClientError, code: u8) -> Self {
         let detail = error.detail().map(|detail| format!("{detail}\n")).unwrap_or_default();
         Self { text: format!("Error:  {error}\n{detail}"), code }
     }
 
-    /// A single line, in the format of etcdctl's commands about members, users and roles.
+    /// Creates a failure that prints `what` without a prefix and exits with code 1, as etcdctl's commands for
+    /// members, users and roles do.
     pub(crate) fn plain(what: impl Display) -> Self {
         Self::with_code(what, exit::BAD_ARGUMENTS)
     }
 
-    /// As [`Failure::plain`], with another exit code.
+    /// Creates a failure that prints `what` without a prefix, and exits with `code`.
     pub(crate) fn with_code(what: impl Display, code: u8) -> Self {
         Self { text: format!("{what}\n"), code }
     }
 
-    /// A failure without text, since the command has printed it already.
+    /// Creates a failure that only sets the exit code, for a command that has already printed its error.
     pub(crate) fn silent(code: u8) -> Self {
         Self { text: String::new(), code }
     }
 
-    /// Adapts this to the command at `path`. A failure of a wrapper must not look like one of the program that it runs.
-    pub(crate) fn of_command(self, path: &[String]) -> Self {
+    /// If `path` names the subcommand `run`, `lock` or `register`, adds the prefix `spinney:` and sets the
+    /// exit code to 125. Otherwise, a failure of these commands could be mistaken for a failure of the
+    /// program that they run. Failures of other commands are returned unchanged.
+    pub(crate) fn for_command(self, path: &[String]) -> Self {
         if !path.first().is_some_and(|name| matches!(name.as_str(), "run" | "lock" | "register")) {
             return self;
         }
@@ -86,7 +95,8 @@ impl Failure {
     }
 }
 
-/// Replaces the options of the library in a mirror's message by the flags of the program.
+/// Adapts an error message of the library for users of the command line, by replacing names of Rust methods
+/// with the corresponding flags.
 pub(crate) fn with_flags(text: &str) -> String {
     text.replace("`Connector::user`", "--username").replace("`ClientTls::with_client_auth`", "--cert-file")
 }
@@ -98,7 +108,8 @@ impl From<Error> for Failure {
     }
 }
 
-/// Error of a write to stdout. A closed pipe is no error to report: its reader needs no more output.
+/// Converts an I/O error, typically from writing to stdout. A broken pipe fails without a message, because it
+/// only means that the reader, such as `head`, needs no more output.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         match error.kind() {

@@ -18,7 +18,8 @@ pub(super) fn exit_cleanly() -> Result<(), Failure> {
 pub(super) fn leave_to_editor() -> Result<(), Failure> {
     fn handle(signal: Signal) {
         match signal {
-            // The next signal needs a handler of its own. The thread for signals runs already, so this cannot fail.
+            // A handler runs only once, so install it again for the next signal. This cannot fail, because
+            // the signal thread is already running.
             Signal::Interrupt => drop(signals::handle(handle)),
             Signal::Terminate => signal.end(),
         }
@@ -26,7 +27,7 @@ pub(super) fn leave_to_editor() -> Result<(), Failure> {
     signals::handle(handle)
 }
 
-/// Makes a signal print `text` and end the process.
+/// Makes SIGINT and SIGTERM print `text` to stderr before they end the process.
 pub(super) fn explain(text: String) -> Result<(), Failure> {
     signals::handle(move |signal| {
         eprintln!("{text}");

@@ -1,4 +1,7 @@
-//! The program `spinney`: a server of etcd's v2 API, and etcdctl's v2 commands.
+//! The `spinney` program: a server of etcd's APIs, and a command-line client that is compatible with
+//! etcdctl's v2 commands.
+//!
+//! Start reading at [`run`], which parses the command line and dispatches to a command:
 //!
 //! ```text
 //!   run ─► args/ ─┬─► commands/ ─┬─► context ─► client/ ─► a server, over HTTP
@@ -8,12 +11,15 @@
 //!                 │              └─► output, terminal, failure (text and exit code)
 //!                 └─► serve/ ─► http ─► a store, or members for `proxy`
 //! ```
-//! A new command has its flags in `args/commands/`, its code in `commands/`, and an arm in `dispatch`.
 //!
-//! Commands that etcdctl has too behave as in etcdctl, byte for byte: requests, stdout, stderr and exit
+//! To add a command, declare its flags in `args/commands/`, implement it in `commands/`, and add an arm to
+//! `dispatch`.
+//!
+//! Commands that also exist in etcdctl match it byte for byte in their requests, stdout, stderr and exit
 //! codes. The others, such as `serve`, `tree` and `lock`, are Spinney's own.
 
-// Macros are expanded before names are resolved, so this is the first error.
+// On other platforms, this message appears before the errors about missing Unix APIs, because the compiler
+// expands macros before it resolves names.
 #[cfg(not(unix))]
 compile_error!(
     "the program `spinney` needs Unix, such as Linux or macOS; here, use the library without the features `client` and \
@@ -71,7 +77,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     match execute(arguments.into_iter().skip(1)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            // If stderr is closed, the exit code remains.
+            // Ignore a write error: if stderr is closed, the exit code still reports the failure.
             let _ = io::stderr().write_all(failure.text().as_bytes());
             ExitCode::from(failure.code())
         }
@@ -80,18 +86,23 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 fn execute(words: impl Iterator<Item = OsString>) -> Result<(), Failure> {
     let words: Vec<_> = words.collect();
+
+    // Commands such as `lock` start this executable a second time, to supervise the program that they run.
     if words.first().is_some_and(|word| word == wrap::supervisor::FLAG) {
         return Ok(wrap::supervisor::run(&words[1..])?);
     }
-    run_command(with_variables(program()), true, words.into_iter(), Vec::new())
+    run_command(normalize_variables(program()), true, words.into_iter(), Vec::new())
 }
 
-/// Returns all commands with their flags.
+/// Returns clap's definition of the command line, with all subcommands and flags.
 fn program() -> clap::Command {
     serve::etcd_flags::define(Arguments::command())
 }
 
-/// Parses `words` and runs the command. A server logs `notes` when it starts.
+/// Parses the command line `words`, and runs the command.
+///
+/// `notes` are remarks about the configuration, which a server logs when it starts. If `reads_variables` is
+/// true, a note is added for each environment variable that a flag overrides.
 fn run_command(
     mut program: clap::Command,
     reads_variables: bool,
@@ -112,14 +123,15 @@ fn run_command(
         }
         ParsedArguments::Wrong { path, what } => {
             print_notes(&notes);
-            Err(wrong_usage(&mut program, &path, &what).of_command(&path))
+            Err(wrong_usage(&mut program, &path, &what).for_command(&path))
         }
         ParsedArguments::Run { path, words, switched_off } => {
             let mut program = variables::switch_off(program, &switched_off);
             let matches = program.try_get_matches_from_mut(&words).map_err(|error| {
                 print_notes(&notes);
-                parse_failure(&mut program, &path, &error).of_command(&path)
+                parse_failure(&mut program, &path, &error).for_command(&path)
             })?;
+
             if let Some(flags) = matches.subcommand_matches("serve") {
                 if let Some(file) =
                     flags.get_one::<PathBuf>("config_file").filter(|file| !file.as_os_str().is_empty())
@@ -130,23 +142,27 @@ fn run_command(
                 let serve = program.find_subcommand("serve");
                 notes.extend(serve.map(serve::etcd_flags::unknown_variables).unwrap_or_default());
             }
+
             if reads_variables {
-                let switches = switched_off.iter().map(|name| format!("--{name}=false").into());
-                notes.extend(variables::shadowed(
-                    &self::program(),
-                    &path,
-                    &switches.chain(words).collect::<Vec<_>>(),
-                ));
+                let mut given: Vec<OsString> =
+                    switched_off.iter().map(|name| format!("--{name}=false").into()).collect();
+                given.extend(words);
+                notes.extend(variables::shadowed(&self::program(), &path, &given));
             }
+
             let parsed = Arguments::from_arg_matches(&matches).map_err(|why| Failure::plain(why.render()))?;
-            dispatch(parsed, &notes).map_err(|failure| failure.of_command(&path))
+            dispatch(parsed, &notes).map_err(|failure| failure.for_command(&path))
         }
     }
 }
 
-/// Prints the notes of a proxy, or of a server that does not start: one of them names the file with the invalid setting.
+/// Prints remarks about the configuration to stderr, for cases where no server will log them: when running a
+/// proxy, or when the flags are invalid. If an invalid flag came from a config file, one of the notes names
+/// that file.
 fn print_notes(notes: &[String]) {
-    notes.iter().for_each(|note| wrap::note(format_args!("note: {note}")));
+    for note in notes {
+        wrap::note(format_args!("note: {note}"));
+    }
 }
 
 /// Runs a server with the settings in `file`. Other flags and environment variables are ignored, as in etcd.
@@ -159,6 +175,7 @@ fn serve_with_config_file(file: &Path) -> Result<(), Failure> {
         flags.find(|arg| name != "config-file" && arg.get_long() == Some(name))
     };
     let (flags, mut notes) = serve::config_file::flags(file, find).map_err(Failure::plain)?;
+
     notes.insert(
         0,
         format!("all settings come from {}; other flags and variables are ignored", file.display()),
@@ -167,37 +184,47 @@ fn serve_with_config_file(file: &Path) -> Result<(), Failure> {
         serve.into_iter().flat_map(clap::Command::get_arguments),
         &flags,
     ));
+
+    // Parse the file's settings as if they were the command line, with environment variables disabled.
     let without_variables = |serve: clap::Command| serve.mut_args(|arg| arg.env(Resettable::Reset));
     let program = self::program().mut_subcommand("serve", without_variables);
     run_command(program, false, std::iter::once("serve".into()).chain(flags), notes)
 }
 
-/// Adapts environment variables to the rules of etcd and etcdctl: an empty one counts as unset. Removes
-/// quotes and carriage returns that environment files leave around a value. Help texts show no values, since
-/// they may contain passwords.
-fn with_variables(command: clap::Command) -> clap::Command {
+/// Adjusts how `command` and its subcommands read environment variables:
+///
+/// - An empty variable counts as unset, as in etcd and etcdctl.
+/// - Quotes and carriage returns that an environment file has left around a value are removed.
+/// - The help does not show the values of variables, because they may contain passwords.
+fn normalize_variables(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|arg| {
         let arg = arg.hide_env_values(true);
         let Some(value) = arg.get_env().and_then(env::var_os) else { return arg };
         match value.to_str().map(values::unquoted) {
             Some("") => arg.env(Resettable::Reset),
             Some(text) if value != text => {
-                // The help shows no default of a switch, and clap refuses to hide one.
-                let (text, hides) = (text.to_owned(), arg.get_action().takes_values());
+                // Pass the cleaned value to clap as the flag's default, and hide it from the help. A boolean
+                // flag never shows its default, and clap refuses a request to hide it.
+                let text = text.to_owned();
+                let hides = arg.get_action().takes_values();
                 arg.env(Resettable::Reset).default_value(text).hide_default_value(hides)
             }
             _ => arg,
         }
     });
-    command.mut_subcommands(with_variables)
+    command.mut_subcommands(normalize_variables)
 }
 
-/// Runs the parsed command. A server logs `notes` when it starts.
+/// Runs the parsed command. `notes` are remarks about the configuration, which `serve` and `proxy` print when
+/// they start.
 fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), Failure> {
     let Some(command) = arguments.command else { return Ok(()) };
+
+    // As PID 1 in a container, the process would ignore SIGINT and SIGTERM unless it installs a handler.
     if signals::is_first_process() {
         signals::handle(signals::Signal::end)?;
     }
+
     let context = CommandContext::new(arguments.global);
     check_output_format(&command, &context.format)?;
     match command {
@@ -244,10 +271,11 @@ fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), Failure> {
     }
 }
 
-/// Checks `--output` of a command that etcdctl does not have, before the command changes anything. An unknown format
-/// is often the name of a file. Commands of etcdctl report an unknown format when they print.
+/// Validates `--output` for Spinney's own commands, before they change anything. Users often mistake the flag
+/// for the name of an output file. Commands that exist in etcdctl are not checked here, because they report
+/// an unknown format only when they print, as etcdctl does.
 fn check_output_format(command: &Command, format: &Format) -> Result<(), Failure> {
-    let (has_json, way_out) = match command {
+    let (has_json, advice) = match command {
         Command::Tree(_)
         | Command::History(_)
         | Command::Revert(_)
@@ -266,9 +294,10 @@ fn check_output_format(command: &Command, format: &Format) -> Result<(), Failure
         | Command::Snapshot(_) => (false, "the command prints text; omit the flag"),
         _ => return Ok(()),
     };
+
     match format {
-        Format::Unknown(name) => Err(Failure::plain(format_args!("--output {name} is unknown; {way_out}"))),
-        // Scripts may set the flag for all commands.
+        Format::Unknown(name) => Err(Failure::plain(format_args!("--output {name} is unknown; {advice}"))),
+        // Only warn, because a script may pass `--output json` to every command.
         Format::Json if !has_json => {
             eprintln!("--output json has no effect on this command");
             Ok(())
@@ -277,28 +306,32 @@ fn check_output_format(command: &Command, format: &Format) -> Result<(), Failure
     }
 }
 
-/// Returns the command with the names in `path`.
+/// Returns the subcommand that `path` names, such as `["member", "list"]`.
 fn find<'a>(program: &'a mut clap::Command, path: &[String]) -> &'a mut clap::Command {
-    path.iter().fold(program, |command, name| {
-        command.find_subcommand_mut(name).expect("go_flags has found the same command")
-    })
+    let mut command = program;
+    for name in path {
+        command = command.find_subcommand_mut(name).expect("go_flags has found the same command");
+    }
+    command
 }
 
-/// Returns the command below that at `path` whose name is most like `name`, if there is one.
+/// Suggests a replacement for the unknown command `name`, from the subcommands at `path`. Returns `None` if
+/// none is similar.
 fn similar_command(program: &mut clap::Command, path: &[String], name: &str) -> Option<String> {
-    // Names in etcdctl's v3 commands.
+    // For the names of etcdctl's v3 commands, suggest their v2 equivalents.
     match (path, name) {
         ([], "put") => return Some("set".to_owned()),
         ([], "del" | "delete") => return Some("rm".to_owned()),
         _ => {}
     }
+
     let error = find(program, path).try_get_matches_from_mut(["spinney", name]).err()?;
     let similar = match error.get(ContextKind::SuggestedSubcommand)? {
         ContextValue::String(similar) => Some(similar),
         ContextValue::Strings(similar) => similar.last(),
         _ => None,
     };
-    // clap also suggests `setdir` for `etcd`.
+    // Require the same first letter, because clap's suggestions can be far off, such as `setdir` for `etcd`.
     similar.filter(|similar| similar.chars().next() == name.chars().next()).cloned()
 }
 
@@ -307,9 +340,9 @@ fn help(program: &mut clap::Command, path: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the help of the command with the names in `path`, with escapes for colours.
+/// Returns the help of the subcommand that `path` names, with ANSI colour codes.
 fn help_text(program: &mut clap::Command, path: &[String]) -> String {
-    // clap mentions a longer help, but `--help` prints this one.
+    // Remove clap's pointer to a longer help, because here `--help` prints this same text.
     let text = find(program, path).render_help().ansi().to_string().replace(" (see more with '--help')", "");
     match path.first() {
         Some(command) if is_client(command) => {
@@ -329,7 +362,8 @@ fn wrong_usage(program: &mut clap::Command, path: &[String], what: &str) -> Fail
     Failure::plain(what)
 }
 
-/// Converts an error of clap for the command at `path`, to etcdctl's message if there is one.
+/// Converts clap's parse error for the subcommand at `path` to a failure. Errors that etcdctl also reports
+/// use its wording.
 fn parse_failure(program: &mut clap::Command, path: &[String], error: &clap::Error) -> Failure {
     let detail = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.as_str()),
@@ -347,12 +381,15 @@ fn parse_failure(program: &mut clap::Command, path: &[String], error: &clap::Err
         let hint = suggestion.map_or_else(|| "see --help".to_owned(), |flag| format!("did you mean {flag}?"));
         return Failure::plain(format_args!("flag provided but not defined: -{name}; {hint}"));
     }
+
     let reason = error.source().and_then(|source| source.downcast_ref::<values::ValueError>());
     let (ErrorKind::ValueValidation, Some(value), Some(reason)) =
         (error.kind(), detail(ContextKind::InvalidValue), reason)
     else {
         return Failure::plain(error.render().to_string().trim_end());
     };
+
+    // One of our value parsers rejected the value. clap describes the flag as in `--timeout <DURATION>`.
     let name = argument.split([' ', '=']).next().unwrap_or(argument).trim_start_matches('-');
     let is_global = program.get_arguments().any(|arg| arg.get_long() == Some(name));
     let is_without_unit = argument.contains("DURATION") && value.bytes().all(|byte| byte.is_ascii_digit());

@@ -1,4 +1,4 @@
-//! Responses in the three formats of `-o`.
+//! Prints responses in the format that `--output` selects: simple, extended or JSON.
 
 use std::io::{self, IsTerminal as _, Write};
 
@@ -9,7 +9,8 @@ use super::client::Answer;
 use super::failure::Failure;
 use super::terminal;
 
-/// Value of `-o`. An unknown one is reported when there is a response to print, as in etcdctl.
+/// The value of `--output`. An unknown format is not rejected during parsing, because etcdctl reports it only
+/// when there is a response to print.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     Simple,
@@ -66,8 +67,9 @@ fn write(out: &mut impl Write, answer: &Answer, key: &str, format: &Format) -> i
     }
 }
 
-/// Converts the result of output about a change that follows. A closed pipe does not prevent the change: its reader, such
-/// as `head`, needs no more lines.
+/// Handles the result of printing something before the store is changed. A write error aborts the command,
+/// with a message that nothing was changed. A broken pipe is ignored, because it only means that a reader
+/// such as `head` needs no more lines.
 pub(crate) fn before_change(printed: io::Result<()>) -> Result<(), Failure> {
     match printed {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
@@ -77,8 +79,8 @@ pub(crate) fn before_change(printed: io::Result<()>) -> Result<(), Failure> {
     }
 }
 
-/// Converts the result of output about a change that is already made. A closed pipe is no error: the command has done
-/// its work.
+/// Handles the result of printing something after the store was changed. A write error fails the command,
+/// with a message that the change was made. A broken pipe is ignored, because the command has done its work.
 pub(crate) fn after_change(printed: io::Result<()>) -> Result<(), Failure> {
     match printed {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
@@ -101,8 +103,8 @@ pub(crate) fn json(value: &impl Serialize) -> String {
     String::from_utf8(text).expect("JSON is UTF-8")
 }
 
-/// Formatter with the escapes of Go's `encoding/json`. Beyond those of JSON, it escapes `<`, `>`, `&`, U+2028
-/// and U+2029, so that the text is safe in an HTML script.
+/// A JSON formatter that escapes strings as Go's `encoding/json` does. In addition to what JSON requires, it
+/// escapes `<`, `>`, `&`, U+2028 and U+2029, so that the text is safe in an HTML script.
 struct GoFormatter;
 
 impl Formatter for GoFormatter {

@@ -1,4 +1,5 @@
-//! [`Mask`]: hides the values that settings read as a `Secret`, in output to a terminal.
+//! Redacts secret values in output to a terminal. A key is secret if a program's settings declare it with the
+//! type `Secret`.
 
 use std::io::{self, IsTerminal as _};
 
@@ -9,18 +10,22 @@ use super::terminal;
 use crate::settings::{Outline, REDACTED};
 use crate::store::Store;
 
-/// Keys whose values are not shown. The default has none.
+/// The set of keys whose values are redacted in the output. The default mask redacts nothing.
 #[derive(Default)]
 pub(crate) struct Mask(Outline);
 
 impl Mask {
-    /// Returns the mask for `key` and the keys below it. It is empty for a pipe, and with `--reveal`.
+    /// Asks the server which keys at or below `key` are secret. If stdout is not a terminal, or `--reveal` is
+    /// set, returns a mask that redacts nothing.
     pub(crate) fn new(context: &CommandContext, cluster: &Cluster, key: &[u8]) -> Result<Self, Failure> {
-        let read = || cluster.outline(key, context.deadline()).map_err(|error| Failure::server(&error));
-        Ok(Self(is_needed(context).then(read).transpose()?.unwrap_or_default()))
+        if !is_needed(context) {
+            return Ok(Self::default());
+        }
+        let outline = cluster.outline(key, context.deadline()).map_err(|error| Failure::server(&error))?;
+        Ok(Self(outline))
     }
 
-    /// As [`Mask::new`], for a store of this process.
+    /// Like [`Mask::new`], but finds the secret keys in a local `store` instead of asking a server.
     pub(crate) fn of_store(context: &CommandContext, store: &Store, key: &str) -> Self {
         if is_needed(context) { Self(Outline::read(&store.view(), key)) } else { Self::default() }
     }
@@ -29,17 +34,19 @@ impl Mask {
         self.0.is_secret(key)
     }
 
-    /// Returns the value at `key` as [`terminal::excerpt`] does, unless it is hidden.
+    /// Returns `value` quoted and shortened for display, or a placeholder if `key` is secret.
     pub(crate) fn excerpt(&self, key: &str, value: &[u8]) -> String {
         if self.hides(key) { REDACTED.to_owned() } else { terminal::excerpt(value) }
     }
 
-    /// Replaces the hidden values at and below `node`.
+    /// Replaces the secret values in `node` and its descendants with a placeholder.
     pub(crate) fn node(&self, node: &mut Node) {
         if !node.dir && self.hides(&node.key) {
             REDACTED.clone_into(&mut node.value);
         }
-        node.nodes.iter_mut().for_each(|child| self.node(child));
+        for child in &mut node.nodes {
+            self.node(child);
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Handlers for SIGTERM and SIGINT.
 //!
-//! Commands with something to finish install a handler. In a container, every command does: the kernel
-//! ignores signals to the first process (PID 1) that it has no handler for.
+//! A command installs a handler if it has work to finish before it exits. When the program is the first
+//! process of a container (PID 1), every command installs one, because the kernel discards signals that PID 1
+//! does not handle.
 
 use std::io;
 use std::process;
@@ -47,28 +48,32 @@ pub(super) fn is_first_process() -> bool {
     process::id() == 1
 }
 
-type Action = Box<dyn FnOnce(Signal) + Send>;
+type SignalHandler = Box<dyn FnOnce(Signal) + Send>;
 
-/// Handler of the next signal.
-static ACTION: Mutex<Option<Action>> = Mutex::new(None);
+/// The function to call at the next SIGINT or SIGTERM. It is removed when it runs.
+static HANDLER: Mutex<Option<SignalHandler>> = Mutex::new(None);
 
-/// Sets the handler of the next signal, in place of the previous one. Later signals are ignored.
-pub(super) fn handle(action: impl FnOnce(Signal) + Send + 'static) -> Result<(), Failure> {
+/// Sets the function to call at the next SIGINT or SIGTERM, replacing any previous one. It runs once, on a
+/// background thread. Further signals are ignored until a new handler is set.
+pub(super) fn handle(handler: impl FnOnce(Signal) + Send + 'static) -> Result<(), Failure> {
     static STARTED: Once = Once::new();
-    *ACTION.lock() = Some(Box::new(action));
+    *HANDLER.lock() = Some(Box::new(handler));
     let mut outcome = Ok(());
     STARTED.call_once(|| outcome = start());
     outcome.map_err(|error| Failure::plain(format_args!("cannot handle signals: {error}")))
 }
 
+/// Starts the thread that waits for signals and runs their handlers.
 fn start() -> io::Result<()> {
     let mut signals = Signals::new([SIGINT, SIGTERM])?;
     let run_handlers = move || {
         for number in signals.forever() {
             let signal = if number == SIGINT { Signal::Interrupt } else { Signal::Terminate };
-            let action = ACTION.lock().take();
-            if let Some(action) = action {
-                action(signal);
+
+            // Release the lock before calling the handler, which may install the next handler.
+            let handler = HANDLER.lock().take();
+            if let Some(handler) = handler {
+                handler(signal);
             }
         }
     };

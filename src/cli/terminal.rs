@@ -1,7 +1,7 @@
 //! Escapes keys and values for output on a terminal.
 //!
-//! They may have control characters, which clear the screen or forge lines, and direction marks, which
-//! reorder the text. Output to pipes and files is not escaped.
+//! Keys and values can contain control characters, which could clear the screen or forge lines, and Unicode
+//! direction marks, which reorder the text. Output to pipes and files is not escaped.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -17,7 +17,7 @@ pub(crate) fn quoted(bytes: &[u8]) -> String {
                 '\n' => quoted.push_str("\\n"),
                 '\r' => quoted.push_str("\\r"),
                 '\t' => quoted.push_str("\\t"),
-                _ => push(&mut quoted, character),
+                _ => push_escaped(&mut quoted, character),
             }
         }
         for byte in chunk.invalid() {
@@ -28,7 +28,8 @@ pub(crate) fn quoted(bytes: &[u8]) -> String {
     quoted
 }
 
-/// Returns a value as [`quoted`] does, cut after about 100 bytes.
+/// Quotes and escapes a value for display. A long value is truncated to about 100 bytes, followed by its full
+/// size.
 pub(crate) fn excerpt(value: &[u8]) -> String {
     const BYTES_MAX: usize = 100;
     if value.len() <= BYTES_MAX {
@@ -39,7 +40,8 @@ pub(crate) fn excerpt(value: &[u8]) -> String {
     format!("{}… ({} bytes)", quoted(&value[..end]), value.len())
 }
 
-/// Returns the name of a key: unchanged if it is unambiguous, otherwise as [`quoted`] does.
+/// Formats the name of a key for display. It is quoted and escaped only if it is empty, or contains spaces,
+/// double quotes, backslashes or unprintable characters.
 pub(crate) fn name(name: &str) -> Cow<'_, str> {
     let is_plain = |character| is_printable(character) && !matches!(character, ' ' | '"' | '\\');
     if !name.is_empty() && name.chars().all(is_plain) {
@@ -60,7 +62,8 @@ pub(crate) fn shell_word(bytes: &[u8]) -> String {
         }
     }
 
-    // Other bytes cannot be shown as they are. In `$'…'`, bash and zsh accept them as octal escapes.
+    // Unprintable characters and invalid UTF-8 have to be escaped. bash and zsh accept octal escapes inside
+    // `$'…'`.
     let mut word = String::from("$'");
     for byte in bytes {
         if is_plain(byte) {
@@ -72,8 +75,7 @@ pub(crate) fn shell_word(bytes: &[u8]) -> String {
     word + "'"
 }
 
-/// Returns a text of several lines, with escapes for characters that are not printable. Line breaks and tabs
-/// stay.
+/// Escapes the unprintable characters in `text`, but keeps its line breaks and tabs.
 pub(crate) fn lines(text: &str) -> Cow<'_, str> {
     let is_plain = |character| is_printable(character) || matches!(character, '\n' | '\t');
     if text.chars().all(is_plain) {
@@ -86,13 +88,14 @@ pub(crate) fn lines(text: &str) -> Cow<'_, str> {
         if is_plain(character) || ends_line {
             shown.push(character);
         } else {
-            push(&mut shown, character);
+            push_escaped(&mut shown, character);
         }
     }
     Cow::Owned(shown)
 }
 
-fn push(text: &mut String, character: char) {
+/// Appends `character` to `text`, as an escape sequence if it is not printable.
+fn push_escaped(text: &mut String, character: char) {
     if is_printable(character) {
         text.push(character);
         return;
@@ -111,8 +114,8 @@ fn is_printable(character: char) -> bool {
     match character {
         ' '..='~' => true,
         _ if character.is_ascii() => false,
-        // The standard library exposes its Unicode tables only through `escape_debug`. The letter before the
-        // character keeps combining marks from being escaped, as they are at the start of a text.
+        // The standard library exposes its table of printable characters only through `escape_debug`. That
+        // method also escapes a combining mark at the start of a string, so put a letter in front.
         _ => {
             let text: String = ['a', character].into_iter().collect();
             text.escape_debug().nth(1) == Some(character)
@@ -120,7 +123,7 @@ fn is_printable(character: char) -> bool {
     }
 }
 
-/// Joins the first names.
+/// Formats up to ten names as a comma-separated list, followed by `…` if there are more.
 pub(crate) fn list(names: &[String]) -> String {
     const NAMES_MAX: usize = 10;
     let mut listed: Vec<_> = names.iter().take(NAMES_MAX).map(|text| name(text)).collect();

@@ -1,4 +1,5 @@
-//! Stands for `serve/` in a client that was built without the server.
+//! Stubs that replace the `serve` module when the program is built as a client only. `serve` and `proxy` then
+//! fail with a message that names the missing feature.
 
 use super::args::Serve;
 use super::failure::Failure;

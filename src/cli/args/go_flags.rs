@@ -1,8 +1,9 @@
 //! Converts the command line to the form that clap expects.
 //!
-//! As in etcdctl and other Go programs, a flag has one dash or two, its value follows after `=` or as the
-//! next argument, and flags may come after the arguments. An unknown flag after the first argument is an
-//! argument: `set /key -5` works. Scripts rely on this, and clap has no such mode.
+//! In etcdctl, as in other Go programs, a flag may start with one dash or two, and its value follows after
+//! `=` or as the next word. Flags may also come after positional arguments. An unknown flag after the first
+//! positional argument is treated as another argument, so `set /key -5` works. Scripts rely on these rules,
+//! and clap does not support them.
 //!
 //! ```text
 //!   get /a -o json --quorum=false   ─►   spinney --output=json get -- /a
@@ -15,72 +16,77 @@ use clap::{Arg, ArgAction, Command};
 
 use super::values;
 
-/// Result of reading the command line.
+/// What the command line asks the program to do, or why it is invalid.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ParsedArguments {
     /// Run a command.
     Run {
-        /// Names of the command, such as `member` and `list`.
+        /// The names that select the subcommand, such as `["member", "list"]`.
         path: Vec<String>,
-        /// The whole command line in clap's form.
+        /// The whole command line, rewritten so that clap can parse it.
         words: Vec<OsString>,
-        /// Names of the switches with the value `false`, for which clap has no form.
+        /// The names of the boolean flags that were given as `--flag=false`. They are left out of `words`,
+        /// because clap does not accept that syntax.
         switched_off: Vec<String>,
     },
-    /// Print the help of the command with these names. Without names, that of the program.
+    /// Print the help of the subcommand that these names select, or the program's main help if the list is
+    /// empty.
     Help(Vec<String>),
     /// Print the version.
     Version,
     /// The command does not exist.
     Unknown {
-        /// Names of the command above it.
+        /// The valid command names before the unknown one, such as `["member"]` for `member nope`.
         path: Vec<String>,
         name: String,
     },
     /// A flag is invalid.
     Wrong {
-        /// Names of the command.
+        /// The names that select the subcommand whose flag is invalid.
         path: Vec<String>,
-        /// etcdctl's message.
+        /// The error message, worded as etcdctl would print it.
         what: String,
     },
 }
 
-/// Flag in an argument: its name without dashes, and the value after `=`.
+/// A word of the command line that looks like a flag, split into its name without dashes and the value after
+/// `=`, if any.
 struct Flag<'a> {
     name: &'a str,
     value: Option<&'a OsStr>,
 }
 
-/// Reads the command line `words`, without the name of the program. `program` is the built clap command.
+/// Reads the command line `words`, which excludes the program's name. `program` defines the commands and
+/// flags, and `Command::build` must have been called on it.
 pub(crate) fn read(program: &Command, words: impl IntoIterator<Item = OsString>) -> ParsedArguments {
-    let mut reader = Reader::new(program);
+    let mut reader = CommandLineReader::new(program);
     let mut words = words.into_iter();
     while let Some(word) = words.next() {
-        if let Err(end) = reader.word(word, &mut words) {
+        if let Err(end) = reader.read_word(word, &mut words) {
             return end;
         }
     }
     reader.finish()
 }
 
-/// State of reading the command line.
-struct Reader<'a> {
+/// Sorts the words of a command line into subcommand names, global flags, the subcommand's flags, and
+/// positional arguments.
+struct CommandLineReader<'a> {
     program: &'a Command,
-    /// Command that `path` leads to.
+    /// The innermost subcommand that has been named so far. At first, this is the program itself.
     command: &'a Command,
     path: Vec<String>,
     globals: Vec<OsString>,
     flags: Vec<OsString>,
     arguments: Vec<OsString>,
     switched_off: Vec<String>,
-    /// Whether all further words are arguments, as after `--`.
+    /// True if all remaining words are positional arguments even if they look like flags, as after `--`.
     only_arguments: bool,
     /// Whether the first word is `help`.
     is_help: bool,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> CommandLineReader<'a> {
     fn new(program: &'a Command) -> Self {
         Self {
             program,
@@ -95,8 +101,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a word. A flag may take its value from `rest`.
-    fn word(
+    /// Reads one word of the command line. A flag may take its value from `rest`. An `Err` ends the parsing
+    /// early with that result, which can also be a request for help or for the version.
+    fn read_word(
         &mut self,
         word: OsString,
         rest: &mut impl Iterator<Item = OsString>,
@@ -104,7 +111,8 @@ impl<'a> Reader<'a> {
         if self.only_arguments {
             self.arguments.push(word);
         } else if word == "--" {
-            // The first word of a wrapper's command must not become its key or value.
+            // Reject a line such as `lock -- ./backup now`, where a required argument is missing before `--`.
+            // Otherwise, the name of the program to run would be taken as the key or value.
             let mut left = self.command.get_positionals().skip(self.arguments.len()).peekable();
             if let Some(missing) = left.next_if(|arg| arg.is_required_set())
                 && left.any(Arg::is_trailing_var_arg_set)
@@ -112,29 +120,29 @@ impl<'a> Reader<'a> {
                 return Err(self.wrong(format!("{missing} is missing before --")));
             }
             self.only_arguments = true;
-        } else if let Some(flag) = flag(&word) {
+        } else if let Some(flag) = parse_flag(&word) {
             match self.find(flag.name) {
-                Some((arg, is_global)) => self.flag(&flag, arg, is_global, rest)?,
+                Some((arg, is_global)) => self.read_flag(&flag, arg, is_global, rest)?,
                 None if !self.is_client() && flag.name == "version" => return Err(ParsedArguments::Version),
-                None if !self.arguments.is_empty() => self.argument(word),
+                None if !self.arguments.is_empty() => self.push_argument(word),
                 None if self.is_group_of_switches(flag.name) => {
                     let switches = flag.name.chars().map(|switch| OsString::from(format!("-{switch}")));
                     self.flags.extend(switches);
                 }
-                // clap suggests a similar flag of `serve`.
+                // Pass an unknown flag of `serve` on to clap, whose error suggests a similar flag.
                 None if !self.is_client() => self.flags.push(word),
                 None => return Err(self.wrong(format!("flag provided but not defined: -{}", flag.name))),
             }
         } else if self.command.has_subcommands() {
-            self.name(&word)?;
+            self.read_subcommand(&word)?;
         } else {
-            self.argument(word);
+            self.push_argument(word);
         }
         Ok(())
     }
 
     /// Reads the name of a command or subcommand.
-    fn name(&mut self, word: &OsStr) -> Result<(), ParsedArguments> {
+    fn read_subcommand(&mut self, word: &OsStr) -> Result<(), ParsedArguments> {
         let name = word.to_string_lossy().into_owned();
         if self.path.is_empty() && (name == "help" || name == "h") {
             self.is_help = true;
@@ -148,27 +156,36 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn argument(&mut self, word: OsString) {
+    fn push_argument(&mut self, word: OsString) {
         self.arguments.push(word);
-        // The flags after the program of `exec-watch` belong to that program.
+        // Commands such as `exec-watch` take a program to run. Once it is named, all further flags belong to
+        // that program.
         let mut positionals = self.command.get_positionals();
         let trailing = positionals.position(Arg::is_trailing_var_arg_set);
         self.only_arguments = trailing.is_some_and(|position| self.arguments.len() > position);
     }
 
-    /// Finds the flag `name` of the command, or else a global one. Returns whether it is global.
+    /// Looks up the flag `name` in the current subcommand, and then among the global flags. Returns its
+    /// definition, and true if it is global.
     fn find(&self, name: &str) -> Option<(&'a Arg, bool)> {
-        let of = |command: &'a Command| command.get_arguments().find(|arg| is_called(arg, name));
-        let own = of(self.command).map(|arg| (arg, self.path.is_empty()));
-        own.or_else(|| of(self.program).filter(|_| self.is_client()).map(|arg| (arg, true)))
+        let find_in = |command: &'a Command| command.get_arguments().find(|arg| has_name(arg, name));
+        if let Some(arg) = find_in(self.command) {
+            let is_global = self.path.is_empty();
+            return Some((arg, is_global));
+        }
+        if !self.is_client() {
+            return None;
+        }
+        find_in(self.program).map(|arg| (arg, true))
     }
 
-    /// Returns whether the global flags apply. `serve` has its own flags with the same names.
+    /// Returns true if the current subcommand accepts the global flags. Only `serve` does not, because it
+    /// defines its own flags with some of the same names.
     fn is_client(&self) -> bool {
         self.path.first().is_none_or(|command| command != "serve")
     }
 
-    /// Returns whether `name` consists of switches with one letter, as in `ls -rp`.
+    /// Returns true if `name` combines several one-letter boolean flags, as in `ls -rp`.
     fn is_group_of_switches(&self, name: &str) -> bool {
         let is_switch = |letter: char| {
             let found = self.find(letter.encode_utf8(&mut [0; 4]));
@@ -177,8 +194,9 @@ impl<'a> Reader<'a> {
         name.len() > 1 && name.chars().all(is_switch)
     }
 
-    /// Converts a flag to clap's form: a long name, with the value after `=`.
-    fn flag(
+    /// Records a known flag in the form that clap expects, `--name=value` or `--name`. If the flag requires a
+    /// value and none follows after `=`, the next word of `rest` is used.
+    fn read_flag(
         &mut self,
         flag: &Flag<'_>,
         arg: &Arg,
@@ -191,23 +209,18 @@ impl<'a> Reader<'a> {
             ArgAction::Help | ArgAction::HelpShort | ArgAction::HelpLong => {
                 return Err(ParsedArguments::Help(std::mem::take(&mut self.path)));
             }
-            ArgAction::SetTrue => match flag.value.map(|value| value.to_string_lossy()) {
-                None => Some(name.into()),
-                Some(value) => match values::switch(&value).ok() {
-                    Some(true) => Some(name.into()),
-                    Some(false) => {
-                        self.switched_off.extend(arg.get_long().map(str::to_owned));
-                        let words = if is_global { &mut self.globals } else { &mut self.flags };
-                        words.retain(|word| *word != *name);
-                        None
-                    }
-                    None => {
-                        let what =
-                            format!("invalid boolean value \"{value}\" for -{}: parse error", flag.name);
-                        return Err(self.wrong(what));
-                    }
-                },
-            },
+            ArgAction::SetTrue => {
+                if self.switch_value(flag)? {
+                    Some(name.into())
+                } else {
+                    // clap does not accept `--flag=false`. Record it separately, and drop any earlier
+                    // occurrence that switched the flag on.
+                    self.switched_off.extend(arg.get_long().map(str::to_owned));
+                    let words = if is_global { &mut self.globals } else { &mut self.flags };
+                    words.retain(|word| *word != *name);
+                    None
+                }
+            }
             _ => {
                 let value = match flag.value {
                     Some(value) => value.to_owned(),
@@ -219,7 +232,8 @@ impl<'a> Reader<'a> {
                 let mut word = OsString::from(name);
                 word.push("=");
                 if is_global && value.is_empty() && !has_default(arg) {
-                    // As in etcdctl, the environment variable of the flag counts then.
+                    // As in etcdctl, an empty value unsets a global flag, so that its environment variable
+                    // applies. Drop earlier occurrences of the flag too.
                     let start = word.into_encoded_bytes();
                     self.globals.retain(|word| !word.as_encoded_bytes().starts_with(&start));
                     return Ok(());
@@ -228,6 +242,7 @@ impl<'a> Reader<'a> {
                 Some(word)
             }
         };
+
         if arg.get_id() == "version" && is_global {
             return Err(ParsedArguments::Version);
         }
@@ -236,10 +251,21 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Returns the value of a boolean flag, which is true if no `=value` follows its name.
+    fn switch_value(&self, flag: &Flag<'_>) -> Result<bool, ParsedArguments> {
+        let Some(value) = flag.value else { return Ok(true) };
+        let value = value.to_string_lossy();
+        values::switch(&value).map_err(|_| {
+            self.wrong(format!("invalid boolean value \"{value}\" for -{}: parse error", flag.name))
+        })
+    }
+
     fn wrong(&self, what: String) -> ParsedArguments {
         ParsedArguments::Wrong { path: self.path.clone(), what }
     }
 
+    /// Assembles the command line for clap. If the words did not select a command that can run, asks for the
+    /// help instead.
     fn finish(mut self) -> ParsedArguments {
         if self.is_help || self.command.has_subcommands() {
             return ParsedArguments::Help(self.path);
@@ -254,8 +280,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Parses a word as a flag. A single dash is an argument.
-fn flag(word: &OsStr) -> Option<Flag<'_>> {
+/// Parses a word as a flag. Returns `None` for a positional argument, which includes a lone `-`.
+fn parse_flag(word: &OsStr) -> Option<Flag<'_>> {
     let bytes = word.as_encoded_bytes();
     let body =
         bytes.strip_prefix(b"--").or_else(|| bytes.strip_prefix(b"-")).filter(|body| !body.is_empty())?;
@@ -264,14 +290,15 @@ fn flag(word: &OsStr) -> Option<Flag<'_>> {
     Some(Flag { name, value: body.get(name_end + 1..).map(OsStr::from_bytes) })
 }
 
-/// Whether a flag has a default other than the value of its environment variable.
+/// Returns true if the flag declares a default value. Hidden defaults do not count, because the program uses
+/// them to pass cleaned values of environment variables to clap.
 fn has_default(arg: &Arg) -> bool {
     !arg.get_default_values().is_empty() && !arg.is_hide_default_value_set()
 }
 
-fn is_called(arg: &Arg, name: &str) -> bool {
-    let mut letters = name.chars();
-    let letter = letters.next().filter(|_| letters.next().is_none());
+/// Returns true if `name` is the long name, an alias or the one-letter name of the flag `arg`.
+fn has_name(arg: &Arg, name: &str) -> bool {
+    let letter = name.parse::<char>().ok();
     arg.get_long() == Some(name)
         || arg.get_all_aliases().unwrap_or_default().contains(&name)
         || (letter.is_some() && arg.get_short() == letter)

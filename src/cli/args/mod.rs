@@ -1,7 +1,10 @@
-//! The command line, as clap parses it.
+//! Defines the command line for clap. The doc comments on flags and commands are the text of `--help`.
 //!
-//! [`go_flags`] runs before clap. As in etcdctl, a flag may have one dash or two and may follow the command;
-//! [`go_flags`] rewrites the arguments to the form that clap expects.
+//! Start reading at [`Arguments`]. [`commands`] and [`serve`] declare the flags of each command, and
+//! [`values`] parses their values. A boolean flag is called a *switch*.
+//!
+//! As in etcdctl, a flag may start with one dash or two, and a global flag may follow the command.
+//! [`go_flags`] runs first, and rewrites such a command line to the form that clap expects.
 
 mod commands;
 pub(crate) mod go_flags;
@@ -27,7 +30,8 @@ pub(crate) use values::non_empty;
 #[cfg(feature = "cli")]
 pub(crate) use values::switch;
 
-/// Returns whether the command with this name connects to a server, with the flags in [`Global`].
+/// Returns true if the command with this name connects to a server, and therefore uses the flags in
+/// [`Global`].
 pub(crate) fn is_client(command: &str) -> bool {
     !matches!(command, "serve" | "backup" | "recover" | "completions")
 }

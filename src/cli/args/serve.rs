@@ -1,4 +1,4 @@
-//! Arguments of `serve`. Flags and environment variables have the names that etcd gives them.
+//! Arguments of `serve`. Flags and environment variables use the same names as in etcd.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use clap::{ArgAction, Args, ValueEnum};
 
 use super::values;
 
-/// State of a write when it is acknowledged.
+/// How safely a write must be stored before the server acknowledges it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Durability {
     /// On disk: survives a power loss
@@ -29,13 +29,16 @@ pub(crate) enum ClusterState {
 pub(crate) enum EnableV3 {
     Always,
     Never,
-    /// The flag is not set.
+    /// Enable the v3 API only if the store is new. This applies when the flag is not given.
     IfNew,
 }
 
 fn enable_v3(text: &str) -> Result<EnableV3, values::ValueError> {
-    let of_switch = |is_on| if is_on { EnableV3::Always } else { EnableV3::Never };
-    if text == "auto" { Ok(EnableV3::IfNew) } else { values::switch(text).map(of_switch) }
+    if text == "auto" {
+        return Ok(EnableV3::IfNew);
+    }
+    let is_on = values::switch(text)?;
+    Ok(if is_on { EnableV3::Always } else { EnableV3::Never })
 }
 
 /// TLS settings for clients at https:// URLs.

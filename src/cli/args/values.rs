@@ -1,6 +1,7 @@
 //! Parsers for the values of flags, with the rules of Go's `flag` package.
 //!
-//! Durations have Go's grammar here, which differs from that of typed settings, and is shorter than a dependency.
+//! Durations follow Go's grammar, which differs from the grammar in `crate::settings`. The parser is written
+//! by hand, because it is too short to justify a dependency.
 
 use std::fmt;
 use std::num::{IntErrorKind, ParseIntError};
@@ -12,7 +13,8 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 
 use crate::compat::strconv::parse_bool;
 
-/// Error of etcdctl for an invalid value. The message for the user names the flag, too.
+/// Why the value of a flag is invalid. It is displayed in etcdctl's wording, and the caller adds the name of
+/// the flag.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ValueError {
     Syntax,
@@ -30,7 +32,8 @@ impl fmt::Display for ValueError {
 
 impl std::error::Error for ValueError {}
 
-/// Parses an integer: decimal, or with a prefix for another base, and optionally with `_` between digits.
+/// Parses an integer as Go does. It is decimal unless it starts with `0x`, `0o`, `0b` or `0` (octal), and may
+/// contain `_` between digits.
 pub(super) fn integer(text: &str) -> Result<i64, ValueError> {
     let (negative, digits) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
@@ -45,6 +48,8 @@ pub(super) fn integer(text: &str) -> Result<i64, ValueError> {
         [b'0', _, ..] => (8, &lower[1..]),
         _ => (10, lower.as_str()),
     };
+
+    // `from_str_radix` would accept a second sign, as in `+-3`.
     if !digits.starts_with(|first: char| first.is_ascii_alphanumeric()) {
         return Err(ValueError::Syntax);
     }
@@ -83,9 +88,14 @@ pub(super) fn duration(text: &str) -> Result<Duration, ValueError> {
     if unsigned == "0" {
         return Ok(Duration::ZERO);
     }
+    if unsigned.is_empty() {
+        return Err(ValueError::Syntax);
+    }
+
+    // Add up the pairs of a number and a unit, such as `1m` and `30s`.
     let mut rest = unsigned;
     let mut seconds = 0.0;
-    while !rest.is_empty() || unsigned.is_empty() {
+    while !rest.is_empty() {
         let number_end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or(ValueError::Syntax)?;
         let (number, after) = rest.split_at(number_end);
         let unit_end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
@@ -102,24 +112,27 @@ pub(super) fn duration(text: &str) -> Result<Duration, ValueError> {
         seconds += number.parse::<f64>().map_err(|_| ValueError::Syntax)? * unit;
         rest = after;
     }
+
     let seconds = if text.starts_with('-') { 0.0 } else { seconds };
     Duration::try_from_secs_f64(seconds).map_err(|_| ValueError::Syntax)
 }
 
-/// Removes quotes and line breaks that an environment file leaves around the value of a variable. Only a
-/// shell removes the quotes, and files from Windows have a carriage return.
+/// Removes surrounding quotes and trailing line breaks from the value of an environment variable. Quotes
+/// remain if a tool other than a shell has loaded an environment file, and files written on Windows leave a
+/// carriage return.
 pub(crate) fn unquoted(text: &str) -> &str {
     let text = text.trim_end_matches(['\r', '\n']);
     let inner = ['"', '\''].iter().find_map(|&quote| text.strip_prefix(quote)?.strip_suffix(quote));
     inner.unwrap_or(text)
 }
 
-/// Parses the value of a switch, or of its environment variable.
+/// Parses the value of a boolean flag or its environment variable, such as `true`, `false`, `1` or `0`.
 pub(crate) fn switch(text: &str) -> Result<bool, ValueError> {
     parse_bool(text.as_bytes()).ok_or(ValueError::Syntax)
 }
 
-/// Returns a parser for paths. An empty path is valid, and counts as unset.
+/// Returns a parser for paths that, unlike clap's own, accepts an empty path. Callers treat an empty path as
+/// unset.
 pub(super) fn path() -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().map(PathBuf::from)
 }

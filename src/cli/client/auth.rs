@@ -5,17 +5,17 @@ use serde::{Deserialize, Serialize};
 use super::cluster::Cluster;
 use super::deadline::Deadline;
 use super::error::ClientError;
-use super::members::or_none;
+use super::members::null_as_empty;
 use super::request::{Reply, Request};
 use crate::base::model::redact::REDACTED;
 
-/// Request body for a change of a user.
+/// The body of a request that creates or modifies a user.
 #[derive(Default, Serialize)]
 struct UserChange<'a> {
     user: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     password: &'a str,
-    /// Always `null`, as from etcdctl: roles are changed by `grant` and `revoke`.
+    /// Always sent as `null`, as etcdctl does. Roles are changed through the fields `grant` and `revoke`.
     roles: Option<()>,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     grant: &'a [String],
@@ -23,7 +23,7 @@ struct UserChange<'a> {
     revoke: &'a [String],
 }
 
-/// Request body for a change of a role.
+/// The body of a request that creates or modifies a role.
 #[derive(Default, Serialize)]
 struct RoleChange<'a> {
     role: &'a str,
@@ -34,7 +34,7 @@ struct RoleChange<'a> {
     revoke: Option<Permissions>,
 }
 
-/// Role in a response.
+/// A role and its permissions, as the server returns them.
 #[derive(Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(default)]
 pub(crate) struct Role {
@@ -66,19 +66,25 @@ pub(crate) enum Access {
 }
 
 impl Access {
+    /// Returns the permissions that give this kind of access to the keys that match `path`.
     fn permissions(self, path: &str) -> Permissions {
-        let patterns = |wanted: bool| wanted.then(|| vec![path.to_owned()]);
-        let (read, write) = (patterns(self != Self::Write), patterns(self != Self::Read));
-        Permissions { kv: KeyPatterns { read, write } }
+        let patterns = Some(vec![path.to_owned()]);
+        let kv = match self {
+            Self::Read => KeyPatterns { read: patterns, write: None },
+            Self::Write => KeyPatterns { read: None, write: patterns },
+            Self::ReadWrite => KeyPatterns { read: patterns.clone(), write: patterns },
+        };
+        Permissions { kv }
     }
 }
 
-/// User in a response. A role is either a name or an object, depending on the request.
+/// A user, as the server returns it. Depending on the request, the server lists the roles by name or as full
+/// objects.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct User {
     user: String,
-    #[serde(deserialize_with = "or_none")]
+    #[serde(deserialize_with = "null_as_empty")]
     roles: Vec<RoleOrName>,
 }
 
@@ -91,13 +97,13 @@ enum RoleOrName {
 
 #[derive(Deserialize)]
 struct Users {
-    #[serde(default, deserialize_with = "or_none")]
+    #[serde(default, deserialize_with = "null_as_empty")]
     users: Vec<User>,
 }
 
 #[derive(Deserialize)]
 struct Roles {
-    #[serde(default, deserialize_with = "or_none")]
+    #[serde(default, deserialize_with = "null_as_empty")]
     roles: Vec<Role>,
 }
 
@@ -120,14 +126,17 @@ impl Cluster {
         Ok(parse::<Users>(&reply.body)?.users.into_iter().map(|user| user.user).collect())
     }
 
-    /// Returns the name and the roles of a user, in etcdctl's format.
+    /// Fetches a user. Returns the user's name, and the names of its roles separated by spaces, as etcdctl
+    /// prints them.
     pub(crate) fn user(&self, name: &str, deadline: Deadline) -> Result<(String, String), ClientError> {
         let reply = self.send(&Request::new("GET", format!("/v2/auth/users/{name}")), deadline)?;
         check_status(&reply, &[200])?;
         let user: User = parse(&reply.body)?;
-        // etcdctl parses the list twice, as names and as objects. So each object adds a space before all
-        // names.
-        let (mut blanks, mut names) = (String::new(), Vec::new());
+
+        // Imitate a quirk of etcdctl, which parses the list twice, as names and as objects. As a result, its
+        // output begins with one extra space for each role that was sent as an object.
+        let mut blanks = String::new();
+        let mut names = Vec::new();
         for role in user.roles {
             names.push(match role {
                 RoleOrName::Name(name) => name,
@@ -160,7 +169,7 @@ impl Cluster {
         check_status(&self.change_user(&change, deadline)?, &[200])
     }
 
-    /// Grants or revokes roles.
+    /// Grants `roles` to `user` if `grant` is true, and revokes them otherwise.
     pub(crate) fn grant_user(
         &self,
         user: &str,
@@ -168,8 +177,12 @@ impl Cluster {
         grant: bool,
         deadline: Deadline,
     ) -> Result<(), ClientError> {
-        let (grant, revoke): (&[String], &[String]) = if grant { (roles, &[]) } else { (&[], roles) };
-        let change = UserChange { user, grant, revoke, ..UserChange::default() };
+        let mut change = UserChange { user, ..UserChange::default() };
+        if grant {
+            change.grant = roles;
+        } else {
+            change.revoke = roles;
+        }
         check_status(&self.change_user(&change, deadline)?, &[200])
     }
 
@@ -205,7 +218,8 @@ impl Cluster {
         check_status(&reply, &[200, 201])
     }
 
-    /// Grants or revokes access to the keys that match `path`.
+    /// Grants `role` access to the keys that match `path` if `grant` is true, and revokes it otherwise.
+    /// Returns the updated role.
     pub(crate) fn grant_role(
         &self,
         role: &str,
@@ -215,9 +229,14 @@ impl Cluster {
         deadline: Deadline,
     ) -> Result<Role, ClientError> {
         let permissions = Some(access.permissions(path));
-        let (grant, revoke) = if grant { (permissions, None) } else { (None, permissions) };
-        let reply =
-            self.change_role(&RoleChange { role, grant, revoke, ..RoleChange::default() }, deadline)?;
+        let mut change = RoleChange { role, ..RoleChange::default() };
+        if grant {
+            change.grant = permissions;
+        } else {
+            change.revoke = permissions;
+        }
+
+        let reply = self.change_role(&change, deadline)?;
         check_status(&reply, &[200])?;
         parse(&reply.body)
     }
@@ -232,7 +251,8 @@ fn json(change: &impl Serialize) -> String {
     serde_json::to_string(change).expect("names and lists of names can be written as JSON")
 }
 
-/// Returns an error with the message in the body, unless the status is one of `expected`.
+/// Checks that the response's status is one of `expected`. Otherwise, returns the error message from its
+/// body.
 fn check_status(reply: &Reply, expected: &[u16]) -> Result<(), ClientError> {
     if expected.contains(&reply.status) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Sends requests to any endpoint of a cluster.
+//! Sends requests to a cluster, and fails over to the next endpoint if one does not respond.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -11,15 +11,17 @@ use super::request::{Reply, Request};
 use super::transport::Transport;
 use super::verdict::Writes;
 
-/// Known endpoints of a cluster.
+/// A client of a cluster. It knows the URLs of the servers (the endpoints), and tries them in turn.
 pub(crate) struct Cluster {
     transport: Box<Transport>,
     endpoints: RefCell<Vec<Endpoint>>,
-    /// Index of the endpoint that responded last, which gets the next request first.
+    /// The position in `endpoints` of the server that responded last. The next request tries that server
+    /// first.
     pinned: Cell<usize>,
-    /// Note for each write of keys.
+    /// The text of `--message`. It is sent with each write of keys, and appears in the history of edits.
     pub(crate) note: Option<String>,
-    /// Successful writes whose verdict the command has not yet asked for.
+    /// A summary of the successful writes since the last [`Cluster::take_writes`]. The command uses it to ask
+    /// whether programs have accepted their changed settings.
     writes: RefCell<Writes>,
 }
 
@@ -42,8 +44,7 @@ impl Cluster {
 
     /// Returns the URLs of the endpoints, joined by `separator`.
     pub(crate) fn endpoints(&self, separator: &str) -> String {
-        let endpoints = self.endpoints.borrow();
-        endpoints.iter().map(Endpoint::to_string).collect::<Vec<_>>().join(separator)
+        self.urls().join(separator)
     }
 
     /// Returns the URLs of the endpoints.
@@ -51,19 +52,21 @@ impl Cluster {
         self.endpoints.borrow().iter().map(Endpoint::to_string).collect()
     }
 
-    /// Replaces the endpoints by the client URLs in the cluster's list of members. With a Unix socket, which no list has,
-    /// the endpoints stay.
+    /// Fetches the list of members, and uses their client URLs as the endpoints from now on. If the user has
+    /// given a Unix socket, the endpoints are kept, because the list never contains sockets.
     pub(crate) fn synchronize(&self, deadline: Deadline) -> Result<(), ClientError> {
         let members = self.members(deadline)?;
         if self.endpoints.borrow().iter().any(|endpoint| endpoint.socket().is_some()) {
             return Ok(());
         }
+
         let mut urls: Vec<_> = members.into_iter().flat_map(|member| member.client_urls).collect();
         urls.sort_unstable();
         if urls.is_empty() {
             return Err(ClientError::NoEndpoints);
         }
-        let mut known: Vec<_> = self.endpoints.borrow().iter().map(Endpoint::to_string).collect();
+
+        let mut known = self.urls();
         known.sort_unstable();
         if urls != known {
             let endpoints = urls.iter().map(|url| Endpoint::parse(url).map_err(ClientError::Message));
@@ -74,8 +77,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends the request to one endpoint after the other, until one responds. A request with `once` fails with the
-    /// error of the first endpoint.
+    /// Sends the request to one endpoint after the other, until one responds with a status below 500. A
+    /// request that is marked `once` is not retried, and fails with the error of the first endpoint.
     pub(crate) fn send(&self, request: &Request, deadline: Deadline) -> Result<Reply, ClientError> {
         let endpoints = self.endpoints.borrow();
         let mut errors = Vec::new();
@@ -104,8 +107,11 @@ impl Cluster {
         if errors.is_empty() { Err(ClientError::NoEndpoints) } else { Err(ClientError::Cluster(errors)) }
     }
 
-    /// Fills `file` with the answer of one endpoint to `request`. If an endpoint fails, even in the middle, the
-    /// next one is asked. A refusal or an error of the disk ends the attempts.
+    /// Downloads the response body of `request` into `file`.
+    ///
+    /// If an endpoint fails, even halfway through, the download starts over at the next one. It gives up
+    /// early if a server rejects the request or the file cannot be written. The error lists the URL and the
+    /// failure of each endpoint that was tried.
     pub(crate) fn download(
         &self,
         request: &Request,
@@ -113,19 +119,24 @@ impl Cluster {
     ) -> Result<(), Vec<(String, ClientError)>> {
         let endpoints = self.endpoints.borrow();
         let mut errors = Vec::new();
-        for endpoint in endpoints.iter().cycle().skip(self.pinned.get()).take(endpoints.len()) {
+        for step in 0..endpoints.len() {
+            let endpoint = &endpoints[(self.pinned.get() + step) % endpoints.len()];
+
+            // Discard whatever an earlier attempt has written.
             let emptied = file.set_len(0).and_then(|()| file.rewind()).map_err(ClientError::Unwritten);
-            let (error, is_last) =
-                match emptied.and_then(|()| self.transport.download(endpoint, request, file)) {
-                    Ok(Reply { status: 200, .. }) => return Ok(()),
-                    Ok(reply) => (refusal(&reply), reply.status < 500),
-                    Err(error) => {
-                        let is_of_disk = matches!(error, ClientError::Unwritten(_));
-                        (error, is_of_disk)
-                    }
-                };
+            let result = emptied.and_then(|()| self.transport.download(endpoint, request, file));
+
+            let is_permanent = match &result {
+                Ok(reply) => reply.status < 500,
+                Err(error) => matches!(error, ClientError::Unwritten(_)),
+            };
+            let error = match result {
+                Ok(Reply { status: 200, .. }) => return Ok(()),
+                Ok(reply) => refusal(&reply),
+                Err(error) => error,
+            };
             errors.push((endpoint.to_string(), error));
-            if is_last {
+            if is_permanent {
                 break;
             }
         }
@@ -133,11 +144,11 @@ impl Cluster {
     }
 }
 
-/// Returns the error in a response of an API that etcd does not have.
+/// Converts an error response from one of Spinney's own routes (`/spinney/v1/…`) to a [`ClientError`].
 pub(super) fn refusal(reply: &Reply) -> ClientError {
     match serde_json::from_slice::<Refusal>(&reply.body) {
         Ok(refusal) if refusal.code > 0 => ClientError::Refused(refusal),
-        // A proxy has only a message.
+        // An error response from a proxy contains a message, but no error code.
         Ok(refusal) if !refusal.message.is_empty() => ClientError::Message(refusal.message),
         _ => ClientError::UnexpectedStatus(reply.status),
     }

@@ -4,7 +4,7 @@ use super::endpoint::Endpoint;
 use super::request::Request;
 use crate::compat::strconv::quote;
 
-/// Prints the curl command of a request to stderr.
+/// Prints a curl command that is equivalent to `request` to stderr. A password in the body is redacted.
 pub(super) fn show(request: &Request, endpoint: &Endpoint, url: &str) {
     let body = request.body.as_ref().map(|body| body.shown.as_ref().unwrap_or(&body.text));
     let body = body.map(|text| format!(" -d {}", quote(text))).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Deadline of a command.
+//! The deadline that limits the total time of a command's requests.
 
 use std::time::{Duration, Instant};
 
@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 pub(crate) struct Deadline(Option<Instant>);
 
 impl Deadline {
-    /// Returns the deadline after `timeout` from now.
+    /// Returns the deadline that is `timeout` from now.
     #[allow(clippy::disallowed_methods, reason = "the timeout of a command does not affect a store")]
     pub(crate) fn after(timeout: Duration) -> Self {
         Self(Instant::now().checked_add(timeout))
     }
 
-    /// No deadline, for watches.
+    /// A deadline that never passes. Watches use it, because they may wait indefinitely.
     pub(crate) const NEVER: Self = Self(None);
 
     /// Returns the remaining time, or `None` without a deadline.

@@ -1,4 +1,4 @@
-//! URL of a server, and the credentials for it.
+//! Parses the URLs of servers, including any user name and password in them.
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -10,7 +10,7 @@ use crate::base::model::redact::{Redacted, without_password};
 use crate::base::model::url::{UrlParts, split_port, unix_path};
 use crate::compat::url::{clean_path, escape_path, is_scheme, unescape_leniently};
 
-/// URL of a server: scheme, host and port, and optionally a path before that of the API.
+/// The URL of a server: scheme, host and port, and optionally a prefix for the path of each request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     /// The URL as given, with `***` for the password. Messages show this text.
@@ -21,11 +21,12 @@ pub(crate) struct Endpoint {
     /// Host and port in the URL.
     address: String,
     path: String,
-    /// Path of a Unix socket, which stands for the address.
+    /// For a `unix:PATH` endpoint, the path of the socket. The client then connects to it instead of
+    /// `address`.
     socket: Option<String>,
 }
 
-/// User and password of a command.
+/// A user name and password for HTTP basic authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Credentials {
     pub(crate) user: String,
@@ -40,8 +41,9 @@ impl Credentials {
 }
 
 impl Endpoint {
-    /// Parses a URL that the user has given. Only such a one may be `unix:PATH`: a server must not send this client,
-    /// with its password, to a local socket.
+    /// Parses a URL that the user has given. Unlike [`Endpoint::parse`], this also accepts `unix:PATH`. Do
+    /// not use it for URLs from a server, which must not be able to direct this client and its password to a
+    /// local socket.
     pub(crate) fn parse_given(text: &str) -> Result<Self, String> {
         match unix_path(text) {
             None => Self::parse(text),
@@ -54,7 +56,7 @@ impl Endpoint {
         }
     }
 
-    /// Parses a URL. Errors are in etcdctl's words.
+    /// Parses a URL. The error messages imitate etcdctl's.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let parts = UrlParts::of(text);
         let scheme = match parts.scheme {
@@ -62,6 +64,7 @@ impl Endpoint {
             Some(scheme) if is_scheme(scheme) => scheme.to_ascii_lowercase(),
             _ => return Self::parse_bare(text),
         };
+
         let text = without_password(text);
         if let Some(bad) = text.chars().find(|character| character.is_ascii_control()) {
             return Err(format!("parse {text:?}: net/url: invalid control character in URL {bad:?}"));
@@ -80,34 +83,45 @@ impl Endpoint {
         {
             return Err(format!("parse \"{text}\": invalid port \":{port}\" after host"));
         }
-        let (address, path) = (parts.address.to_owned(), parts.path.to_owned());
+
+        let address = parts.address.to_owned();
+        let path = parts.path.to_owned();
         Ok(Self { text, scheme, user: parts.user.map(credentials), address, path, socket: None })
     }
 
-    /// Parses a URL without `://` as etcdctl does: a word before a colon is the scheme, and a number there is
-    /// an error. etcdctl's message for it is `first path segment in URL cannot contain colon`.
+    /// Parses a URL that lacks `://`, by etcdctl's rules:
+    ///
+    /// - `host` means `http://host`.
+    /// - In `host:2379`, `host` is taken as the scheme, so requests fail later.
+    /// - `10.0.0.1:2379` is an error, which etcdctl reports as `first path segment in URL cannot contain
+    ///   colon`.
     fn parse_bare(text: &str) -> Result<Self, String> {
         let text = &*without_password(text);
         match text.split_once(':') {
             Some((scheme, _)) if is_scheme(scheme) => {
                 let scheme = scheme.to_ascii_lowercase();
-                let (address, path) = (String::new(), String::new());
+                let address = String::new();
+                let path = String::new();
                 Ok(Self { text: text.to_owned(), scheme, user: None, address, path, socket: None })
             }
             Some(_) if text.starts_with(char::is_whitespace) => {
                 Err(format!("\"{text}\" begins with a space; write {}", with_scheme(text)))
             }
             Some(_) => Err(format!("\"{text}\" has no http:// or https://; write {}", with_scheme(text))),
-            None => {
-                let (text, scheme, address) = (format!("http://{text}"), "http".to_owned(), text.to_owned());
-                Ok(Self { text, scheme, user: None, address, path: String::new(), socket: None })
-            }
+            None => Ok(Self {
+                text: format!("http://{text}"),
+                scheme: "http".to_owned(),
+                user: None,
+                address: text.to_owned(),
+                path: String::new(),
+                socket: None,
+            }),
         }
     }
 
     /// Returns the URL that was probably meant, if `://` is missing: `http://localhost:1` for `localhost:1`.
     pub(super) fn correction(&self) -> Option<String> {
-        (!self.text.contains("://")).then(|| with_scheme(&self.text))
+        if self.text.contains("://") { None } else { Some(with_scheme(&self.text)) }
     }
 
     /// Returns the URL without the user and the password.
@@ -138,8 +152,8 @@ impl Endpoint {
         (host, port.and_then(|port| port.parse().ok()).unwrap_or(default))
     }
 
-    /// Returns the escaped URL of `path` on this server. As in etcdctl, `..` in a key can lead out of the
-    /// API's path.
+    /// Returns the full, percent-encoded URL of `path` on this server. As in etcdctl, `..` segments are
+    /// resolved, so a key that contains them can address a path outside of `/v2/keys`.
     pub(super) fn url(&self, path: &[u8], query: &str) -> String {
         let mut whole = self.path.clone().into_bytes();
         whole.extend_from_slice(path);
@@ -149,18 +163,21 @@ impl Endpoint {
     }
 }
 
-/// Returns the URL that was probably meant by `text`, which has no scheme, a damaged one, or a space before it.
+/// Guesses which URL the user meant, for an error message. `text` is a URL whose scheme is missing, mistyped,
+/// or preceded by a space.
 fn with_scheme(text: &str) -> String {
     let text = text.trim();
     if text.contains("://") {
         return text.to_owned();
     }
+
     let after = |scheme| text.strip_prefix(scheme).filter(|rest| rest.starts_with([':', '/']));
     let (scheme, rest) = match (after("https"), after("http")) {
         (Some(rest), _) => ("https", rest.trim_start_matches([':', '/'])),
         (_, Some(rest)) => ("http", rest.trim_start_matches([':', '/'])),
         _ => ("http", text),
     };
+
     let rest = with_brackets(rest);
     let host = if rest.starts_with(':') { "127.0.0.1" } else { "" };
     format!("{scheme}://{host}{rest}")

@@ -1,4 +1,4 @@
-//! Errors of requests, with etcdctl's messages.
+//! The ways in which a request can fail. The error messages imitate etcdctl's, and thus Go's HTTP client.
 
 use std::error::Error as _;
 use std::fmt;
@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::endpoint::Endpoint;
 use super::tls;
 
-/// Error of a request.
+/// The reason why a request to the cluster failed.
 #[derive(Debug)]
 pub(crate) enum ClientError {
     /// No endpoint is known.
@@ -21,47 +21,47 @@ pub(crate) enum ClientError {
     Deadline,
     /// An endpoint sent no response headers within `--timeout`.
     HeaderTimeout {
-        /// Its URL.
+        /// The URL of the endpoint.
         endpoint: String,
     },
     /// The connection could not be made, or broke.
     Connection {
-        /// etcdctl's message.
+        /// The error message, worded as etcdctl would print it.
         what: String,
-        /// Kind of the failure.
+        /// At which stage the connection failed.
         fault: ConnectionFault,
     },
     /// The endpoint answered with a status of 500 or more.
     Server {
-        /// Its URL.
+        /// The URL of the endpoint.
         endpoint: String,
-        /// The status.
+        /// The HTTP status code.
         status: u16,
-        /// Reason in the response, if there is one.
+        /// The reason that the response body gives, if any.
         why: Option<String>,
     },
-    /// A download cannot be written to its file.
+    /// Writing a downloaded response to the local file failed.
     Unwritten(io::Error),
     /// The server sent more redirections than allowed.
     TooManyRedirects,
     /// The response has no body.
     EmptyBody,
-    /// The body of the response is not that of an etcd server.
+    /// The response body is not the JSON that an etcd server would send.
     InvalidJson,
-    /// The keys API returned an error.
+    /// The server rejected the request with one of etcd's error codes.
     Refused(Refusal),
-    /// Another API returned an error with this message.
+    /// An error that consists only of a message, as the members and auth APIs return them.
     Message(String),
-    /// Another API returned an unexpected status.
+    /// The server responded with this HTTP status, which the request does not expect.
     UnexpectedStatus(u16),
 }
 
-/// Kind of a failed connection.
+/// At which stage a connection failed. This tells whether the server may have received the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectionFault {
     /// No connection was made: the server seems to be down.
     Unreachable,
-    /// The URL, TLS or a proxy does not allow a connection, so the request was not sent.
+    /// The request was not delivered because of an invalid URL, a TLS failure, or a refusal by a proxy.
     Unusable,
     /// The connection broke during the request. Perhaps the server has died, or has not accepted all of a large body.
     Broken,
@@ -69,32 +69,32 @@ pub(crate) enum ConnectionFault {
     NoResponse,
 }
 
-/// Body of an error of the keys API.
+/// The JSON body of an error response from the keys API.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Refusal {
     /// etcd's error code, such as 100 for a missing key.
     #[serde(rename = "errorCode")]
     pub(crate) code: u16,
-    /// Text for the code.
+    /// The standard description of the error code, such as `Key not found`.
     pub(crate) message: String,
     /// Cause of the error, such as the key.
     pub(crate) cause: String,
-    /// Index of the store.
+    /// The store's index (its change counter) at the time of the error.
     pub(crate) index: u64,
 }
 
 impl ClientError {
-    /// Creates the error for a response with status 500 or more. If the body has a reason, it is part of the
-    /// message. etcdctl reports `has no leader` for every reason.
+    /// Creates the error for a response with status 500 or above. If the body gives a reason, the message
+    /// includes it. This differs from etcdctl, which reports `has no leader` whatever the reason is.
     pub(super) fn server(endpoint: String, status: u16, body: &[u8]) -> Self {
         #[derive(Deserialize)]
-        struct Answer {
+        struct ServerErrorBody {
             cause: Option<String>,
             message: Option<String>,
         }
-        let answer = serde_json::from_slice::<Answer>(body).ok();
-        let why = answer.and_then(|Answer { cause, message }| cause.or(message));
+        let answer = serde_json::from_slice::<ServerErrorBody>(body).ok();
+        let why = answer.and_then(|ServerErrorBody { cause, message }| cause.or(message));
         Self::Server { endpoint, status, why: why.filter(|why| !why.is_empty()) }
     }
 
@@ -107,9 +107,9 @@ impl ClientError {
     }
 
     /// Returns whether all servers seem to be down.
-    pub(crate) fn is_absence(&self) -> bool {
+    pub(crate) fn is_cluster_down(&self) -> bool {
         match self {
-            Self::Cluster(errors) => errors.iter().all(Self::is_absence),
+            Self::Cluster(errors) => errors.iter().all(Self::is_cluster_down),
             Self::Connection { fault, .. } => {
                 matches!(fault, ConnectionFault::Unreachable | ConnectionFault::Broken)
             }
@@ -126,7 +126,8 @@ impl ClientError {
         }
     }
 
-    /// Returns whether the server may have made the changes of the request, or may still make them.
+    /// Returns true if the outcome of the request is unknown: despite this error, the server may have applied
+    /// the write, or may still apply it.
     pub(crate) fn is_unconfirmed(&self) -> bool {
         match self {
             Self::Cluster(errors) => errors.iter().any(Self::is_unconfirmed),
@@ -139,8 +140,8 @@ impl ClientError {
         }
     }
 
-    /// Returns the errors of all endpoints, one in each line. etcdctl prints them a second time after the
-    /// message.
+    /// If all endpoints failed, returns their errors, one per line. The main message already contains them,
+    /// but etcdctl prints them a second time below it.
     pub(crate) fn detail(&self) -> Option<String> {
         let Self::Cluster(errors) = self else { return None };
         let lines = errors.iter().enumerate().map(|(number, error)| format!("error #{number}: {error}\n"));
@@ -154,8 +155,10 @@ impl fmt::Display for ClientError {
             Self::NoEndpoints => f.write_str("client: no endpoints available"),
             Self::Cluster(errors) => {
                 f.write_str("client: etcd cluster is unavailable or misconfigured")?;
-                let mut errors = errors.iter().enumerate();
-                errors.try_for_each(|(number, error)| writeln!(f, "; error #{number}: {error}"))
+                for (number, error) in errors.iter().enumerate() {
+                    writeln!(f, "; error #{number}: {error}")?;
+                }
+                Ok(())
             }
             Self::Deadline => f.write_str("context deadline exceeded"),
             Self::HeaderTimeout { endpoint } => {
@@ -189,7 +192,7 @@ impl fmt::Display for ClientError {
     }
 }
 
-/// Returns Go's message for a failed connection to `host`.
+/// Formats a failure to connect to `host` as Go's HTTP client does, and therefore as etcdctl does.
 pub(super) fn dial_error(host: &str, port: u16, error: &io::Error) -> String {
     let why = match error.kind() {
         io::ErrorKind::NotFound => return format!("dial tcp: lookup {host}: no such host"),
@@ -218,12 +221,14 @@ pub(super) fn unix_dial_error(path: &str, error: &io::Error) -> ClientError {
     }
 }
 
-/// Returns the first address of `host`, as Go's messages have it.
+/// Resolves `host`, and returns its first address as `IP:port`, which is the form in Go's error messages.
+/// Falls back to `host:port` if the lookup fails.
 fn address(host: &str, port: u16) -> String {
     let first = (host, port).to_socket_addrs().ok().and_then(|mut addresses| addresses.next());
     first.map_or_else(|| format!("{host}:{port}"), |address| address.to_string())
 }
 
+/// Creates the error for a request that was not delivered because of its URL, TLS or a proxy.
 pub(super) fn unusable(what: String) -> ClientError {
     ClientError::Connection { what, fault: ConnectionFault::Unusable }
 }
@@ -235,7 +240,8 @@ pub(super) fn misdirected(endpoint: &Endpoint, body: &[u8]) -> ClientError {
     unusable(format!("{endpoint} returned status 421: {}", reason.trim()))
 }
 
-/// Converts an error of a request to `endpoint`, with the message of Go's client.
+/// Converts hyper's error for a request to `endpoint` to a [`ClientError`], worded as Go's HTTP client would
+/// report it.
 pub(super) fn explain(endpoint: &Endpoint, error: &hyper::Error) -> ClientError {
     let (host, port) = endpoint.host_and_port();
     let no_response = |what: String| ClientError::Connection { what, fault: ConnectionFault::NoResponse };
@@ -246,12 +252,15 @@ pub(super) fn explain(endpoint: &Endpoint, error: &hyper::Error) -> ClientError 
              https://{host}"
         ));
     }
+
+    // Find the first I/O error in the chain of causes.
     let mut source = error.source();
     let mut cause = None;
     while let Some(error) = source {
         cause = cause.or_else(|| error.downcast_ref::<io::Error>());
         source = error.source();
     }
+
     let read_error = |why| match endpoint.socket() {
         Some(path) => broken(format!("read unix {path}: read: {why}")),
         None => broken(format!("read tcp {}: read: {why}", address(host, port))),

@@ -1,4 +1,7 @@
-//! [`FollowedStore`]: keeps a watch from continuing in the history of another store when it changes its endpoint.
+//! Prevents a watch from failing over to a server that holds unrelated data.
+//!
+//! A watch resumes at an index, which is only meaningful in the history of one store. So servers report the
+//! *lineage* of their data, which identifies that history, and the client compares it between responses.
 
 use std::cell::RefCell;
 
@@ -10,22 +13,25 @@ use super::error::ClientError;
 use crate::base::model::lineage::Lineage;
 use crate::engine::mirror::protocol::check_succession;
 
-/// In a request, asks for the lineage of the server's data. In the response, contains it.
+/// A request sends this header to ask for the server's lineage, the identity of its data's history. The
+/// response returns the lineage in the same header.
 pub(super) const X_SPINNEY_LINEAGE: HeaderName = HeaderName::from_static("x-spinney-lineage");
 
-/// The lineage of the store that this command has watched so far.
+/// Remembers which store this command has watched so far, by its lineage (the identity of its history).
 #[derive(Default)]
 pub(super) struct FollowedStore(RefCell<Option<Lineage>>);
 
 impl FollowedStore {
-    /// Checks the lineage in the `headers` of a response, and remembers it. etcd and earlier versions name none.
+    /// Checks that a response comes from the same store as the earlier responses, or from a later restore or
+    /// recovery of it, and remembers the store. Responses of etcd and of older Spinney versions always pass,
+    /// because they do not identify their store.
     pub(super) fn check(&self, endpoint: &Endpoint, headers: &HeaderMap) -> Result<(), ClientError> {
         let offered = headers.get(X_SPINNEY_LINEAGE).and_then(|value| value.to_str().ok()?.parse().ok());
         let Some(offered) = offered else { return Ok(()) };
 
         let mut seen = self.0.borrow_mut();
         if let Err(foreign) = check_succession(seen.as_ref(), Some(&offered)) {
-            // The error is shown only if no other endpoint works.
+            // Print a warning now, because the returned error is shown only if all other endpoints fail too.
             eprintln!("spinney: skipping {endpoint}: it has {foreign}");
             let way_out = "check --endpoints, or start the command again to watch that data";
             return Err(ClientError::Message(format!("{endpoint} has other data; {way_out}")));

@@ -8,19 +8,19 @@ use super::error::ClientError;
 use super::keys::{Answer, Node, answer, path_in};
 use super::request::{Reply, Request};
 
-/// Changes of a key that the server still has.
+/// The past changes of a key, as far back as the server has kept them.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct History {
-    /// Index before the first change in the server's history.
+    /// The store's index just before the oldest change that the server has kept.
     pub(crate) oldest: u64,
     #[serde(default)]
     pub(crate) changes: Vec<RecordedChange>,
-    /// Newest first. A server of version 0.2 sends changes in their place.
+    /// The edits, newest first. A server of version 0.2 does not report edits, and fills `changes` instead.
     #[serde(default)]
     pub(crate) edits: Vec<RecordedEdit>,
 }
 
-/// Edit in a history.
+/// One edit in the server's history: changes that were made together, with their time, author and note.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct RecordedEdit {
@@ -33,14 +33,14 @@ pub(crate) struct RecordedEdit {
     pub(crate) changes: Vec<RecordedChange>,
 }
 
-/// Change in a history.
+/// A change of a single key, as recorded in the server's history.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct RecordedChange {
     pub(crate) action: String,
     pub(crate) node: Node,
     #[serde(default, rename = "prevNode", skip_serializing_if = "Option::is_none")]
     pub(crate) prev_node: Option<Node>,
-    /// Time in RFC 3339.
+    /// When the change was made, in RFC 3339 format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) time: Option<String>,
 }
@@ -48,14 +48,16 @@ pub(crate) struct RecordedChange {
 /// Result of a revert.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Reverted {
-    /// Index of the last change, or of the store if there are none.
+    /// The index of the last change that the revert made, or the store's current index if it changed nothing.
     pub(crate) index: u64,
     pub(crate) changes: Vec<RecordedChange>,
 }
 
 impl Cluster {
-    /// Returns the `edits`, or else the changes, at `key`, and below it if `recursive`. Edits include hidden keys, as a
-    /// revert does.
+    /// Fetches the history of `key`, and of the keys below it if `recursive` is true.
+    ///
+    /// If `edits` is true, the changes are grouped into edits, and include hidden keys, because a revert
+    /// affects those too. Otherwise, the result lists individual changes.
     pub(crate) fn history(
         &self,
         key: &[u8],
@@ -64,10 +66,9 @@ impl Cluster {
         deadline: Deadline,
     ) -> Result<History, ClientError> {
         let request = Request::new("GET", path_in("/spinney/v1/history", key));
-        parse(&self.send(
-            &request.query(format!("recursive={recursive}&edits={edits}&hidden={edits}&limit={}", u32::MAX)),
-            deadline,
-        )?)
+        let query = format!("recursive={recursive}&edits={edits}&hidden={edits}&limit={}", u32::MAX);
+        let reply = self.send(&request.query(query), deadline)?;
+        parse(&reply)
     }
 
     /// Returns the node that was at `key` after the change `index`.
@@ -85,14 +86,16 @@ impl Cluster {
 
     /// Restores the node at `key` as it was after the change `index`.
     pub(crate) fn revert(&self, key: &[u8], index: u64, deadline: Deadline) -> Result<Reverted, ClientError> {
-        let query: Vec<_> = std::iter::once(format!("index={index}")).chain(self.note_parameter()).collect();
+        let mut query = vec![format!("index={index}")];
+        query.extend(self.note_parameter());
         let request = Request::new("POST", path_in("/spinney/v1/revert", key)).query(query.join("&"));
-        // A retry could undo a change that was made after the first request.
+        // Never retry a revert, because the retry could undo a change that was made after the first attempt.
         parse(&self.send(&request.once(true).edit(), deadline)?)
     }
 }
 
-/// Parses the response of an API that etcd does not have.
+/// Parses a JSON response from one of Spinney's own routes (`/spinney/v1/…`). Any status other than 200
+/// becomes an error.
 pub(super) fn parse<T: for<'a> Deserialize<'a>>(reply: &Reply) -> Result<T, ClientError> {
     if reply.status != 200 {
         return Err(refusal(reply));
@@ -100,7 +103,8 @@ pub(super) fn parse<T: for<'a> Deserialize<'a>>(reply: &Reply) -> Result<T, Clie
     serde_json::from_slice(&reply.body).map_err(|_| ClientError::InvalidJson)
 }
 
-/// As [`cluster::refusal`]. Servers without the path respond with plain text.
+/// Converts an error response like [`cluster::refusal`]. In addition, a plain-text 404 or 405 is reported as
+/// an unsupported command, because it means that the server does not know the route.
 fn refusal(reply: &Reply) -> ClientError {
     match cluster::refusal(reply) {
         ClientError::UnexpectedStatus(404 | 405) => {

@@ -11,7 +11,7 @@ use super::request::{Reply, Request};
 use crate::base::model::key::KEY_PARTS_MAX;
 use crate::compat::url::{encode_form, escape_query};
 
-/// Response of the keys API. `-o json` prints it.
+/// A successful response of the keys API. With `-o json`, the command prints this structure.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Answer {
     #[serde(default)]
@@ -19,15 +19,16 @@ pub(crate) struct Answer {
     pub(crate) node: Node,
     #[serde(default, rename = "prevNode")]
     pub(crate) prev_node: Option<Node>,
-    /// Whether the response includes hidden keys. etcd ignores that parameter.
+    /// True if the server confirms that it has included hidden keys. etcd ignores the request for them, so
+    /// this is false in its responses.
     #[serde(default, rename(deserialize = "hidden"), skip_serializing)]
     pub(crate) has_hidden: bool,
-    /// Index of the store, from the response headers.
+    /// The store's index (its change counter), from the `X-Etcd-Index` header.
     #[serde(skip)]
     pub(crate) index: u64,
 }
 
-/// Node of the tree. The fields have the order in which etcdctl prints them.
+/// A file or directory in a response. The fields are declared in the order in which etcdctl prints them.
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Node {
@@ -47,15 +48,17 @@ pub(crate) struct Node {
     /// Whether the key belongs to a lease of etcd's v3 API.
     #[serde(skip)]
     pub(crate) leased: bool,
-    /// Whether the key is not UTF-8. The response has U+FFFD for each invalid byte.
+    /// True if the stored key is not valid UTF-8. `key` then contains U+FFFD in place of each invalid byte.
     #[serde(skip)]
     pub(crate) is_key_damaged: bool,
-    /// Whether the value is not UTF-8.
+    /// True if the stored value is not valid UTF-8. `value` then contains U+FFFD in place of each invalid
+    /// byte.
     #[serde(skip)]
     pub(crate) is_value_damaged: bool,
 }
 
-/// Node whose strings and children are not parsed yet.
+/// A node whose key, value and children are still raw JSON. The raw text is needed to detect bytes that were
+/// not valid UTF-8.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct RawNode<'a> {
@@ -81,11 +84,12 @@ struct RawNode<'a> {
 impl Node {
     /// Returns the remaining TTL in seconds; `None` for a key without one.
     pub(crate) fn seconds_left(&self) -> Option<u64> {
-        // An expired key may still exist for a moment, with a TTL of 0.
-        self.expiration.is_some().then(|| self.ttl.max(1).unsigned_abs())
+        // An expired key may still exist for a moment with a TTL of 0, so report at least one second.
+        if self.expiration.is_some() { Some(self.ttl.max(1).unsigned_abs()) } else { None }
     }
 
-    /// Parses a node with its children, up to the maximum depth of keys.
+    /// Parses a node and all its descendants from JSON. Fails if they are nested more deeply than keys can
+    /// be.
     pub(crate) fn parse(json: &str) -> serde_json::Result<Self> {
         Self::parse_at(json, 0)
     }
@@ -94,13 +98,15 @@ impl Node {
         if level > KEY_PARTS_MAX {
             return Err(serde_json::Error::custom("deeper than keys can be"));
         }
+
         let raw: RawNode<'_> = serde_json::from_str(json)?;
-        let (key, is_key_damaged) = text(raw.key)?;
-        let (value, is_value_damaged) = text(raw.value)?;
+        let (key, is_key_damaged) = parse_string(raw.key)?;
+        let (value, is_value_damaged) = parse_string(raw.value)?;
         let mut nodes = Vec::new();
         for child in raw.nodes.unwrap_or_default() {
             nodes.push(Self::parse_at(child.get(), level + 1)?);
         }
+
         let RawNode { dir, created_index, modified_index, expiration, ttl, leased, .. } = raw;
         Ok(Self {
             key,
@@ -125,12 +131,14 @@ impl<'de> Deserialize<'de> for Node {
     }
 }
 
-/// Parses a string, and returns whether it had invalid bytes. Servers write those as the escape `\ufffd`, and
-/// a real U+FFFD without an escape.
-fn text(json: Option<&RawValue>) -> serde_json::Result<(String, bool)> {
+/// Parses a JSON string. Returns the text, and true if the server had to replace bytes that were not valid
+/// UTF-8. This can be detected because servers write such a byte as the escape `\ufffd`, but write a real
+/// U+FFFD character unescaped.
+fn parse_string(json: Option<&RawValue>) -> serde_json::Result<(String, bool)> {
     const INVALID_BYTE: &str = r"\ufffd";
     let Some(json) = json.map(RawValue::get) else { return Ok(Default::default()) };
-    // After an odd number of backslashes, this one is escaped, and `ufffd` is plain text.
+    // If an odd number of backslashes precedes a match, the match's own backslash is escaped, and `ufffd` is
+    // ordinary text.
     let is_escape = |at| json[..at].bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 0;
     let is_damaged = json.match_indices(INVALID_BYTE).any(|(at, _)| is_escape(at));
     Ok((serde_json::from_str(json)?, is_damaged))
@@ -147,13 +155,13 @@ fn is_zero(number: &i64) -> bool {
 }
 
 fn null_if_empty<S: Serializer>(nodes: &[Node], serializer: S) -> Result<S::Ok, S::Error> {
-    (!nodes.is_empty()).then_some(nodes).serialize(serializer)
+    if nodes.is_empty() { serializer.serialize_none() } else { serializer.serialize_some(nodes) }
 }
 
 /// Condition of a write: whether the key has to exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Exist {
-    /// No condition.
+    /// The write succeeds whether or not the key exists.
     #[default]
     Any,
     /// The key has to exist.
@@ -166,19 +174,19 @@ pub(crate) enum Exist {
 #[derive(Debug, Default)]
 pub(crate) struct Put<'a> {
     pub(crate) key: &'a [u8],
-    /// `None` for a directory.
+    /// The value to write, or `None` to write a directory.
     pub(crate) value: Option<&'a [u8]>,
     /// TTL in seconds. Zero and negative values mean no TTL.
     pub(crate) ttl: i64,
     pub(crate) exist: Exist,
-    /// Expected value. Empty: no condition.
+    /// Write only if the key currently holds this value. An empty value disables the check.
     pub(crate) prev_value: &'a [u8],
-    /// Expected index of the last change. 0: no condition.
+    /// Write only if the key was last modified at this index. Zero disables the check.
     pub(crate) prev_index: u64,
-    /// Whether the server chooses the name of the key, in the directory `key`.
+    /// If true, `key` is a directory, in which the server creates a new key with a name of its choice.
     pub(crate) in_order: bool,
-    /// Whether only the deadline limits the time until the response, and not `--timeout`. A large value takes a slow
-    /// server longer.
+    /// If true, `--timeout` does not apply, and only the overall deadline limits the wait for the response.
+    /// This is for large values, which can take a slow server longer to store.
     pub(crate) is_slow: bool,
 }
 
@@ -190,7 +198,7 @@ pub(crate) struct Get<'a> {
     pub(crate) sorted: bool,
     pub(crate) quorum: bool,
     pub(crate) hidden: bool,
-    /// Index of the change after which the node is read. `None`: the current node.
+    /// If set, read the node as it was just after the change with this index, instead of its current state.
     pub(crate) at: Option<u64>,
 }
 
@@ -200,9 +208,9 @@ pub(crate) struct Remove<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) dir: bool,
     pub(crate) recursive: bool,
-    /// Expected value. Empty: no condition.
+    /// Remove only if the key currently holds this value. An empty value disables the check.
     pub(crate) prev_value: &'a [u8],
-    /// Expected index of the last change. 0: no condition.
+    /// Remove only if the key was last modified at this index. Zero disables the check.
     pub(crate) prev_index: u64,
 }
 
@@ -219,16 +227,22 @@ impl Cluster {
 
     pub(crate) fn put(&self, put: &Put<'_>, deadline: Deadline) -> Result<Answer, ClientError> {
         let mut fields = Vec::new();
-        fields.extend(put.value.map(|value| ("value", value)));
+        if let Some(value) = put.value {
+            fields.push(("value", value));
+        }
         let ttl = put.ttl.to_string();
         if put.ttl > 0 {
             fields.push(("ttl", ttl.as_bytes()));
         }
-        fields.extend(self.note.as_ref().map(|note| ("note", note.as_bytes())));
-        if put.in_order {
-            return self
-                .ask(&Request::new("POST", path(put.key)).form(encode_form(&fields)).edit(), deadline);
+        if let Some(note) = &self.note {
+            fields.push(("note", note.as_bytes()));
         }
+
+        if put.in_order {
+            let request = Request::new("POST", path(put.key)).form(encode_form(&fields));
+            return self.ask(&request.edit(), deadline);
+        }
+
         let mut query = conditions(put.prev_value, put.prev_index);
         match put.exist {
             Exist::Any => {}
@@ -238,9 +252,11 @@ impl Cluster {
         if put.value.is_none() {
             query.insert(0, "dir=true".to_owned());
         }
+
         let request = Request::new("PUT", path(put.key)).query(query.join("&")).form(encode_form(&fields));
         let request = if put.is_slow { request.wait() } else { request };
-        // A retry at a second endpoint would fail if the first one has created the key.
+        // Do not retry a write that requires the key to be missing. If the first attempt has created the key,
+        // the retry would fail.
         self.ask(&request.once(put.exist == Exist::No).edit(), deadline)
     }
 
@@ -253,10 +269,12 @@ impl Cluster {
         if remove.dir {
             query.insert(0, "dir=true".to_owned());
         }
-        // A retry at a second endpoint would fail if the first one has removed the key.
+
+        // Do not retry at another endpoint. If the first attempt has removed the key, the retry would fail.
         self.ask(&Request::new("DELETE", path(remove.key)).query(query.join("&")).once(true).edit(), deadline)
     }
 
+    /// Returns the query parameter that carries the text of `--message`, if the user gave one.
     pub(super) fn note_parameter(&self) -> Option<String> {
         self.note.as_ref().map(|note| format!("note={}", escape_query(note.as_bytes())))
     }
@@ -266,12 +284,13 @@ impl Cluster {
     }
 }
 
-/// Watch of a key, with one request for each change.
+/// Watches a key by long polling: each request waits for one change.
 pub(crate) struct Watcher<'a> {
     cluster: &'a Cluster,
     key: &'a [u8],
     recursive: bool,
-    /// Index of the next change to wait for. 0: the first change after the request.
+    /// The lowest index of a change that the next request accepts. Zero waits for the first change after the
+    /// request arrives.
     wait_index: u64,
 }
 
@@ -300,6 +319,7 @@ impl<'a> Watcher<'a> {
     }
 }
 
+/// Returns the query parameters for a compare-and-swap or a compare-and-delete.
 fn conditions(prev_value: &[u8], prev_index: u64) -> Vec<String> {
     let mut query = Vec::new();
     if prev_index > 0 {
@@ -315,12 +335,13 @@ fn path(key: &[u8]) -> Vec<u8> {
     path_in("/v2/keys", key)
 }
 
-/// Returns the path of `key` below the path `api`.
+/// Joins a route and a key to a URL path. For example, `/v2/keys` and `a/b` give `/v2/keys/a/b`.
 pub(super) fn path_in(api: &str, key: &[u8]) -> Vec<u8> {
     let separator: &[u8] = if key.is_empty() || key.starts_with(b"/") { b"" } else { b"/" };
     [api.as_bytes(), separator, key].concat()
 }
 
+/// Parses a response of the keys API into its result or its error.
 pub(super) fn answer(reply: Reply) -> Result<Answer, ClientError> {
     match reply.status {
         200 | 201 if reply.body.is_empty() => Err(ClientError::EmptyBody),
@@ -365,7 +386,7 @@ mod tests {
             );
             assert!(serde_json::from_str::<Answer>(&nest(KEY_PARTS_MAX + 1)).is_err());
         };
-        // The main thread of the program has a stack of this size.
+        // Run the check with a stack of 8 MiB, the size that the program's main thread gets.
         std::thread::Builder::new().stack_size(8 << 20).spawn(check).unwrap().join().unwrap();
     }
 }

@@ -16,18 +16,19 @@ pub(crate) struct Member {
     pub(crate) id: String,
     /// Name of the member. Empty until its first start.
     pub(crate) name: String,
-    #[serde(rename = "peerURLs", deserialize_with = "or_none")]
+    #[serde(rename = "peerURLs", deserialize_with = "null_as_empty")]
     pub(crate) peer_urls: Vec<String>,
-    #[serde(rename = "clientURLs", deserialize_with = "or_none")]
+    #[serde(rename = "clientURLs", deserialize_with = "null_as_empty")]
     pub(crate) client_urls: Vec<String>,
-    /// `None` unless roles were requested, and the server knows that parameter.
+    /// Whether the member votes in Raft. `None` if the request did not ask for roles, or the server does not
+    /// report them.
     pub(crate) is_voter: Option<bool>,
     /// Whether the answering server is connected to the member. Sent together with `is_voter`.
     pub(crate) is_reachable: bool,
 }
 
-/// Deserializes a list that may be `null`.
-pub(super) fn or_none<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+/// Deserializes a list, and treats `null` as an empty list.
+pub(super) fn null_as_empty<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
@@ -35,7 +36,7 @@ pub(super) fn or_none<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 
 #[derive(Deserialize)]
 struct Members {
-    #[serde(default, deserialize_with = "or_none")]
+    #[serde(default, deserialize_with = "null_as_empty")]
     members: Vec<Member>,
 }
 
@@ -51,7 +52,8 @@ impl Cluster {
         self.list_members(&Request::new("GET", "/v2/members"), deadline)
     }
 
-    /// Returns the members with their roles, including standbys that are absent.
+    /// Returns the members, with `is_voter` and `is_reachable` filled in. Unlike the plain list, this
+    /// includes standbys (non-voting spare members) that are currently absent.
     pub(crate) fn members_with_roles(&self, deadline: Deadline) -> Result<Vec<Member>, ClientError> {
         self.list_members(&Request::new("GET", "/v2/members").query("roles=true".to_owned()), deadline)
     }
@@ -105,15 +107,16 @@ impl Cluster {
         }
     }
 
-    /// Transfers leadership to a member, by its id or name, or to one that the leader chooses. Returns the
-    /// new leader.
+    /// Transfers leadership to `successor`, a member's ID or name. With `None`, the leader chooses its
+    /// successor. Returns the new leader.
     pub(crate) fn transfer(
         &self,
         successor: Option<&str>,
         deadline: Deadline,
     ) -> Result<Member, ClientError> {
         let body = json!({ "member": successor }).to_string();
-        // The response comes after the election, and a second request could start another one.
+        // The server responds only after the election, so allow a long wait. Do not retry, because a second
+        // request could start another election.
         let request = Request::new("PUT", "/spinney/v1/leader").json(body).wait().once(true);
         let reply = self.send(&request, deadline)?;
         match reply.status {

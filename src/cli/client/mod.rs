@@ -1,4 +1,7 @@
-//! Client of etcd's v2 API, which tries several endpoints in turn.
+//! The blocking HTTP client with which commands call etcd's v2 API and Spinney's own routes.
+//!
+//! An *endpoint* is the URL of one server. [`Cluster`] offers a method for each API call, and tries the
+//! endpoints in turn until one responds. Start reading at [`keys`], and follow a request down the layers:
 //!
 //! ```text
 //!   keys, members, auth, …      requests and responses of the API
@@ -10,7 +13,7 @@
 //!   request, endpoint, origin, tls, proxies, curl, deadline, error
 //! ```
 //!
-//! Requests, their order and the error messages are those of etcdctl, byte for byte, since scripts depend on
+//! The requests, their order and the error messages match etcdctl's byte for byte, because scripts depend on
 //! them.
 
 mod auth;

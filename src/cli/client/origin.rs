@@ -1,21 +1,21 @@
-//! URL of one request: that of an endpoint, or the target of a redirection.
+//! The destination of a single HTTP request, which is either an endpoint or the target of a redirect.
 
 use super::endpoint::Endpoint;
 use super::error::{ClientError, unusable};
 use crate::base::model::url::UrlParts;
 
-/// Parts of a URL.
+/// A request URL, split into the server to connect to and the path to ask for.
 pub(super) struct Origin<'a> {
     pub(super) is_tls: bool,
-    /// Scheme, host and port.
+    /// The URL up to its path: scheme, host and port.
     pub(super) text: &'a str,
     pub(super) endpoint: Endpoint,
-    /// Path and query.
+    /// The rest of the URL: path and query.
     pub(super) target: &'a str,
 }
 
 impl<'a> Origin<'a> {
-    /// Parses `url`, which is that of `endpoint` or of a redirection.
+    /// Parses `url`, which either points to `endpoint` or is the target of a redirect from there.
     pub(super) fn parse(endpoint: &Endpoint, url: &'a str) -> Result<Self, ClientError> {
         let invalid = |what: String| {
             let hint = endpoint.correction().map(|url| format!("; write {url}")).unwrap_or_default();
@@ -25,11 +25,14 @@ impl<'a> Origin<'a> {
         if !is_tls && !url.starts_with("http://") {
             return Err(invalid(format!("unsupported protocol scheme \"{}\"", endpoint.scheme())));
         }
+
         let target = UrlParts::of(url).path;
         let text = &url[..url.len() - target.len()];
         if text.ends_with("://") {
             return Err(invalid("http: no Host in request URL".to_owned()));
         }
+
+        // URLs for a Unix socket use `localhost` as a placeholder, so keep the socket's path for them.
         let endpoint = match endpoint.socket() {
             Some(_) if text == "http://localhost" => endpoint.clone(),
             _ => Endpoint::parse(text).map_err(invalid)?,
@@ -37,17 +40,18 @@ impl<'a> Origin<'a> {
         Ok(Self { is_tls, text, endpoint, target: if target.is_empty() { "/" } else { target } })
     }
 
-    /// Whether this is the server of `endpoint`: scheme, host and port are the same.
-    pub(super) fn is_at(&self, endpoint: &Endpoint) -> bool {
-        let ((host, port), (other_host, other_port)) =
-            (self.endpoint.host_and_port(), endpoint.host_and_port());
+    /// Returns true if this URL points to the same server as `endpoint`, with the same scheme, host and port.
+    pub(super) fn is_same_server(&self, endpoint: &Endpoint) -> bool {
+        let (host, port) = self.endpoint.host_and_port();
+        let (other_host, other_port) = endpoint.host_and_port();
         self.endpoint.scheme() == endpoint.scheme()
             && self.endpoint.socket() == endpoint.socket()
             && host.eq_ignore_ascii_case(other_host)
             && port == other_port
     }
 
-    /// Returns the URL that the header `Location` of a response names.
+    /// Returns the absolute URL for the `Location` header of a redirect. A plain path refers to the same
+    /// server.
     pub(super) fn redirected(&self, location: &str) -> String {
         if location.starts_with('/') { format!("{}{location}", self.text) } else { location.to_owned() }
     }
@@ -69,7 +73,7 @@ mod tests {
             ("https://db.example@other/a", false),
             ("https://db.example?@other/a", false),
         ] {
-            assert_eq!(Origin::parse(&endpoint, url).unwrap().is_at(&endpoint), is_same, "{url}");
+            assert_eq!(Origin::parse(&endpoint, url).unwrap().is_same_server(&endpoint), is_same, "{url}");
         }
     }
 }

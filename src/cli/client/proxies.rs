@@ -1,6 +1,8 @@
-//! HTTP proxies in HTTP_PROXY, HTTPS_PROXY and NO_PROXY, by the rules of Go's standard library.
+//! Chooses an HTTP proxy from `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`, by the rules of Go's standard
+//! library.
 //!
-//! The matcher of `hyper-util` ignores ports in `NO_PROXY`, and has no rule for loopback.
+//! The matcher of `hyper-util` is not used, because it ignores ports in `NO_PROXY` and does not exempt
+//! loopback addresses.
 
 use std::env;
 use std::fmt;
@@ -13,10 +15,10 @@ use super::endpoint::{Credentials, Endpoint};
 pub(super) struct Proxies {
     for_http: Option<Proxy>,
     for_https: Option<Proxy>,
-    exceptions: Vec<Exception>,
+    exceptions: Vec<NoProxyRule>,
 }
 
-/// A proxy, with its environment variable.
+/// An HTTP proxy, and the name of the environment variable that configured it, for error messages.
 pub(super) struct Proxy {
     variable: &'static str,
     endpoint: Endpoint,
@@ -24,7 +26,7 @@ pub(super) struct Proxy {
 
 /// Entry of NO_PROXY: servers that are reached without a proxy.
 #[derive(Debug, PartialEq, Eq)]
-enum Exception {
+enum NoProxyRule {
     All,
     Network {
         address: IpAddr,
@@ -34,7 +36,7 @@ enum Exception {
         address: IpAddr,
         port: Option<u16>,
     },
-    /// All subdomains of `name`, and with `includes_itself` the host `name`.
+    /// Matches all subdomains of `name`. If `includes_itself` is true, it also matches `name` itself.
     Domain {
         name: String,
         includes_itself: bool,
@@ -43,12 +45,18 @@ enum Exception {
 }
 
 impl Proxies {
-    /// Reads the environment variables.
+    /// Reads the proxy configuration from the environment. Upper-case variables take precedence over
+    /// lower-case ones.
     pub(super) fn from_env() -> Result<Self, String> {
         let value = |names: [&'static str; 2]| {
-            names
-                .into_iter()
-                .find_map(|name| Some((name, env::var(name).ok().filter(|value| !value.is_empty())?)))
+            for name in names {
+                if let Ok(value) = env::var(name)
+                    && !value.is_empty()
+                {
+                    return Some((name, value));
+                }
+            }
+            None
         };
         let proxy = |names| value(names).map(|(variable, url)| Proxy::parse(variable, &url)).transpose();
         Ok(Self {
@@ -64,11 +72,11 @@ impl Proxies {
     pub(super) fn for_server(&self, is_tls: bool, host: &str, port: u16) -> Option<&Proxy> {
         let proxy = if is_tls { &self.for_https } else { &self.for_http };
         let address = host.parse::<IpAddr>().ok();
-        // As in Go, loopback addresses need no proxy.
+        // As in Go, requests to loopback addresses never use a proxy.
         let is_loopback = host == "localhost" || address.is_some_and(|address| address.is_loopback());
         let host = host.to_ascii_lowercase();
         let is_exception = self.exceptions.iter().any(|exception| exception.matches(&host, address, port));
-        proxy.as_ref().filter(|_| !is_loopback && !is_exception)
+        if is_loopback || is_exception { None } else { proxy.as_ref() }
     }
 }
 
@@ -96,18 +104,19 @@ impl Proxy {
     }
 }
 
-/// The proxy in messages.
+/// Describes the proxy for error messages, by its URL and the variable that configured it.
 impl fmt::Display for Proxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the proxy {} of {}", self.endpoint, self.variable)
     }
 }
 
-fn exceptions(list: &str) -> Vec<Exception> {
-    list.split(',').filter_map(|text| Exception::parse(&text.trim().to_ascii_lowercase())).collect()
+fn exceptions(list: &str) -> Vec<NoProxyRule> {
+    list.split(',').filter_map(|text| NoProxyRule::parse(&text.trim().to_ascii_lowercase())).collect()
 }
 
-impl Exception {
+impl NoProxyRule {
+    /// Parses one entry of `NO_PROXY`. Returns `None` if it is empty or malformed.
     fn parse(text: &str) -> Option<Self> {
         if text == "*" {
             return Some(Self::All);
@@ -115,6 +124,8 @@ impl Exception {
         if let Some((address, bits)) = text.split_once('/') {
             return Some(Self::Network { address: address.parse().ok()?, bits: bits.parse().ok()? });
         }
+
+        // Try an address without a port first, because an IPv6 address contains colons itself.
         let bare = |host: &str| host.trim_start_matches('[').trim_end_matches(']').to_owned();
         if let Ok(address) = bare(text).parse() {
             return Some(Self::Address { address, port: None });
@@ -126,13 +137,15 @@ impl Exception {
         if let Ok(address) = host.parse() {
             return Some(Self::Address { address, port });
         }
+
+        // `*.example.com` and `.example.com` match only subdomains, whereas `example.com` also matches
+        // itself.
         let host = host.strip_prefix('*').unwrap_or(&host);
         let name = host.strip_prefix('.').unwrap_or(host);
-        (!name.is_empty()).then(|| Self::Domain {
-            name: name.to_owned(),
-            includes_itself: name == host,
-            port,
-        })
+        if name.is_empty() {
+            return None;
+        }
+        Some(Self::Domain { name: name.to_owned(), includes_itself: name == host, port })
     }
 
     fn matches(&self, host: &str, address: Option<IpAddr>, port: u16) -> bool {
@@ -140,7 +153,7 @@ impl Exception {
         match self {
             Self::All => true,
             Self::Network { address: network, bits } => {
-                address.is_some_and(|address| is_in(address, *network, *bits))
+                address.is_some_and(|address| is_in_network(address, *network, *bits))
             }
             Self::Address { address: wanted, port } => address == Some(*wanted) && is_port(port),
             Self::Domain { name, includes_itself, port } => {
@@ -155,7 +168,7 @@ impl Exception {
 }
 
 /// Returns whether the first `bits` of two addresses are equal.
-fn is_in(address: IpAddr, network: IpAddr, bits: u32) -> bool {
+fn is_in_network(address: IpAddr, network: IpAddr, bits: u32) -> bool {
     match (address, network) {
         (IpAddr::V4(address), IpAddr::V4(network)) => {
             (address.to_bits() ^ network.to_bits()).leading_zeros() >= bits.min(32)

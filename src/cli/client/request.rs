@@ -1,20 +1,22 @@
-//! Request for any endpoint, and its response.
+//! The client's types for HTTP requests and responses.
 
 use super::verdict::VerdictHint;
 
-/// HTTP request without a server.
+/// An HTTP request that names no server, so that it can be sent to any endpoint.
 pub(crate) struct Request {
     pub(super) method: &'static str,
-    /// Path from the root of the server, without escapes.
+    /// The absolute path of the URL, not yet percent-encoded.
     pub(super) path: Vec<u8>,
-    /// Escaped query.
+    /// The query string, already percent-encoded, without the `?`.
     pub(super) query: String,
     pub(super) body: Option<Body>,
-    /// Whether the response may take any time, as for a watch.
+    /// True if the server may take long to respond, as for a watch. `--timeout` then does not apply.
     pub(super) wait: bool,
-    /// Whether only one endpoint gets the request. A retry would fail if the first endpoint has applied it.
+    /// True if the request must not be retried at another endpoint, because a first attempt that seemed to
+    /// fail may have been applied.
     pub(super) once: bool,
-    /// Whether the request changes keys. The server is then asked whether those belong to settings.
+    /// True if the request changes keys. It then asks the server whether those keys are the settings of a
+    /// program.
     pub(super) is_edit: bool,
 }
 
@@ -22,7 +24,8 @@ pub(crate) struct Request {
 pub(super) struct Body {
     pub(super) content_type: &'static str,
     pub(super) text: String,
-    /// Text that `--debug` prints instead of a body with a password.
+    /// If the body can contain a password, a redacted copy for `--debug` to print. Such a body is also never
+    /// sent to an unknown server after a redirect.
     pub(super) shown: Option<String>,
 }
 
@@ -30,8 +33,9 @@ pub(super) struct Body {
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) status: u16,
-    /// Index of the store, from the response headers.
+    /// The store's index (its change counter), from the `X-Etcd-Index` header.
     pub(crate) index: Option<u64>,
+    /// For a write, whether it changed the settings of a program. `None` if the server did not say.
     pub(super) hint: Option<VerdictHint>,
     pub(crate) body: Vec<u8>,
 }
@@ -64,7 +68,8 @@ impl Request {
         self
     }
 
-    /// Sets the text that `--debug` prints instead of a body with a password.
+    /// Marks the body as containing a password, and sets the redacted text that `--debug` prints in its
+    /// place.
     pub(super) fn shown_as(mut self, text: String) -> Self {
         if let Some(body) = &mut self.body {
             body.shown = Some(text);
@@ -72,17 +77,20 @@ impl Request {
         self
     }
 
+    /// If `once` is true, forbids retrying the request at another endpoint.
     pub(crate) fn once(mut self, once: bool) -> Self {
         self.once = once;
         self
     }
 
-    /// Marks the request as one that changes keys, so that the command's verdict covers it.
+    /// Marks the request as a write of keys, so that the command can later check whether programs that use
+    /// those keys as settings have accepted it.
     pub(crate) fn edit(mut self) -> Self {
         self.is_edit = true;
         self
     }
 
+    /// Exempts the request from `--timeout`, because the server may take long to respond.
     pub(crate) fn wait(mut self) -> Self {
         self.wait = true;
         self

@@ -9,12 +9,14 @@ use super::request::Request;
 use crate::settings::{Outline, Overview};
 
 impl Cluster {
-    /// Returns the state of the settings in the directory `dir` on all replicas.
+    /// Returns, for each running program that reads its settings from `dir`, which edit it has applied or
+    /// refused.
     pub(crate) fn settings(&self, dir: &[u8], deadline: Deadline) -> Result<Overview, ClientError> {
         parse(&self.send(&Request::new("GET", path_in("/spinney/v1/settings", dir)), deadline)?)
     }
 
-    /// Returns the outline of the settings around `key`. That of etcd and of earlier versions is empty.
+    /// Fetches a description of the settings at, above and below `key`, which tells for example which keys
+    /// are secrets. The result is empty for etcd and older Spinney versions, which lack this route.
     pub(crate) fn outline(&self, key: &[u8], deadline: Deadline) -> Result<Outline, ClientError> {
         let request =
             Request::new("GET", path_in("/spinney/v1/settings", key)).query("outline=true".to_owned());

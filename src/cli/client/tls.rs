@@ -28,7 +28,7 @@ impl TlsFiles {
     }
 }
 
-/// Returns the TLS settings with these files. Errors are in etcdctl's words, where it has some.
+/// Builds the TLS configuration from the certificate files. Errors that etcdctl also reports use its wording.
 pub(super) fn client(files: &TlsFiles) -> Result<TlsClient, String> {
     let TlsFiles { ca, certificate, key } = files;
     let own = match (certificate, key) {
@@ -37,12 +37,15 @@ pub(super) fn client(files: &TlsFiles) -> Result<TlsClient, String> {
         (certificate, key) => {
             let show =
                 |path: &Option<PathBuf>| path.as_ref().map_or_else(String::new, |path| pem::shown(path));
-            let (certificate, key) = (show(certificate), show(key));
+            let certificate = show(certificate);
+            let key = show(key);
             return Err(format!(
                 "KeyFile and CertFile must both be present[key: {key}, cert: {certificate}]"
             ));
         }
     };
+
+    // Try to open each file first, so that a missing or unreadable one is reported in etcdctl's wording.
     for path in [ca, certificate, key].into_iter().flatten() {
         let why = match File::open(path).map_err(|error| error.kind()) {
             Err(io::ErrorKind::NotFound) => "no such file or directory",
@@ -51,13 +54,15 @@ pub(super) fn client(files: &TlsFiles) -> Result<TlsClient, String> {
         };
         return Err(format!("open {}: {why}", pem::shown(path)));
     }
+
     TlsClient::new(ca.as_deref(), own).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidInput => "tls: private key does not match public key".to_owned(),
         _ => error.to_string(),
     })
 }
 
-/// Returns the message of Go's TLS client for a failed handshake, if there is one.
+/// Describes a failed TLS handshake as Go's TLS client would. Returns `None` if `error` is not a TLS error
+/// that we can translate.
 pub(super) fn handshake_error(error: &io::Error) -> Option<String> {
     match error.get_ref()?.downcast_ref::<Error>()? {
         error if verifier::is_ca_certificate(error) || verifier::is_old_version(error) => {
@@ -75,7 +80,8 @@ pub(super) fn handshake_error(error: &io::Error) -> Option<String> {
 /// Returns Go's message for an invalid server certificate.
 fn certificate_error(error: &CertificateError) -> Option<String> {
     let expired = |now, relation, limit| {
-        let (now, limit) = (verifier::timestamp(now), verifier::timestamp(limit));
+        let now = verifier::timestamp(now);
+        let limit = verifier::timestamp(limit);
         format!("certificate has expired or is not yet valid: current time {now} is {relation} {limit}")
     };
     Some(match error {
@@ -98,29 +104,28 @@ fn certificate_error(error: &CertificateError) -> Option<String> {
     })
 }
 
-/// Returns Go's message for a certificate with other names. Each name in `presented` is a text such as
-/// `DnsName("a.example")` or `IpAddress(10.0.0.1)`.
+/// Returns Go's error message for a certificate that is not valid for the host `expected`. `presented` lists
+/// the names in the certificate, in forms such as `DnsName("a.example")` or `IpAddress(10.0.0.1)`.
 fn name_error(expected: &ServerName<'_>, presented: &[String]) -> String {
-    let (kind, is_address) = match expected {
-        ServerName::IpAddress(_) => ("IpAddress(", true),
-        _ => ("DnsName(", false),
-    };
+    let is_address = matches!(expected, ServerName::IpAddress(_));
+    let kind = if is_address { "IpAddress(" } else { "DnsName(" };
     let names = presented.iter().filter_map(|name| name.strip_prefix(kind)?.strip_suffix(')'));
     let names: Vec<_> = names.map(|name| name.trim_matches('"')).collect();
     let expected = expected.to_str();
-    match names.is_empty() {
-        true if is_address => {
-            format!("cannot validate certificate for {expected} because it doesn't contain any IP SANs")
-        }
-        true => format!(
+
+    if !names.is_empty() {
+        format!("certificate is valid for {}, not {expected}", names.join(", "))
+    } else if is_address {
+        format!("cannot validate certificate for {expected} because it doesn't contain any IP SANs")
+    } else {
+        format!(
             "certificate is not valid for any names, but wanted to match {expected}; create one with the option `-addext \
              subjectAltName=DNS:{expected}` of openssl"
-        ),
-        false => format!("certificate is valid for {}, not {expected}", names.join(", ")),
+        )
     }
 }
 
-/// Returns Go's text for an alert from the server.
+/// Returns the text that Go prints for this TLS alert, or `None` for an alert that we do not translate.
 fn alert_text(alert: AlertDescription) -> Option<&'static str> {
     Some(match alert {
         AlertDescription::HandshakeFailure => "handshake failure",

@@ -1,6 +1,7 @@
 //! Sends one request to one endpoint, over TCP, TLS or a Unix socket.
 //!
-//! A ready-made HTTP client would not tell whether a failed request was sent, and would not have etcdctl's errors.
+//! This uses hyper's connections directly, because a ready-made HTTP client would not tell whether a failed
+//! request was sent, and could not reproduce etcdctl's error messages.
 
 use std::cell::{OnceCell, RefCell};
 use std::fmt::Display;
@@ -38,12 +39,12 @@ use crate::tls::client::TlsClient;
 
 /// Maximum time to open a connection.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Minimum timeout for the response headers of a download. The endpoint may ask its leader first, with a
-/// timeout of 5 seconds.
+/// A download waits at least this long for the response headers, even if `--timeout` is shorter. The server
+/// may first have to ask its leader, which can take up to 5 seconds.
 const DOWNLOAD_BEGIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum time without a byte of a download.
+/// A download fails if no data arrives for this long.
 const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum number of redirections for one response.
+/// Maximum number of redirects that one request follows.
 const REDIRECTS_MAX: usize = 10;
 /// Maximum size of a response: 4 GiB, or the largest allocation of a 32-bit machine. A store with default limits never
 /// sends as much.
@@ -51,7 +52,7 @@ const REPLY_BYTES_MAX: usize = if usize::BITS > 32 { (4_u64 << 30) as usize } el
 
 type Connection = SendRequest<Full<Bytes>>;
 
-/// Byte stream for HTTP.
+/// Any byte stream that can carry HTTP, such as a TCP connection, a TLS session or a proxy tunnel.
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
@@ -60,18 +61,20 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 pub(crate) struct Transport {
     runtime: Runtime,
     files: TlsFiles,
-    /// TLS settings. Without certificate files, they are created for the first `https://` URL.
+    /// The TLS configuration. If the user gave no certificate files, it is created lazily, at the first
+    /// `https://` request.
     tls: OnceCell<Result<TlsClient, String>>,
     proxies: Proxies,
     credentials: Option<Credentials>,
-    /// Endpoints and members. Only these get a password after a redirection.
+    /// The servers that may receive a password after a redirect: the endpoints that the user gave, and the
+    /// members of the cluster.
     trusted: RefCell<Vec<Endpoint>>,
-    /// Timeout for the response headers of an endpoint. Zero: no timeout.
+    /// How long to wait for the response headers (`--timeout`). Zero disables the timeout.
     header_timeout: Duration,
     dial_timeout: Duration,
     debug: bool,
     followed: FollowedStore,
-    /// Connection of the last request, with its origin.
+    /// The connection of the last request, kept for reuse, and the server to which it leads.
     idle: RefCell<Option<(Endpoint, Connection)>>,
 }
 
@@ -105,17 +108,17 @@ impl Transport {
         })
     }
 
-    pub(crate) fn authorize(&mut self, credentials: Credentials) {
+    pub(crate) fn set_credentials(&mut self, credentials: Credentials) {
         self.credentials = Some(credentials);
     }
 
-    /// Allows redirections to take passwords to `endpoints`.
+    /// Adds `endpoints` to the servers that may receive a password when a request is redirected to them.
     pub(super) fn trust(&self, endpoints: &[Endpoint]) {
         self.trusted.borrow_mut().extend_from_slice(endpoints);
     }
 
     /// Prints each request to stderr from now on.
-    pub(crate) fn debug(&mut self) {
+    pub(crate) fn enable_debug(&mut self) {
         self.debug = true;
     }
 
@@ -128,7 +131,7 @@ impl Transport {
     ) -> Result<Reply, ClientError> {
         let remaining = deadline.remaining();
         let reply = async {
-            let answer = self.follow(endpoint, request).await?;
+            let answer = self.send_following_redirects(endpoint, request).await?;
             self.followed.check(endpoint, answer.headers())?;
             self.read(endpoint, answer).await
         };
@@ -141,8 +144,8 @@ impl Transport {
         })
     }
 
-    /// Writes the response body to `out` while it arrives, so that it may have any size. A response with
-    /// another status than 200 is returned with its body, and `out` gets nothing.
+    /// Sends a request, and streams the response body to `out`, so that the body need not fit in memory. If
+    /// the status is not 200, nothing is written, and the returned reply contains the body instead.
     pub(crate) fn download(
         &self,
         endpoint: &Endpoint,
@@ -152,11 +155,13 @@ impl Transport {
         let begin_timeout = self.header_timeout.max(DOWNLOAD_BEGIN_TIMEOUT);
         self.runtime.block_on(async {
             let timed_out = |_| ClientError::HeaderTimeout { endpoint: endpoint.to_string() };
-            let answer =
-                timeout(begin_timeout, self.follow(endpoint, request)).await.map_err(timed_out)??;
+            let answer = timeout(begin_timeout, self.send_following_redirects(endpoint, request))
+                .await
+                .map_err(timed_out)??;
             if answer.status() != StatusCode::OK {
                 return timeout(begin_timeout, self.read(endpoint, answer)).await.map_err(timed_out)?;
             }
+
             let (head, mut body) = answer.into_parts();
             let mut received = 0;
             let broken = |received: usize, why: &dyn Display| {
@@ -181,8 +186,9 @@ impl Transport {
         })
     }
 
-    /// Sends the request, and again to the target of each redirection.
-    async fn follow(
+    /// Sends the request, and follows redirects. Returns the final response, whose body has not yet been
+    /// read.
+    async fn send_following_redirects(
         &self,
         endpoint: &Endpoint,
         request: &Request,
@@ -193,8 +199,11 @@ impl Transport {
                 curl::show(request, endpoint, &url);
             }
             let origin = Origin::parse(endpoint, &url)?;
-            let is_trusted =
-                origin.is_at(endpoint) || self.trusted.borrow().iter().any(|known| origin.is_at(known));
+
+            // A redirect can point anywhere. Send a password, in the body or in a header, only to known
+            // servers.
+            let is_trusted = origin.is_same_server(endpoint)
+                || self.trusted.borrow().iter().any(|known| origin.is_same_server(known));
             let withheld = || {
                 unusable(format!(
                     "{endpoint} redirects to {}, which is no endpoint or member, and gets no password; add it to \
@@ -205,12 +214,12 @@ impl Transport {
             if !is_trusted && request.body.as_ref().is_some_and(|body| body.shown.is_some()) {
                 return Err(withheld());
             }
-            let answer = self
-                .ask(endpoint, &origin, request, self.credentials.as_ref().filter(|_| is_trusted))
-                .await?;
+            let credentials = if is_trusted { self.credentials.as_ref() } else { None };
+            let answer = self.send_to_origin(endpoint, &origin, request, credentials).await?;
             if !is_trusted && self.credentials.is_some() && answer.status() == StatusCode::UNAUTHORIZED {
                 return Err(withheld());
             }
+
             match answer.headers().get(LOCATION).and_then(|location| location.to_str().ok()) {
                 Some(location) if answer.status().is_redirection() => url = origin.redirected(location),
                 _ => return Ok(answer),
@@ -219,8 +228,9 @@ impl Transport {
         Err(ClientError::TooManyRedirects)
     }
 
-    /// Sends the request, and returns after the response headers.
-    async fn ask(
+    /// Sends the request to `origin`, and returns as soon as the response headers arrive. Reuses the previous
+    /// connection if possible.
+    async fn send_to_origin(
         &self,
         endpoint: &Endpoint,
         origin: &Origin<'_>,
@@ -229,18 +239,23 @@ impl Transport {
     ) -> Result<Response<Incoming>, ClientError> {
         let (host, port) = origin.endpoint.host_and_port();
         let proxy = self.proxies.for_server(origin.is_tls, host, port);
-        let message = Self::message(origin, proxy, request, credentials);
-        let limit = (!request.wait && !self.header_timeout.is_zero()).then_some(self.header_timeout);
+        let message = Self::build_request(origin, proxy, request, credentials);
+        let limit =
+            if request.wait || self.header_timeout.is_zero() { None } else { Some(self.header_timeout) };
         let timed_out = || ClientError::HeaderTimeout { endpoint: endpoint.to_string() };
+
         let response = async {
-            let (mut connection, is_new) = match self.take_idle(origin).await {
-                Some(connection) => (connection, false),
-                None => (self.dial(origin, proxy, limit).await?, true),
+            let idle = self.take_idle(origin).await;
+            let is_new = idle.is_none();
+            let mut connection = match idle {
+                Some(connection) => connection,
+                None => self.dial(origin, proxy, limit).await?,
             };
             let answer = match connection.try_send_request(message).await {
                 Ok(answer) => answer,
                 Err(mut error) => match error.take_message() {
-                    // The server has closed the idle connection, so the request is sent on a new one.
+                    // The server closed the reused connection before the request was sent, so it is safe to
+                    // send it on a new one.
                     Some(unsent) if !is_new => {
                         connection = self.dial(origin, proxy, limit).await?;
                         connection
@@ -258,21 +273,25 @@ impl Transport {
             Some(limit) => timeout(limit, response).await.unwrap_or_else(|_| Err(timed_out()))?,
             None => response.await?,
         };
-        // Responses of /health lack the headers by which `is_of_proxy` recognises a server.
-        match proxy.filter(|_| request.path != b"/health" && is_of_proxy(&answer)) {
-            Some(proxy) => {
-                let what =
-                    format!("{proxy} returned {} instead of a response of {}", answer.status(), origin.text);
-                // With a status of 500 or more, the proxy may have sent the request on.
-                let is_sent = answer.status().is_server_error();
-                let fault = if is_sent { ConnectionFault::NoResponse } else { ConnectionFault::Unusable };
-                Err(ClientError::Connection { what, fault })
-            }
-            None => Ok(answer),
+
+        // Report an error page of the proxy as a connection failure. `/health` is exempt, because its
+        // responses lack etcd's headers, and would be mistaken for the proxy's.
+        if let Some(proxy) = proxy
+            && request.path != b"/health"
+            && is_proxy_error(&answer)
+        {
+            let what =
+                format!("{proxy} returned {} instead of a response of {}", answer.status(), origin.text);
+            // If the status is 500 or above, the proxy may already have forwarded the request.
+            let is_sent = answer.status().is_server_error();
+            let fault = if is_sent { ConnectionFault::NoResponse } else { ConnectionFault::Unusable };
+            return Err(ClientError::Connection { what, fault });
         }
+        Ok(answer)
     }
 
-    fn message(
+    /// Converts `request` to hyper's type, and adds all headers.
+    fn build_request(
         origin: &Origin<'_>,
         proxy: Option<&Proxy>,
         request: &Request,
@@ -295,8 +314,10 @@ impl Transport {
         if request.is_edit {
             add(X_SPINNEY_VERDICT, "ask");
         }
-        // A proxy needs the whole URL. With TLS, it only forwards bytes through a tunnel.
-        let http_proxy = proxy.filter(|_| !origin.is_tls);
+
+        // For plain HTTP, the proxy reads the request, which must contain the full URL and the proxy's
+        // credentials. For HTTPS, the proxy only forwards bytes through a tunnel.
+        let http_proxy = if origin.is_tls { None } else { proxy };
         if let Some(user) = http_proxy.and_then(Proxy::user) {
             add(PROXY_AUTHORIZATION, &user.header());
         }
@@ -305,6 +326,7 @@ impl Transport {
             add(CONTENT_TYPE, sent.content_type);
             body = sent.text.clone().into();
         }
+
         let mut message = hyper::Request::new(Full::new(body));
         *message.method_mut() = request.method.parse().expect("the methods are those of HTTP");
         let target = if http_proxy.is_some() {
@@ -317,13 +339,14 @@ impl Transport {
         message
     }
 
-    /// Returns the connection of the last request, if it has the same origin and is still open.
+    /// Takes the connection of the last request for reuse, if it leads to the same server and is still open.
     async fn take_idle(&self, origin: &Origin<'_>) -> Option<Connection> {
         let (known, mut connection) = self.idle.take()?;
-        (known == origin.endpoint && connection.ready().await.is_ok()).then_some(connection)
+        if known == origin.endpoint && connection.ready().await.is_ok() { Some(connection) } else { None }
     }
 
-    /// Connects to the server, directly or through a proxy.
+    /// Connects to the server, directly or through a proxy. `limit` is the request's timeout for response
+    /// headers, which also limits the time to connect.
     async fn dial(
         &self,
         origin: &Origin<'_>,
@@ -334,6 +357,7 @@ impl Transport {
             let stream = UnixStream::connect(path).await.map_err(|error| unix_dial_error(path, &error))?;
             return http_handshake(stream).await.map_err(|error| explain(&origin.endpoint, &error));
         }
+
         let (host, port) = origin.endpoint.host_and_port();
         let (first_host, first_port) = proxy.map_or((host, port), Proxy::host_and_port);
         let dial_timeout = limit.map_or(self.dial_timeout, |limit| limit.min(self.dial_timeout));
@@ -356,6 +380,9 @@ impl Transport {
                 fault: ConnectionFault::Unreachable,
             },
         })?;
+
+        // Add the layers that are needed on top of TCP: TLS to the proxy, a tunnel through it, and TLS to the
+        // server.
         let mut stream: Box<dyn Stream> = Box::new(stream);
         let tls_error = |error: io::Error| {
             let what = tls::handshake_error(&error).unwrap_or_else(|| error.to_string());
@@ -380,12 +407,12 @@ impl Transport {
         tls.as_ref().map_err(|what| unusable(what.clone()))
     }
 
+    /// Reads the whole response body into memory.
     async fn read(&self, endpoint: &Endpoint, answer: Response<Incoming>) -> Result<Reply, ClientError> {
         let (head, body) = answer.into_parts();
         let index = index_of(&head.headers);
-        let body = Limited::new(body, REPLY_BYTES_MAX).collect().await.map_err(|error| match error
-            .downcast::<hyper::Error>(
-        ) {
+        let collected = Limited::new(body, REPLY_BYTES_MAX).collect().await;
+        let body = collected.map_err(|error| match error.downcast::<hyper::Error>() {
             Ok(error) => explain(endpoint, &error),
             Err(error) if error.is::<LengthLimitError>() => {
                 ClientError::Message(format!("the response has more than {REPLY_BYTES_MAX} bytes"))
@@ -428,13 +455,14 @@ async fn tunnel(
     Ok(Box::new(TokioIo::new(hyper::upgrade::on(answer).await.map_err(broken)?)))
 }
 
-/// Returns the index of the store in the response headers.
+/// Returns the store's index from the `X-Etcd-Index` header, if present.
 fn index_of(headers: &HeaderMap) -> Option<u64> {
     headers.get("x-etcd-index").and_then(|index| index.to_str().ok()?.parse().ok())
 }
 
-/// Returns whether an error response comes from the proxy. Those of servers have headers of etcd.
-fn is_of_proxy(answer: &Response<Incoming>) -> bool {
+/// Returns true if `answer` is an error that the HTTP proxy generated itself. Errors from a server are
+/// recognised by etcd's headers, or by the status 421.
+fn is_proxy_error(answer: &Response<Incoming>) -> bool {
     let is_error = answer.status().is_client_error() || answer.status().is_server_error();
     is_error
         && answer.status() != StatusCode::MISDIRECTED_REQUEST

@@ -1,7 +1,8 @@
 //! Client of `/spinney/v1/verdict`, which etcd does not have.
 //!
-//! Each write asks the server for a hint whether it has changed any settings. A command requests the verdict only if
-//! it has, so all other commands send no more requests than etcdctl does.
+//! A *verdict* tells whether the running instances of a program (its *replicas*) have applied an edit of
+//! their settings. Each write asks the server, in a header, whether it has changed any settings. A command
+//! requests the verdict only in that case, so all other commands send no more requests than etcdctl does.
 
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
@@ -18,7 +19,8 @@ use crate::compat::key_encoding;
 use crate::compat::url::escape_query;
 use crate::settings::Verdict;
 
-/// Header in which a write asks for a hint, and in which the response contains it.
+/// A write sends this header to ask whether it changes the settings of a program. The server answers in the
+/// same header.
 pub(super) const X_SPINNEY_VERDICT: HeaderName = HeaderName::from_static("x-spinney-verdict");
 
 /// The changes after the index `previous`, up to and including `index`.
@@ -36,7 +38,8 @@ pub(super) enum VerdictHint {
 }
 
 impl VerdictHint {
-    /// Reads the hint of a response. etcd and earlier versions of Spinney send none.
+    /// Parses the `X-Spinney-Verdict` header of a response. Returns `None` if it is invalid or missing, as
+    /// with etcd and older Spinney versions.
     pub(super) fn parse(headers: &HeaderMap) -> Option<Self> {
         let text = headers.get(X_SPINNEY_VERDICT)?.to_str().ok()?;
         if text == "none" {
@@ -52,26 +55,29 @@ impl VerdictHint {
 pub(crate) struct Writes {
     pub(crate) count: usize,
     /// Range from the first to the last write that has changed settings. `None` if no write has.
-    pub(crate) of_settings: Option<ChangeRange>,
-    /// Whether a write went to a server that does not support verdicts.
+    pub(crate) settings_changes: Option<ChangeRange>,
+    /// True if a server did not say whether a write changed settings, because it is etcd or an older Spinney
+    /// version.
     pub(crate) lacks_hint: bool,
 }
 
 impl Writes {
+    /// Adds a successful write to the summary. `hint` tells whether the write changed settings.
     pub(super) fn record(&mut self, hint: Option<VerdictHint>) {
         self.count += 1;
         match hint {
             None => self.lacks_hint = true,
             Some(VerdictHint::NoSettings) => {}
-            Some(VerdictHint::Settings(range)) => match &mut self.of_settings {
+            Some(VerdictHint::Settings(range)) => match &mut self.settings_changes {
                 Some(earlier) => earlier.index = range.index,
-                None => self.of_settings = Some(range),
+                None => self.settings_changes = Some(range),
             },
         }
     }
 }
 
-/// The verdicts on an edit: one for each directory of settings that the edit has changed.
+/// The server's report on whether running programs have applied an edit. It contains one verdict for each
+/// directory of settings that the edit changed.
 #[derive(Debug, Deserialize)]
 pub(crate) struct VerdictReply {
     pub(crate) verdicts: Vec<Verdict>,
@@ -80,7 +86,8 @@ pub(crate) struct VerdictReply {
 }
 
 impl Cluster {
-    /// Returns the verdicts on changes at and below `key`. The server waits up to 2 seconds for the replicas.
+    /// Asks whether the programs whose settings are affected by `changes` at or below `key` have applied
+    /// them. The server waits up to 2 seconds for those programs to report.
     pub(crate) fn verdicts(
         &self,
         key: &[u8],
@@ -91,7 +98,7 @@ impl Cluster {
         let request = Request::new("GET", path_in("/spinney/v1/verdict", key)).query(query).wait();
         let reply = self.send(&request, deadline)?;
         if reply.status == 401 {
-            // The user may write the key, but may not read any of the directories.
+            // The user may write the key, but may not read any of the affected settings directories.
             return Ok(VerdictReply { verdicts: Vec::new(), is_incomplete: true });
         }
         parse(&reply)
@@ -99,12 +106,14 @@ impl Cluster {
 
     /// Undoes the edit that `verdict` is about. Fails with code 101 if the directory was edited again since.
     pub(crate) fn take_back(&self, verdict: &Verdict, deadline: Deadline) -> Result<Reverted, ClientError> {
-        // The note leaves out the replicas' reason, because that can quote a value.
+        // The note in the history omits why the replicas refused the edit, because that reason can quote a
+        // value.
         let note = format!("Take back edit {}, which replicas refuse", verdict.index);
         let note = escape_query(note.as_bytes());
         let query = format!("index={}&unchanged_since={}&note={note}", verdict.previous, verdict.index);
         let path = path_in("/spinney/v1/revert", &whole_directory(&verdict.directory));
-        // If the first attempt succeeded without a response, a retry would mistake it for another client's edit.
+        // Do not retry. If the first attempt succeeded but its response was lost, a retry would mistake that
+        // revert for another client's edit.
         parse(&self.send(&Request::new("POST", path).query(query).once(true).wait().edit(), deadline)?)
     }
 }

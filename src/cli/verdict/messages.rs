@@ -1,4 +1,4 @@
-//! The texts that commands print about a verdict.
+//! The messages that tell a user whether the replicas of a program have applied an edit of their settings.
 //!
 //! Keys and reasons come from other programs, so they are escaped before they reach a terminal.
 
@@ -6,19 +6,20 @@ use crate::cli::client::{ClientError, Refusal, whole_directory};
 use crate::cli::terminal::{self, name, shell_word};
 use crate::settings::Verdict;
 
-/// Returns the line for an edit that all replicas have applied, or `None` for any other edit.
+/// Returns the success message if all replicas have applied the edit, and `None` otherwise.
 pub(super) fn success(verdict: &Verdict) -> Option<String> {
     if verdict.applied == 0 || verdict.applied < total(verdict) {
         return None;
     }
-    // In these cases, the replicas have accepted the directory, but may not run with the value that was written.
+    // If a later edit or an environment variable overrides the edit, the replicas may not be using the
+    // written value, although they have accepted the settings.
     if verdict.is_superseded || !verdict.overridden.is_empty() {
         return None;
     }
-    Some(format!("{}: applied by {}", name(&verdict.directory), share(verdict.applied, verdict)))
+    Some(format!("{}: applied by {}", name(&verdict.directory), out_of_total(verdict.applied, verdict)))
 }
 
-/// Returns the lines about everything that keeps the edit from having its intended effect.
+/// Returns a warning for each reason why the edit may not have its intended effect.
 pub(super) fn warnings(verdict: &Verdict) -> Vec<String> {
     let directory = name(&verdict.directory);
     let mut lines = Vec::new();
@@ -34,7 +35,7 @@ pub(super) fn warnings(verdict: &Verdict) -> Vec<String> {
         lines.extend(refusals(verdict));
     }
     if verdict.silent > 0 {
-        let silent = share(verdict.silent, verdict);
+        let silent = out_of_total(verdict.silent, verdict);
         lines.push(format!("warning: {directory}: no answer from {silent}{}", applied_by(verdict)));
     }
     for (key, nearest) in &verdict.unknown {
@@ -42,7 +43,7 @@ pub(super) fn warnings(verdict: &Verdict) -> Vec<String> {
         lines.push(format!("warning: no replica knows {}{}", name(key), hint.unwrap_or_default()));
     }
     for (key, replicas) in &verdict.overridden {
-        let replicas = share(*replicas, verdict);
+        let replicas = out_of_total(*replicas, verdict);
         lines.push(format!("warning: an environment variable overrides {} on {replicas}", name(key)));
     }
     for key in &verdict.from_file {
@@ -54,22 +55,23 @@ pub(super) fn warnings(verdict: &Verdict) -> Vec<String> {
     lines
 }
 
-/// Returns a line that counts the refusing replicas, and one for each of their reasons.
+/// Returns a line that says how many replicas refuse the edit, followed by one line for each reason.
 fn refusals(verdict: &Verdict) -> Vec<String> {
-    let state = if is_behind_older_edit(verdict) { "not active on" } else { "refused by" };
+    let state = if is_blocked_by_older_edit(verdict) { "not active on" } else { "refused by" };
     let mut lines = vec![format!(
         "warning: {}: the edit is stored, but {state} {}{}",
         name(&verdict.directory),
-        share(verdict.refusing, verdict),
+        out_of_total(verdict.refusing, verdict),
         applied_by(verdict)
     )];
     for objection in &verdict.refusals {
         let mut line = format!("  {}: {}", name(&objection.key), one_line(&objection.reason));
         if verdict.refusals.len() > 1 {
-            line += &format!(" ({})", share(objection.replicas, verdict));
+            line += &format!(" ({})", out_of_total(objection.replicas, verdict));
         }
         if objection.is_older && objection.key == verdict.directory {
-            // A failed check names no key, so either edit may be its cause.
+            // The objection is about the settings as a whole and names no single key, so either this edit or
+            // an earlier one may have caused it.
             line += "; the content before this edit was not active either";
         } else if objection.is_older {
             line += "; an earlier edit has caused this, so correct that first";
@@ -79,15 +81,16 @@ fn refusals(verdict: &Verdict) -> Vec<String> {
     lines
 }
 
-/// Whether the replicas refuse the directory only because of earlier edits.
-fn is_behind_older_edit(verdict: &Verdict) -> bool {
+/// Returns true if the replicas refuse the settings only because of earlier edits, and not because of this
+/// one.
+fn is_blocked_by_older_edit(verdict: &Verdict) -> bool {
     !verdict.refusals.is_empty() && verdict.refusals.iter().all(|objection| objection.is_older)
 }
 
 /// Whether the warnings should end with the command that undoes the edit. If only an earlier edit is at fault, undoing
 /// this one would repair nothing.
 pub(super) fn suggests_undo(verdict: &Verdict) -> bool {
-    let is_refused = verdict.refusing > 0 && !is_behind_older_edit(verdict);
+    let is_refused = verdict.refusing > 0 && !is_blocked_by_older_edit(verdict);
     is_refused || verdict.silent > 0 || !verdict.unknown.is_empty() || !verdict.from_file.is_empty()
 }
 
@@ -97,19 +100,22 @@ pub(super) fn how_to_undo(verdict: &Verdict, flags: &[String]) -> String {
     format!("to undo {scope}: {} --to {}", command("revert", verdict, flags), verdict.previous)
 }
 
-/// Returns the line with the command that restores the replicas' values, if undoing one edit would not do that.
+/// If the settings were already refused before this edit, undoing it is not enough. In that case, returns a
+/// line that suggests reverting to the last values that the replicas accepted.
 pub(super) fn how_to_restore(verdict: &Verdict, flags: &[String]) -> Option<String> {
     let index = verdict.last_good?;
     Some(format!("to undo all edits that are not active: {} --to {index}", command("revert", verdict, flags)))
 }
 
-/// Returns a command about the verdict's directory, in a form that can be pasted into a shell.
+/// Returns the command line `spinney FLAGS VERB DIRECTORY` for the edited directory, quoted so that it can be
+/// pasted into a shell.
 fn command(verb: &str, verdict: &Verdict, flags: &[String]) -> String {
     let flags: String = flags.iter().map(|flag| format!(" {flag}")).collect();
     format!("spinney{flags} {verb} {}", shell_word(&whole_directory(&verdict.directory)))
 }
 
-/// Returns the error that the server would have sent if a guard of its own had refused the edit.
+/// Converts the replicas' refusal to the error that a server sends when its own validation (a guard) rejects
+/// a write, so that both cases look the same to the user.
 pub(super) fn guard_error(verdict: &Verdict) -> ClientError {
     let of_this_edit = verdict.refusals.iter().find(|objection| !objection.is_older);
     let cause = match of_this_edit.or(verdict.refusals.first()) {
@@ -121,7 +127,7 @@ pub(super) fn guard_error(verdict: &Verdict) -> ClientError {
 }
 
 pub(super) fn taken_back(verdict: &Verdict) -> String {
-    format!("the edit was taken back, because {} refused it", share(verdict.refusing, verdict))
+    format!("the edit was taken back, because {} refused it", out_of_total(verdict.refusing, verdict))
 }
 
 /// Explains what is in the store after the revert of a refused edit has failed with `error`.
@@ -149,24 +155,26 @@ pub(super) fn no_verdict(error: &ClientError) -> String {
     )
 }
 
+/// Returns the total number of replicas, including those that did not answer.
 fn total(verdict: &Verdict) -> u64 {
     verdict.applied + verdict.refusing + verdict.silent
 }
 
-/// Formats a part of the replicas, as in `3 of 40 replicas`.
-fn share(part: u64, verdict: &Verdict) -> String {
+/// Formats a number of replicas together with their total, as in `3 of 40 replicas`.
+fn out_of_total(part: u64, verdict: &Verdict) -> String {
     match total(verdict) {
         1 => format!("{part} of 1 replica"),
         total => format!("{part} of {total} replicas"),
     }
 }
 
-/// Returns the end of a warning that counts the replicas which have applied the edit all the same.
+/// Returns a suffix for a warning, such as `; applied by 3`. It is empty if no replica has applied the edit.
 fn applied_by(verdict: &Verdict) -> String {
     if verdict.applied == 0 { String::new() } else { format!("; applied by {}", verdict.applied) }
 }
 
-/// Escapes `text` and joins its lines, so that a replica's reason cannot pose as the line with the undo command.
+/// Escapes `text`, and joins its lines into one. Otherwise, text from a replica could forge a line of our
+/// output, such as the suggested undo command.
 fn one_line(text: &str) -> String {
     terminal::lines(&text.lines().collect::<Vec<_>>().join(" ")).into_owned()
 }

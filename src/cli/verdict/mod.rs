@@ -1,11 +1,13 @@
-//! Tells the user whether the replicas have applied a command's edit of their settings.
+//! Tells the user whether running programs have accepted an edit of their settings.
 //!
-//! A mirror can check an edit only after it has been stored. So a command that has changed settings asks the server
-//! for the *verdict* of the replicas, and warns on stderr if they refuse the edit. With `--verify`, it also takes the
-//! edit back, and then fails as if a guard had refused the write.
+//! A *replica* is a running instance of a program that reads its settings from a directory of the store. A
+//! replica that is connected as a mirror can validate an edit only after the edit has been stored. So a
+//! command that has changed settings asks the server for the *verdict*: how many replicas have applied the
+//! edit, and why the others refuse it. Refusals are printed as warnings on stderr. With `--verify`, the
+//! command also *takes back* (reverts) the edit, and fails as if the server had rejected the write.
 //!
-//! The server decides whether an edit should be taken back. This module sends the requests, and [`messages`] turns
-//! the verdicts into text.
+//! The server decides whether an edit should be taken back. This module sends the requests, and [`messages`]
+//! turns the verdicts into text. Start reading at [`finish`].
 
 mod messages;
 
@@ -17,17 +19,18 @@ use super::context::CommandContext;
 use super::failure::{Failure, exit};
 use crate::settings::Verdict;
 
-/// Maximum time for which the server holds a request for a verdict.
+/// The longest time that the server waits for the replicas before it answers a request for a verdict.
 const SERVER_WAIT: Duration = Duration::from_secs(2);
 
 /// The ways in which a command's edit can be undone.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Undo {
-    /// `--verify` may take the edit back.
+    /// With `--verify`, the edit may be reverted automatically if the replicas refuse it.
     Automatic,
     /// Only the user can decide to revert, because the command has failed halfway.
     Manual,
-    /// The command has raised the store's index, which clears the history. So no revert reaches the state before it.
+    /// The edit cannot be reverted, because the command made the store's index jump ahead, which clears the
+    /// history.
     Impossible,
 }
 
@@ -47,8 +50,8 @@ impl From<VerdictFailure> for Failure {
     }
 }
 
-/// Finishes a command that has written at or below `key` through `cluster`: calls `print_result` for the command's
-/// usual output, and reports the verdict.
+/// Finishes a command that has written at or below `key`. Calls `print_result` for the command's usual
+/// output. If the write changed settings, also reports whether the replicas that use them have applied it.
 pub(crate) fn finish(
     context: &CommandContext,
     cluster: &Cluster,
@@ -56,8 +59,9 @@ pub(crate) fn finish(
     undo: Undo,
     print_result: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<(), VerdictFailure> {
-    // A write that a guard refuses prints no result, so with `--verify` the result has to wait for the verdict.
-    // Without the flag, the edit stays in any case, and the user sees the result at once.
+    // With `--verify`, a refused edit must look like a rejected write, which prints no result. So the result
+    // has to wait for the verdict. Without the flag, the edit stays in any case, and the user sees the result
+    // at once.
     let lines;
     let printed;
     if context.global.verify {
@@ -81,12 +85,12 @@ pub(crate) fn warn_without_server(context: &CommandContext) {
 }
 
 fn print_to_stderr(line: &str) {
-    // The edit is made, so a closed stderr must not turn the command into a failure.
+    // The edit is already stored, so a closed stderr must not turn the command into a failure.
     let _ = writeln!(io::stderr(), "{line}");
 }
 
-/// Gets the verdicts on the command's writes, and takes a refused edit back if `--verify` is set. Returns the lines
-/// to print on stderr.
+/// Asks whether the replicas have applied the command's writes, and reverts a refused edit if `--verify` is
+/// set. Returns the lines to print on stderr.
 fn check_edit(
     context: &CommandContext,
     cluster: &Cluster,
@@ -99,7 +103,7 @@ fn check_edit(
     if verify && writes.lacks_hint {
         lines.push(messages::not_verified("the server is etcd or an earlier version of Spinney"));
     }
-    let Some(changes) = writes.of_settings else { return Ok(lines) };
+    let Some(changes) = writes.settings_changes else { return Ok(lines) };
 
     let reply = match wait_for_verdicts(context, cluster, key, changes) {
         Ok(reply) => reply,
@@ -113,19 +117,21 @@ fn check_edit(
         lines.push(messages::not_verified("this user may not read the whole directory of the settings"));
     }
     if undo == Undo::Impossible && reply.verdicts.is_empty() && !reply.is_incomplete {
-        // The server finds the directories that an edit has changed in its history, which this command has cleared.
+        // The server uses its history to find out which directories an edit has changed. This command has
+        // cleared the history, so the lack of verdicts proves nothing.
         lines.push(messages::not_verified(
             "the history has ended; use `spinney settings DIR` to see the replicas",
         ));
     }
 
-    // The server cannot know that several writes belong to one command. Taking one back would leave half an import.
+    // Revert automatically only if the command made a single write. The server cannot know that several
+    // writes belong together, and reverting one of them would leave half an import.
     let may_take_back = verify && undo == Undo::Automatic && writes.count == 1;
     if may_take_back && let Some(refused) = reply.verdicts.iter().find(|verdict| verdict.take_back) {
         return Err(take_back(context, cluster, refused));
     }
 
-    // Scripts expect a successful command to be as quiet as etcdctl.
+    // Report success only on a terminal, because scripts expect no more output than etcdctl prints.
     let is_interactive = io::stdout().is_terminal() && io::stderr().is_terminal();
     for verdict in &reply.verdicts {
         if is_interactive {
@@ -140,8 +146,8 @@ fn check_edit(
     Ok(lines)
 }
 
-/// Requests the verdicts. With the default `--timeout`, that is one request. A longer timeout gives slow replicas more
-/// time, by asking again.
+/// Asks the server how the replicas have reacted to `changes`. With the default `--timeout`, this sends one
+/// request. With a longer timeout, it repeats the request until the verdicts are final or the time is up.
 fn wait_for_verdicts(
     context: &CommandContext,
     cluster: &Cluster,
@@ -151,7 +157,8 @@ fn wait_for_verdicts(
     let total_timeout = context.global.total_timeout;
     let mut time_left = context.global.timeout.min(total_timeout);
     loop {
-        // The time for which the server waits on purpose does not count as a timeout.
+        // The server deliberately delays its response while it waits for replicas, so add that time to the
+        // timeout.
         let deadline = Deadline::after(total_timeout.saturating_add(SERVER_WAIT));
         let reply = cluster.verdicts(key, changes, deadline)?;
         time_left = time_left.saturating_sub(SERVER_WAIT);
@@ -172,9 +179,10 @@ fn take_back(context: &CommandContext, cluster: &Cluster, verdict: &Verdict) -> 
             "the edit was not taken back: a revert leaves keys with a renewed TTL alone; correct the key with `spinney set`",
         )),
         Ok(_) => {
-            // An edit is taken back only if the replicas run with the state just before it. So wait until they have
-            // applied the revert, or a second bad edit that follows at once could stay. The result does not matter.
-            if let Some(changes) = cluster.take_writes().of_settings {
+            // Wait until the replicas have applied the revert. An edit is only reverted automatically if the
+            // replicas use the state just before it, so a second bad edit that follows at once could
+            // otherwise stay in the store. The result of the wait does not matter.
+            if let Some(changes) = cluster.take_writes().settings_changes {
                 let _ = wait_for_verdicts(context, cluster, &whole_directory(&verdict.directory), changes);
             }
             VerdictFailure::TakenBack(failure(&messages::taken_back(verdict)))

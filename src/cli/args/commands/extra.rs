@@ -107,11 +107,12 @@ pub(crate) enum TextFormat {
     Properties,
 }
 
-/// Parses the prefix of variables, which a shell has to accept as a name.
+/// Parses a prefix for environment variables, such as `APP`. It must be a valid variable name in a shell, and
+/// must not end with the separator `__`.
 pub(crate) fn env_prefix(text: &str) -> Result<String, &'static str> {
-    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-    let has_start = text.starts_with(|first: char| !first.is_ascii_digit());
-    if has_start && text.bytes().all(is_part) && !text.ends_with("__") {
+    let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+    let has_valid_start = text.starts_with(|first: char| !first.is_ascii_digit());
+    if has_valid_start && text.bytes().all(is_name_byte) && !text.ends_with("__") {
         return Ok(text.to_owned());
     }
     Err("should be a name of letters, digits and _, such as APP for APP__DB__URL")

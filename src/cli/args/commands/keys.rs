@@ -1,4 +1,5 @@
-//! Arguments of the commands about keys, which are those of etcdctl.
+//! Arguments of the commands that read and write keys, such as `get`, `set` and `rm`. They are compatible
+//! with etcdctl.
 
 use std::ffi::OsString;
 

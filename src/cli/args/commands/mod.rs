@@ -1,4 +1,8 @@
-//! The commands, with their flags and help texts.
+//! Declares the subcommands, with their flags and help texts. Their implementations are in `cli/commands/`.
+//!
+//! [`Command`] lists them all. Commands that imitate etcdctl declare even required arguments as optional, so
+//! that they can report a missing one in etcdctl's wording. Their hidden field `rest` accepts surplus
+//! arguments, which are ignored.
 
 mod access;
 mod cluster;

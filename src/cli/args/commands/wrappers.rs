@@ -34,7 +34,7 @@ pub(crate) struct Run {
     pub(crate) supervision: Supervision,
 }
 
-/// Reaction of `run` to new variables.
+/// What `spinney run` does to its program when the keys behind the program's environment variables change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OnChange {
     Restart,
@@ -108,7 +108,8 @@ pub(crate) struct Supervision {
 }
 
 impl Supervision {
-    /// Whether `program` gets the password. A nested wrapper needs it.
+    /// Returns true if `program` receives the store's password in its environment. That requires
+    /// `--pass-password`, unless the program is `spinney` itself, which needs the password to connect.
     pub(crate) fn passes_password_to(&self, program: &OsStr) -> bool {
         self.pass_password || Path::new(program).ends_with("spinney")
     }
