@@ -1,4 +1,4 @@
-//! Identity and settings of an endpoint.
+//! The identity, limits and timeouts with which a network endpoint is started.
 
 use std::time::{Duration, Instant};
 
@@ -9,15 +9,15 @@ use super::secret::Secret;
 use crate::base::model::codec::ENCODED_BYTES_MAX;
 use crate::base::model::ids::{BootId, ClusterId, MemberId};
 
-/// Identity that this member shows in a handshake.
+/// The identity that this member presents to its peers in a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalIdentity {
-    /// Connections of other clusters are refused.
+    /// The cluster that this member belongs to. Connections from other clusters are refused.
     pub cluster: ClusterId,
     /// Id of the member.
     pub member: MemberId,
-    /// Boot id, greater after each restart. Once a peer has seen it, connections with a smaller one are
-    /// refused.
+    /// Identifies this run of the member's process, and increases with every restart. Once a peer has seen
+    /// this id, it refuses connections from this member that present a smaller one.
     pub boot: BootId,
 }
 
@@ -26,33 +26,35 @@ pub struct LocalIdentity {
 pub struct NetConfig {
     /// Maximum payload of a frame, in both directions. Default: 16 MiB. Maximum: 64 MiB.
     pub frame_bytes_max: usize,
-    /// Maximum size of the queued messages of each priority for one peer. Further messages are refused, but
-    /// an empty queue accepts a larger one. Default: 16 MiB.
+    /// Maximum total size of the messages that wait to be sent, per peer and priority. A message that would
+    /// exceed the limit is refused, unless the queue is empty. Default: 16 MiB.
     pub outgoing_bytes_max: usize,
     /// Maximum number of queued messages of each priority for one peer. Default: 4,096.
     pub outgoing_messages_max: usize,
-    /// Maximum memory of received messages that the owner has not dropped yet, those in the channel included.
-    /// Beyond it, reading pauses. Default: 64 MiB.
+    /// Maximum memory for received messages. A message counts from the time it is read until its event is
+    /// dropped. At the limit, the endpoint pauses reading from its sockets. Default: 64 MiB.
     pub incoming_bytes_max: usize,
-    /// Rate limit for bulk messages to all peers together. Default: 64 MiB/s.
+    /// Rate limit for sending bulk messages (snapshots), shared by all peers. Default: 64 MiB/s.
     pub bulk_bytes_per_second: u64,
-    /// Timeout for connecting to one address. Stopping the endpoint may take as long. Default: 500 ms.
+    /// Timeout for connecting to one address. Stopping the endpoint waits for a running attempt, so it may
+    /// take this long. Default: 500 ms.
     pub connect_timeout: Duration,
     /// Timeout for the whole handshake. Default: 2 s.
     pub handshake_timeout: Duration,
-    /// Maximum number of accepted connections that are in their handshake, or have a join request without a
-    /// response. Default: 64.
+    /// Maximum number of incoming connections that are still in their handshake, or are waiting for the
+    /// response to a join request. Further connections are refused. Default: 64.
     pub handshakes_max: usize,
-    /// Maximum number of connected members that are not listed as peers. Default: 16.
+    /// Maximum number of members that may be connected although they were not passed to
+    /// [`Endpoint::set_peers`](super::Endpoint::set_peers). Default: 16.
     pub unlisted_members_max: usize,
-    /// Time without progress after which a write ends the connection. Default: 5 s.
+    /// If a write makes no progress for this long, the connection is closed. Default: 5 s.
     pub write_timeout: Duration,
     /// Interval between keepalive pings on an idle connection. Default: 1 s.
     pub ping_interval: Duration,
-    /// Time without received bytes, pings included, after which the connection ends. At least twice the
-    /// peer's ping interval. Default: 5 s.
+    /// If nothing arrives for this long, not even a ping, the connection is closed. This must be at least
+    /// twice the peer's ping interval. Default: 5 s.
     pub silence_timeout: Duration,
-    /// Time without messages after which a bulk connection is closed. Default: 10 s.
+    /// If a connection for bulk messages (snapshots) carries none for this long, it is closed. Default: 10 s.
     pub bulk_idle_timeout: Duration,
     /// Approximate delay before a peer is dialled again. It doubles with each failure. Default: 20 ms.
     pub reconnect_delay_min: Duration,
@@ -60,21 +62,21 @@ pub struct NetConfig {
     pub reconnect_delay_max: Duration,
     /// Timeout for the response to a join request. Default: 10 s.
     pub join_timeout: Duration,
-    /// Seed for the jitter of delays. Each member should have its own. Default: 0.
+    /// Seed for the random jitter in reconnect delays. Each member should use a different one. Default: 0.
     pub seed: u64,
     /// TLS for all connections, those for join requests included. Default: none.
     pub tls: Option<PeerTls>,
     /// Whether the endpoint may listen beyond loopback without a secret. Default: false.
     pub allow_insecure: bool,
-    /// Resolver of host names. Endpoints and join requests should share one, so that each name is looked up
-    /// once.
+    /// Resolves and caches host names. Endpoints and join requests should share one resolver, so that they do
+    /// not repeat each other's lookups.
     pub resolver: Resolver,
     /// Function that reads the clock, for the deadlines of handshakes and for the rate limit.
     pub clock: fn() -> Instant,
 }
 
 impl NetConfig {
-    /// Default settings with this clock.
+    /// Returns the default config, which reads the time from `clock`.
     #[must_use]
     pub fn new(clock: fn() -> Instant) -> Self {
         Self {
@@ -102,13 +104,14 @@ impl NetConfig {
         }
     }
 
-    /// Whether the endpoint may listen beyond loopback: it authenticates other members, or need not.
+    /// Returns whether the endpoint may listen on an address that other machines can reach. This requires
+    /// that it authenticates peers by a secret or by certificates, or that `allow_insecure` is set.
     #[must_use]
     pub fn may_be_reached(&self, secret: Option<&Secret>) -> bool {
         secret.is_some() || self.allow_insecure || self.tls.as_ref().is_some_and(PeerTls::authenticates)
     }
 
-    /// Checks each setting, and the settings together.
+    /// Checks that each value is in its valid range, and that the values are consistent with each other.
     pub(super) fn check(&self) -> Result<(), NetError> {
         let durations = [
             self.connect_timeout,

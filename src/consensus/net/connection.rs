@@ -1,8 +1,8 @@
 //! Connection to another member: a TCP socket, with or without TLS. One thread reads from it while another one
 //! writes.
 //!
-//! Both members need TLS, or neither. The first byte shows which protocol the other one speaks, so each side
-//! can report the difference.
+//! Either both members use TLS, or neither does. The first byte received shows whether the other side uses
+//! TLS, so both sides can report a mismatch clearly.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -20,14 +20,14 @@ pub use without_tls::PeerTls;
 #[cfg(not(feature = "tls"))]
 use without_tls::TlsSession;
 
-/// First byte of a connection with TLS: the type of a handshake record. Neither a hello nor a refusal without
-/// TLS begins with it.
+/// The first byte of every TLS connection, which is the type of a TLS handshake record. No message of our own
+/// handshake begins with this byte, so it tells the two protocols apart.
 pub(super) const TLS_HANDSHAKE: u8 = 0x16;
 
 /// First byte of a TLS alert.
 const TLS_ALERT: u8 = 0x15;
 
-/// Open connection.
+/// An open TCP connection to another member, with its TLS state if TLS is used.
 pub(super) struct Connection {
     socket: TcpStream,
     tls: Option<TlsSession>,
@@ -45,12 +45,13 @@ impl Connection {
         Ok(Self { socket, tls: tls.map(PeerTls::accept).transpose()? })
     }
 
-    /// The socket, for its options, and for bytes that [`seal`](Self::seal) has prepared.
+    /// Returns the raw socket, which bypasses TLS. Use it to set socket options, and to write bytes that
+    /// [`seal`](Self::seal) has already encrypted.
     pub(super) fn socket(&self) -> &TcpStream {
         &self.socket
     }
 
-    /// Reads the bytes that are there, at least one, as [`Read::read`] does.
+    /// Waits for data and reads what is available, like [`Read::read`]. Decrypts the data if TLS is used.
     pub(super) fn read(&self, bytes: &mut [u8]) -> io::Result<usize> {
         match &self.tls {
             None => (&self.socket).read(bytes),
@@ -58,7 +59,7 @@ impl Connection {
         }
     }
 
-    /// Writes all bytes.
+    /// Writes all of `bytes`, encrypting them first if TLS is used.
     pub(super) fn write_all(&self, bytes: &[u8]) -> io::Result<()> {
         if self.tls.is_none() {
             return (&self.socket).write_all(bytes);
@@ -68,13 +69,13 @@ impl Connection {
         (&self.socket).write_all(&sealed)
     }
 
-    /// Encrypts the bytes from `begins` on, if the connection uses TLS. The caller writes the result to the
-    /// socket, in the order of these calls.
-    pub(super) fn seal(&self, bytes: &mut Vec<u8>, begins: usize) -> io::Result<()> {
-        self.tls.as_ref().map_or(Ok(()), |tls| tls.seal(bytes, begins))
+    /// Encrypts `bytes[start..]` in place if the connection uses TLS. The caller must write the results of
+    /// these calls to the socket in the order of the calls.
+    pub(super) fn seal(&self, bytes: &mut Vec<u8>, start: usize) -> io::Result<()> {
+        self.tls.as_ref().map_or(Ok(()), |tls| tls.seal(bytes, start))
     }
 
-    /// Whether the TLS handshake has not ended yet.
+    /// Returns true while the TLS handshake is incomplete. Always false without TLS.
     pub(super) fn is_handshaking(&self) -> bool {
         self.tls.as_ref().is_some_and(TlsSession::is_handshaking)
     }
@@ -89,7 +90,8 @@ impl Connection {
         }
     }
 
-    /// Waits for the first bytes of the other member. Returns whether they are TLS.
+    /// Waits for the first byte from the other side, without consuming it. Returns true if it starts a TLS
+    /// record.
     pub(super) fn receives_tls(&self) -> io::Result<bool> {
         let mut first = [0];
         match self.socket.peek(&mut first)? {
@@ -98,7 +100,8 @@ impl Connection {
         }
     }
 
-    /// Bytes that identify a connection with TLS. Without TLS, there are none.
+    /// Returns the channel binding: bytes that uniquely identify this TLS connection, and are the same at
+    /// both ends. Empty without TLS.
     pub(super) fn binding(&self) -> io::Result<Vec<u8>> {
         self.tls.as_ref().map_or(Ok(Vec::new()), |tls| tls.binding().map(Vec::from))
     }
@@ -115,7 +118,7 @@ impl Connection {
     }
 }
 
-/// Returns the reason why TLS has failed, if `error` has one.
+/// If `error` was caused by TLS, returns a description of the cause.
 pub(super) fn tls_failure(error: &io::Error) -> Option<String> {
     #[cfg(feature = "tls")]
     return crate::tls::peers::failure(error);
@@ -123,7 +126,8 @@ pub(super) fn tls_failure(error: &io::Error) -> Option<String> {
     return without_tls::failure(error);
 }
 
-/// Types of a build without the feature `tls`. They have no values.
+/// Stand-ins for the TLS types when the feature `tls` is off. They are enums without variants, so the code
+/// that uses them compiles, but can never run.
 #[cfg(not(feature = "tls"))]
 mod without_tls {
     use std::io;

@@ -1,4 +1,4 @@
-//! The proof with which the other end of an accepted connection claims to belong to the cluster.
+//! How the server at the other end of an incoming connection has proved that it belongs to the cluster.
 
 use super::connection::{Connection, PeerCertificate};
 use super::error::Refusal;
@@ -10,22 +10,26 @@ use super::secret::FrameMac;
 pub(crate) enum Credential {
     /// The cluster's secret, which only members know.
     Secret,
-    /// A certificate of the trusted CA. That CA may also sign certificates for other machines, so the hosts matter.
+    /// A certificate signed by the trusted CA. That CA may also sign certificates for machines outside the
+    /// cluster, so it matters which hosts the certificate names.
     Certificate(PeerCertificate),
     /// No proof, because the cluster requires none.
     None,
 }
 
 impl Credential {
+    /// Determines how the other side of `connection` authenticated itself.
     pub(super) fn of(connection: &Connection, handshake: &HandshakeResult) -> Self {
+        // Frames are keyed only if both sides have proved that they know the secret.
         if matches!(handshake.incoming, FrameMac::Keyed(_)) {
             return Self::Secret;
         }
         connection.peer_certificate().map_or(Self::None, Self::Certificate)
     }
 
-    /// Refuses a server that claims to be `peer` with a certificate for another host, while `peer` is connected with a
-    /// certificate for its own host.
+    /// Guards against impersonation of `peer`. A server that claims to be `peer` is refused if its
+    /// certificate names none of the peer's hosts, while the real peer is connected with a certificate that
+    /// does.
     ///
     /// At other times such a certificate is accepted, because a member that has moved must connect before it can
     /// publish its new address, and because versions before 0.4 let members join with a certificate for any host.

@@ -1,8 +1,9 @@
 //! Dials a peer, and dials it again when the connection has ended.
 //!
-//! A cluster can have many learners that have ended for good. So the dialler of a learner ends after a few attempts,
-//! and [`Endpoint::redial_learner`](super::Endpoint::redial_learner) starts it again for one more. A learner that
-//! returns dials by itself.
+//! Each listed peer gets a *dialler* thread. However, a cluster can contain many learners that are gone for
+//! good, and they should not occupy a thread each. So the dialler of a learner exits after a few failed
+//! attempts, and [`Endpoint::redial_learner`](super::Endpoint::redial_learner) restarts it for one attempt at
+//! a time. A learner that comes back does not have to wait for its turn, because it dials its peers itself.
 
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -17,8 +18,9 @@ use super::handshake_io::{self, DeadlineStream, DialTarget, HandshakeError, Hand
 use super::peer::{ConnectionKind, Peer};
 use super::secret::Secret;
 use super::session;
+use crate::base::model::random::Random;
 
-/// Number of attempts in a row to dial a learner. Together they take about a second.
+/// The thread that dials a learner gives up after this many consecutive failures, which take about a second.
 pub(super) const LEARNER_ATTEMPTS: u32 = 6;
 
 /// Exponential backoff with jitter. Half of each delay is random, so that members that lost each other at the
@@ -28,90 +30,104 @@ pub(super) struct Backoff {
     min: Duration,
     max: Duration,
     failures: u32,
-    random: u64,
+    random: Random,
 }
 
 impl Backoff {
+    /// Creates a backoff. `salt` is mixed into the seed, so that each connection gets different delays.
     pub(super) fn new(config: &NetConfig, salt: u64) -> Self {
         Self {
             min: config.reconnect_delay_min,
             max: config.reconnect_delay_max,
             failures: 0,
-            random: config.seed ^ salt.wrapping_mul(0x9e37_79b9_7f4a_7c15),
+            random: Random::new(config.seed ^ salt.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
         }
     }
 
-    /// Ends the backoff, after a session that was of use.
+    /// Returns to the shortest delay. Called after a connection has proved to work.
     fn reset(&mut self) {
         self.failures = 0;
     }
 
-    fn fail(&mut self) {
+    fn record_failure(&mut self) {
         self.failures = self.failures.saturating_add(1);
     }
 
-    /// Delay before the next attempt. There is none before the first attempt if `is_first`.
-    fn delay(&mut self, is_first: bool) -> Duration {
-        if self.failures == 0 && is_first {
+    /// Returns how long to wait before the next attempt. Of two members, the one that `dials_first` does not
+    /// wait until an attempt has failed.
+    fn delay(&mut self, dials_first: bool) -> Duration {
+        if self.failures == 0 && dials_first {
             return Duration::ZERO;
         }
         let doubled = self.min.saturating_mul(1 << self.failures.min(16));
         let whole = doubled.min(self.max);
         let half = whole / 2;
         let nanos = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX).saturating_add(1);
-        half + Duration::from_nanos(self.draw() % nanos)
-    }
-
-    /// Pseudorandom number (splitmix64). The same seed always gives the same numbers.
-    fn draw(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        half + Duration::from_nanos(self.random.next() % nanos)
     }
 }
 
-/// Starts the thread that dials a peer. The caller has set the connection's `has_dialler`.
+/// An outgoing connection whose handshake has succeeded.
+struct DialledConnection {
+    handshake: HandshakeResult,
+    connection: Arc<Connection>,
+    /// As long as this guard lives, stopping the endpoint closes the connection.
+    registered: RegisteredSocket,
+}
+
+/// Starts the thread that dials a peer. The caller must already have set `has_dialler` in the connection's
+/// state, so that no second thread is started.
 pub(super) fn start(shared: &Arc<EndpointState>, peer: &Arc<Peer>, kind: ConnectionKind) {
     let name = format!("spinney-dial-{}", peer.member);
-    let (shared_, peer_) = (Arc::clone(shared), Arc::clone(peer));
-    if let Err(error) = shared.threads.spawn(name, move || run_dialler(&shared_, &peer_, kind)) {
+    let work = {
+        let shared = Arc::clone(shared);
+        let peer = Arc::clone(peer);
+        move || run_dialler(&shared, &peer, kind)
+    };
+    if let Err(error) = shared.threads.spawn(name, work) {
         shared.counters.note_error(format!("cannot start a thread: {error}"));
         peer.connection(kind).state.lock().has_dialler = false;
     }
 }
 
-/// Dials the peer whenever it is not connected and should be. Reads from the connection while it is open.
+/// The main loop of a dialler thread. It dials the peer whenever a connection is needed and none is open.
+/// After a successful attempt, the same thread reads from the connection until it closes.
 fn run_dialler(shared: &Arc<EndpointState>, peer: &Arc<Peer>, kind: ConnectionKind) {
     let salt = peer.member.get() << 2 | kind as u64;
     let mut backoff = Backoff::new(&shared.config, salt);
     // The member with the smaller id dials first, so that usually only one of the two dials.
-    let is_first = kind == ConnectionKind::BulkOut || shared.local().member < peer.member;
+    let dials_first = kind == ConnectionKind::BulkOut || shared.local().member < peer.member;
+
     while wait_until_needed(shared, peer, kind, &mut backoff) {
-        if !wait_for_delay(shared, peer, kind, backoff.delay(is_first)) {
+        if !wait_for_delay(shared, peer, kind, backoff.delay(dials_first)) {
             continue;
         }
         match dial(shared, peer, kind) {
-            Ok((handshake, connection, _registered)) => {
+            Ok(DialledConnection { handshake, connection, registered: _registered }) => {
                 let mut state = peer.connection(kind).state.lock();
                 state.dial_error = None;
-                state.attempts_left = state.attempts_left.map(|_| LEARNER_ATTEMPTS);
+                if state.attempts_left.is_some() {
+                    state.attempts_left = Some(LEARNER_ATTEMPTS);
+                }
                 drop(state);
+
+                // This blocks until the session ends.
                 if session::run(shared, peer, kind, handshake, connection) {
                     backoff.reset();
                 } else {
                     // The peer closed the connection, or another connection became the current one.
-                    backoff.fail();
+                    backoff.record_failure();
                 }
             }
             Err(message) => {
-                backoff.fail();
+                backoff.record_failure();
                 shared.counters.dial_failures.add(1);
                 shared.counters.note_error(format!("dialling member {}: {message}", peer.member));
                 let mut state = peer.connection(kind).state.lock();
                 state.dial_error = Some(message);
                 state.attempts_left = state.attempts_left.map(|left| left.saturating_sub(1));
                 drop(state);
+
                 if kind == ConnectionKind::BulkOut {
                     peer.drop_bulk_messages(shared);
                     shared.notify_owner();
@@ -121,8 +137,10 @@ fn run_dialler(shared: &Arc<EndpointState>, peer: &Arc<Peer>, kind: ConnectionKi
     }
 }
 
-/// Waits until the peer has to be dialled. Returns false when it will not be dialled any more. A session that
-/// the peer has opened ends the backoff, too.
+/// Blocks while the peer is connected. Returns true when the peer must be dialled, and false when the dialler
+/// thread should exit.
+///
+/// If a connection that the peer opened delivers a frame in the meantime, `backoff` is reset.
 fn wait_until_needed(
     shared: &EndpointState,
     peer: &Peer,
@@ -145,7 +163,8 @@ fn wait_until_needed(
     }
 }
 
-/// Waits for the delay. Returns false if there is a session or a change before its end.
+/// Sleeps for `delay`, and returns true if the peer should then be dialled. Returns false if the situation
+/// changed in the meantime, for example because the peer connected, or the endpoint was stopped.
 fn wait_for_delay(shared: &EndpointState, peer: &Peer, kind: ConnectionKind, delay: Duration) -> bool {
     if delay.is_zero() {
         return true;
@@ -156,12 +175,9 @@ fn wait_for_delay(shared: &EndpointState, peer: &Peer, kind: ConnectionKind, del
     is_over && !shared.stop.is_set() && state.session.is_none()
 }
 
-/// Dials the addresses of the peer one after the other, until a handshake succeeds.
-fn dial(
-    shared: &EndpointState,
-    peer: &Peer,
-    kind: ConnectionKind,
-) -> Result<(HandshakeResult, Arc<Connection>, RegisteredSocket), String> {
+/// Dials the peer's addresses in order until a handshake succeeds. If none does, returns a description of the
+/// last failure.
+fn dial(shared: &EndpointState, peer: &Peer, kind: ConnectionKind) -> Result<DialledConnection, String> {
     let addresses = peer.connection(kind).state.lock().addresses.clone();
     let mut message = "it has no address".to_owned();
     let mut refused = Vec::new();
@@ -179,8 +195,7 @@ fn dial(
                 return Err("stopped".to_owned());
             }
             let is_refused = |error: &HandshakeError| error.refusal() == Some(Refusal::SecretDiffers);
-            let dial =
-                |secret: Option<&Secret>| dial_address(shared, peer, kind, (address, candidate), secret);
+            let dial = |secret: Option<&Secret>| dial_address(shared, peer, kind, address, candidate, secret);
             match Secret::dial_with_each(shared.secret.as_ref(), is_refused, dial) {
                 Ok(connected) => return Ok(connected),
                 Err(failure) => {
@@ -193,26 +208,30 @@ fn dial(
             }
         }
     }
+
     peer.note_refused(kind, refused);
     Err(message)
 }
 
+/// Connects to `candidate`, one of the IP addresses that `address` resolves to, and runs the handshake.
 fn dial_address(
     shared: &EndpointState,
     peer: &Peer,
     kind: ConnectionKind,
-    (address, candidate): (&str, SocketAddr),
+    address: &str,
+    candidate: SocketAddr,
     secret: Option<&Secret>,
-) -> Result<(HandshakeResult, Arc<Connection>, RegisteredSocket), HandshakeError> {
+) -> Result<DialledConnection, HandshakeError> {
     let config = &shared.config;
     let socket = TcpStream::connect_timeout(&candidate, config.connect_timeout)?;
     let connection = Arc::new(Connection::dialled(socket, address, config.tls.as_ref())?);
     let registered = shared.sockets.register(&connection).ok_or(HandshakeError::TimedOut)?;
+
     let mut stream = DeadlineStream::new(&connection, config.handshake_timeout, config.clock)?;
-    let target = DialTarget::Member(shared.local(), peer.member, kind.purpose());
+    let target = DialTarget::Member { local: shared.local(), to: peer.member, purpose: kind.purpose() };
     let handshake = handshake_io::dial(&mut stream, secret, target, shared.next_number())?;
     shared.check_version(handshake.version).map_err(HandshakeError::RefusedLocally)?;
-    Ok((handshake, connection, registered))
+    Ok(DialledConnection { handshake, connection, registered })
 }
 
 #[cfg(test)]
@@ -227,7 +246,7 @@ mod tests {
             let mut backoff = Backoff::new(&NetConfig { seed, ..config.clone() }, 7);
             let mut delays = vec![backoff.delay(false)];
             for _ in 0..40 {
-                backoff.fail();
+                backoff.record_failure();
                 delays.push(backoff.delay(true));
             }
             delays

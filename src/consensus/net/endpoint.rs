@@ -25,14 +25,16 @@ use super::session;
 use super::stats::{PeerStats, Rejection, Stats};
 use crate::base::model::ids::MemberId;
 
-/// Maximum number of events in the owner's channel. The memory of messages has a limit of its own.
+/// Capacity of the channel in which the endpoint delivers its events. The memory of the messages in these
+/// events is limited separately, by [`NetConfig::incoming_bytes_max`].
 const EVENTS_MAX: usize = 1024;
 
-/// Pause after the system could not accept a connection, for lack of file descriptors for example.
+/// How long to wait before retrying a failed `accept`, for example when the process is out of file
+/// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
-/// Time that stopping waits for the threads, besides the connect timeout. On a machine that is not
-/// overloaded, they end at once.
+/// How long [`Endpoint::stop`] waits for the threads to exit, in addition to the connect timeout. They exit
+/// immediately unless the machine is overloaded.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Network endpoint of one member, with its connections to all peers.
@@ -41,17 +43,18 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Endpoint {
     shared: Arc<EndpointState>,
     address: SocketAddr,
-    /// Further addresses where the endpoint listens.
-    others: Vec<SocketAddr>,
+    /// The addresses that were added with [`also_listen`](Self::also_listen).
+    extra_addresses: Vec<SocketAddr>,
 }
 
 impl Endpoint {
-    /// Starts to listen. The endpoint dials no peer before [`set_peers`](Self::set_peers).
+    /// Starts listening, and returns the endpoint with the channel of its events. No peer is dialled until
+    /// [`set_peers`](Self::set_peers) is called.
     ///
-    /// The owner takes the events from the channel, and should drop them soon. If the channel is full, or the
-    /// owner holds too many messages, the endpoint reads nothing more from any peer. After each event it
-    /// calls `on_events`, on one of its own threads and without a lock. The owner may handle the events in
-    /// that call.
+    /// The caller should receive and drop the events promptly. If the channel is full, or undropped messages
+    /// use too much memory, the endpoint stops reading from all peers. After each event, the endpoint calls
+    /// `on_events` on one of its own threads. It holds no lock then, so the callback may handle the events
+    /// itself.
     ///
     /// Returns [`NetError::Insecure`] when the listener can be reached from other machines, and
     /// [`NetConfig::may_be_reached`] is false; [`NetError::Setting`] when a setting is invalid;
@@ -67,16 +70,16 @@ impl Endpoint {
         let address = check(&listener, config.may_be_reached(secret.as_ref()))?;
         let (events, receiver) = crossbeam_channel::bounded(EVENTS_MAX);
         let shared = Arc::new(EndpointState::new(local, secret, config, events, on_events));
-        accept(&shared, listener)?;
-        Ok((Self { shared, address, others: Vec::new() }, receiver))
+        start_acceptor(&shared, listener)?;
+        Ok((Self { shared, address, extra_addresses: Vec::new() }, receiver))
     }
 
     /// Listens on one more address.
     pub fn also_listen(&mut self, listener: TcpListener) -> Result<(), NetError> {
         let may_be_reached = self.shared.config.may_be_reached(self.shared.secret.as_ref());
         let address = check(&listener, may_be_reached)?;
-        accept(&self.shared, listener)?;
-        self.others.push(address);
+        start_acceptor(&self.shared, listener)?;
+        self.extra_addresses.push(address);
         Ok(())
     }
 
@@ -101,29 +104,37 @@ impl Endpoint {
     /// Sets the peers with their addresses, such as `127.0.0.1:7001` or `host:7001`, in order of preference.
     /// A peer without an address is not dialled, but may connect by itself.
     ///
-    /// This replaces the earlier list. Sessions with members that are not listed any more end. Such a member
-    /// may connect again, as any member of the cluster may, up to [`NetConfig::unlisted_members_max`]: perhaps
-    /// the owner does not know yet that it was added. If only the addresses of a peer change, its session
-    /// goes on, and the new addresses are used for the next connection.
+    /// This replaces the previous list, and disconnects the members that are no longer in it. Up to
+    /// [`NetConfig::unlisted_members_max`] members may connect without being listed, because the caller may
+    /// not know yet that they were added to the cluster. If only the addresses of a peer change, its
+    /// connection stays open, and the new addresses are used for the next one.
     pub fn set_peers(&self, peers: &BTreeMap<MemberId, Vec<String>>) {
         self.set_members(peers, &BTreeSet::new());
     }
 
-    /// Does the same as [`set_peers`](Self::set_peers), for peers of which some are `learners`. After a few attempts,
-    /// these are dialled only by [`redial_learner`](Self::redial_learner).
+    /// Like [`set_peers`](Self::set_peers), but also says which of the peers are `learners`. The endpoint
+    /// stops dialling an unreachable learner after a few attempts, and only tries again in
+    /// [`redial_learner`](Self::redial_learner).
     pub fn set_members(&self, peers: &BTreeMap<MemberId, Vec<String>>, learners: &BTreeSet<MemberId>) {
         let shared = &self.shared;
         let mut known = shared.peers.lock();
         for (&member, addresses) in peers.iter().filter(|(member, _)| **member != shared.local().member) {
             let peer = known.entry(member).or_insert_with(|| Arc::new(Peer::new(member, &shared.config)));
             peer.is_listed.store(true, Ordering::Relaxed);
+
+            // Voters are dialled without limit. A learner gets a fresh set of attempts when it is new or has
+            // moved.
             let mut state = peer.connection(ConnectionKind::Messages).state.lock();
-            let attempts_left = state.attempts_left.filter(|_| state.addresses == *addresses);
-            state.attempts_left =
-                learners.contains(&member).then(|| attempts_left.unwrap_or(dial::LEARNER_ATTEMPTS));
+            if !learners.contains(&member) {
+                state.attempts_left = None;
+            } else if state.attempts_left.is_none() || state.addresses != *addresses {
+                state.attempts_left = Some(dial::LEARNER_ATTEMPTS);
+            }
             drop(state);
             self.set_addresses(peer, addresses);
         }
+
+        // Disconnect the members that were removed from the list.
         for (member, peer) in known.iter().filter(|(member, _)| !peers.contains_key(member)) {
             debug_assert_ne!(*member, shared.local().member);
             if peer.is_listed.swap(false, Ordering::Relaxed) {
@@ -138,31 +149,37 @@ impl Endpoint {
         forget_unlisted(&mut known);
     }
 
-    /// Goes on as another member. All connections end, and the peers are dialled again.
+    /// Changes the identity that this endpoint presents in handshakes. All connections are closed, and the
+    /// peers are dialled again under the new identity.
     pub fn set_identity(&self, local: LocalIdentity) {
         self.shared.set_local(local);
     }
 
-    /// Dials the next learner whose dialler has given up, once. The owner calls this regularly.
+    /// Makes one more attempt to dial one of the learners that the endpoint has given up on. Call this
+    /// regularly: successive calls go through those learners in turn.
     pub fn redial_learner(&self) {
         let shared = &self.shared;
         let known = shared.peers.lock();
-        let last = MemberId::new(shared.redialled.load(Ordering::Relaxed));
+
+        // Start after the learner that the previous call dialled, and wrap around.
+        let last = MemberId::new(shared.last_redialled.load(Ordering::Relaxed));
         let later = known.iter().filter(|(member, _)| **member > last);
         for (member, peer) in later.chain(known.range(..=last)) {
             let mut state = peer.connection(ConnectionKind::Messages).state.lock();
             let has_given_up = state.attempts_left == Some(0) && !state.has_dialler;
             if has_given_up && state.session.is_none() && !state.addresses.is_empty() && !shared.stop.is_set()
             {
-                (state.attempts_left, state.has_dialler) = (Some(1), true);
+                state.attempts_left = Some(1);
+                state.has_dialler = true;
                 drop(state);
-                shared.redialled.store(member.get(), Ordering::Relaxed);
+                shared.last_redialled.store(member.get(), Ordering::Relaxed);
                 return dial::start(shared, peer, ConnectionKind::Messages);
             }
         }
     }
 
-    /// Counts a message that the owner does not understand: see [`Rejection::Nonsense`].
+    /// Records in the statistics that the caller could not understand a message from a peer. `what` describes
+    /// the message. See [`Rejection::Nonsense`].
     pub fn count_bad_message(&self, from: MemberId, what: &str) {
         self.shared.counters.reject(Rejection::Nonsense, format!("member {from}: {what}"));
     }
@@ -170,8 +187,8 @@ impl Endpoint {
     /// Queues a message for a peer, behind those with the same priority, and writes it at once if that does
     /// not block.
     ///
-    /// Returns [`SendError`] when the message was not accepted. An accepted message may still be lost with
-    /// the connection, so the peer must acknowledge what matters.
+    /// Returns [`SendError`] if the message was not queued. A queued message is still lost if the connection
+    /// breaks, so important messages need an acknowledgement from the peer.
     pub fn send(&self, to: MemberId, priority: Priority, message: Vec<u8>) -> Result<(), SendError> {
         let sent = self.try_send(to, priority, message);
         if sent.is_err() {
@@ -180,30 +197,33 @@ impl Endpoint {
         sent
     }
 
-    /// The last connection with a peer, if it was refused.
+    /// If either side refused the latest attempt to connect to `member`, returns the reason.
     #[must_use]
     pub fn refused_connection(&self, member: MemberId) -> Option<RefusedConnection> {
         let peer = self.shared.peers.lock().get(&member).cloned()?;
         peer.connection(ConnectionKind::Messages).state.lock().refused.clone()
     }
 
-    /// Address and reason if the last attempt to open a connection for snapshots to a peer has failed. That
-    /// connection needs the peer's own address, even if the peer has opened the one for other messages.
+    /// If the latest attempt to open the snapshot connection to `member` failed, returns the address and the
+    /// error as text.
+    ///
+    /// This can fail while other messages get through, because those can use a connection that the peer
+    /// opened, whereas the sender of a snapshot always has to dial.
     #[must_use]
     pub fn bulk_error(&self, member: MemberId) -> Option<String> {
         let peer = self.shared.peers.lock().get(&member).cloned()?;
         peer.connection(ConnectionKind::BulkOut).state.lock().dial_error.clone()
     }
 
-    /// Whether a peer has refused this boot, because it has seen a later one of this member. This boot will
-    /// never be accepted there.
+    /// Returns whether a peer has refused this process because it has seen a newer process (a greater boot
+    /// id) of the same member. That peer will never accept this process.
     #[must_use]
     pub fn has_later_boot(&self) -> bool {
         self.shared.has_later_boot.load(Ordering::Relaxed)
     }
 
-    /// Refuses new connections with peers that do not know this `version` of the protocol. Requests to join still
-    /// arrive, so that the owner can give a reason.
+    /// From now on, refuses connections with peers whose protocol is older than `version`. Join requests are
+    /// still delivered, so that the response can explain why the server cannot join.
     pub fn require_version(&self, version: u16) {
         self.shared.version_min.store(version, Ordering::Relaxed);
     }
@@ -229,22 +249,29 @@ impl Endpoint {
         stats
     }
 
-    /// Closes all connections, ends all threads, and waits for them. If a peer is being dialled, this takes
-    /// up to [`NetConfig::connect_timeout`]. Events that the owner has not taken stay in the channel.
+    /// Closes all connections, and waits for all threads to exit. If a peer is being dialled, this takes up
+    /// to [`NetConfig::connect_timeout`]. Events that were not received yet stay in the channel.
     pub fn stop(&self) {
         let shared = &self.shared;
         if !shared.stop.set() {
             return;
         }
+
+        // Wake every thread, wherever it is blocked, so that it sees the stop flag.
         shared.budget.close();
         shared.sockets.close();
         for peer in shared.peers.lock().values() {
             peer.wake();
         }
-        self.others.iter().chain([&self.address]).for_each(|&address| self.wake_acceptor(address));
+        for &address in &self.extra_addresses {
+            self.wake_acceptor(address);
+        }
+        self.wake_acceptor(self.address);
+
         shared.threads.wait(shared.config.connect_timeout + STOP_TIMEOUT);
     }
 
+    /// Stores the addresses of `peer`, and starts a thread to dial them if one is needed.
     fn set_addresses(&self, peer: &Arc<Peer>, addresses: &[String]) {
         for kind in [ConnectionKind::Messages, ConnectionKind::BulkOut] {
             let connection = peer.connection(kind);
@@ -253,6 +280,8 @@ impl Endpoint {
                 state.addresses = addresses.to_vec();
                 connection.dial_wake.notify_all();
             }
+
+            // The bulk connection is not dialled until there is a bulk message to send.
             let wants_dialler = kind == ConnectionKind::Messages
                 && !addresses.is_empty()
                 && !state.has_dialler
@@ -279,7 +308,8 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Wakes an acceptor thread by a connection to it, because `accept` cannot be interrupted otherwise.
+    /// Wakes the thread that listens on `address` by connecting to it, because there is no other way to
+    /// interrupt `accept`.
     fn wake_acceptor(&self, mut address: SocketAddr) {
         if address.ip().is_unspecified() {
             address.set_ip(match address.ip() {
@@ -292,10 +322,11 @@ impl Endpoint {
     }
 }
 
-/// Checks that the listener may be used: it is on loopback, or `may_be_reached` from other machines. Returns
-/// its address.
+/// Checks that it is safe to use `listener`, and returns its address. An address other than loopback is only
+/// allowed if `may_be_reached` is true.
 ///
-/// Returns [`NetError::Insecure`] when it may not, and [`NetError::Io`] when the listener cannot be used.
+/// Returns [`NetError::Insecure`] if the address is not allowed, and [`NetError::Io`] if it cannot be
+/// determined.
 pub fn check(listener: &TcpListener, may_be_reached: bool) -> Result<SocketAddr, NetError> {
     let address = listener.local_addr();
     let address =
@@ -319,7 +350,7 @@ impl std::fmt::Debug for Endpoint {
 }
 
 /// Starts the acceptor thread of a listener.
-fn accept(shared: &Arc<EndpointState>, listener: TcpListener) -> Result<(), NetError> {
+fn start_acceptor(shared: &Arc<EndpointState>, listener: TcpListener) -> Result<(), NetError> {
     let io = |action| move |source| NetError::Io { action, source };
     listener.set_nonblocking(false).map_err(io("prepare the listener"))?;
     let accepting = Arc::clone(shared);
@@ -354,28 +385,33 @@ fn start_handshake(shared: &Arc<EndpointState>, socket: TcpStream, address: Sock
         shared.counters.rejected_busy.add(1);
         return count_rejected(shared, address, &HandshakeError::RefusedLocally(Refusal::Busy));
     };
+
     let name = "spinney-inbound".to_owned();
     let connection = match Connection::accepted(socket, shared.config.tls.as_ref()) {
         Ok(connection) => Arc::new(connection),
         Err(error) => return shared.counters.note_error(format!("cannot use TLS: {error}")),
     };
-    let (serving, served) = (Arc::clone(shared), Arc::clone(&connection));
-    if let Err(error) =
-        shared.threads.spawn(name, move || handle_connection(&serving, served, address, permit))
-    {
+
+    let thread_shared = Arc::clone(shared);
+    let thread_connection = Arc::clone(&connection);
+    let work = move || handle_connection(&thread_shared, thread_connection, address, permit);
+    if let Err(error) = shared.threads.spawn(name, work) {
         handshake_io::refuse_now(connection.socket(), Refusal::Busy);
         shared.counters.note_error(format!("cannot start a thread: {error}"));
     }
 }
 
-/// Admission control: permit for an accepted connection until its handshake is done.
+/// One of the [`NetConfig::handshakes_max`] slots for incoming connections that are still in their handshake.
+/// Dropping the permit frees the slot.
 struct HandshakePermit(Arc<EndpointState>);
 
 impl HandshakePermit {
+    /// Takes a slot, or returns `None` if all are in use.
     fn take(shared: &Arc<EndpointState>) -> Option<Self> {
         let taken = shared.handshakes.fetch_add(1, Ordering::Relaxed);
+        // The permit is created even above the limit, because dropping it undoes the increment.
         let permit = Self(Arc::clone(shared));
-        (taken < shared.config.handshakes_max).then_some(permit)
+        if taken < shared.config.handshakes_max { Some(permit) } else { None }
     }
 }
 
@@ -385,7 +421,7 @@ impl Drop for HandshakePermit {
     }
 }
 
-/// Runs the handshake of an accepted connection, and then its session.
+/// Runs the handshake of an incoming connection, and then serves the connection until it closes.
 fn handle_connection(
     shared: &Arc<EndpointState>,
     connection: Arc<Connection>,
@@ -393,21 +429,25 @@ fn handle_connection(
     permit: HandshakePermit,
 ) {
     let Some(_registered) = shared.sockets.register(&connection) else { return };
+
     let mut peer = None;
     let handshake = DeadlineStream::new(&connection, shared.config.handshake_timeout, shared.config.clock)
         .and_then(|mut stream| {
-            let (secret, number) = (shared.secret.as_ref(), shared.next_number());
+            let secret = shared.secret.as_ref();
+            let number = shared.next_number();
             handshake_io::accept(&mut stream, secret, shared.local(), number, |handshake| {
                 peer = admit(shared, &connection, handshake)?;
                 Ok(())
             })
         });
+
     match (handshake, peer) {
         (Ok(handshake), Some((peer, kind))) => {
             drop(permit);
             session::run(shared, &peer, kind, handshake, connection);
         }
         (Ok(handshake), None) => {
+            // This is a join request. It keeps its permit until it is answered.
             if let Err(failure) = join::serve(shared, &connection, handshake) {
                 count_rejected(shared, address, &failure);
             }
@@ -416,6 +456,7 @@ fn handle_connection(
     }
 }
 
+/// Records a failed incoming connection in the statistics.
 fn count_rejected(shared: &EndpointState, address: SocketAddr, failure: &HandshakeError) {
     let rejection = match failure {
         HandshakeError::RefusedLocally(refusal) => Rejection::Refused(*refusal),
@@ -426,7 +467,8 @@ fn count_rejected(shared: &EndpointState, address: SocketAddr, failure: &Handsha
     shared.counters.reject(rejection, format!("{address}: {failure}"));
 }
 
-/// Finds the peer and the kind of an accepted connection. Returns `None` for a join request.
+/// Decides whether to accept an authenticated incoming connection. Returns the peer that it comes from and
+/// the kind of the connection, or `None` for a join request, which belongs to no peer.
 fn admit(
     shared: &EndpointState,
     connection: &Connection,
@@ -444,8 +486,8 @@ fn admit(
     Ok(Some((peer, kind)))
 }
 
-/// Finds the peer, or adds a member that is not listed: the owner may not know yet that it was added to the
-/// cluster. The number of such members is limited.
+/// Returns the state of `member`, and creates it if the member is unknown, because this process may not have
+/// learned yet that the member was added to the cluster. Fails if too many such members are connected.
 fn peer_or_unlisted_member(shared: &EndpointState, member: MemberId) -> Result<Arc<Peer>, Refusal> {
     let mut known = shared.peers.lock();
     if let Some(peer) = known.get(&member) {
@@ -460,9 +502,10 @@ fn peer_or_unlisted_member(shared: &EndpointState, member: MemberId) -> Result<A
     Ok(peer)
 }
 
-/// Drops the members that are neither listed nor connected.
+/// Forgets the members that are not in the configured list of peers, and are no longer connected.
 fn forget_unlisted(known: &mut BTreeMap<MemberId, Arc<Peer>>) {
-    // A peer without another reference has no session. It cannot get one while the lock of `known` is held.
+    // The threads of a session hold references to their peer, so a count of 1 means that there is no session.
+    // No session can start either, because the caller holds the lock on `known`.
     known.retain(|_, peer| !is_unlisted(peer) || Arc::strong_count(peer) > 1);
 }
 

@@ -1,4 +1,4 @@
-//! State that all threads of an endpoint share, and the means to end them.
+//! The state that all threads of an endpoint share, including what is needed to shut those threads down.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,24 +26,26 @@ pub(super) struct EndpointState {
     local: Mutex<LocalIdentity>,
     pub(super) secret: Option<Secret>,
     pub(super) config: NetConfig,
-    /// Listed peers, and other members that have connected. The lock is never held while a thread waits.
+    /// The configured peers, and any other members that have connected to this one. No thread blocks while it
+    /// holds this lock.
     pub(super) peers: Mutex<BTreeMap<MemberId, Arc<Peer>>>,
-    /// Id of the learner that was dialled again last.
-    pub(super) redialled: AtomicU64,
+    /// The id of the learner that `Endpoint::redial_learner` dialled most recently. The next call continues
+    /// after it.
+    pub(super) last_redialled: AtomicU64,
     pub(super) counters: Counters,
     pub(super) budget: Arc<MemoryBudget>,
     pub(super) bulk_limiter: Mutex<RateLimiter>,
-    pub(super) stop: Stop,
+    pub(super) stop: StopFlag,
     pub(super) sockets: Arc<Sockets>,
     pub(super) threads: Arc<Threads>,
     /// Number of accepted connections in their handshake.
     pub(super) handshakes: AtomicUsize,
-    /// Whether a peer has refused this boot, because it has seen a later one of this member.
+    /// Set when a peer refuses this process because it has seen a newer process of the same member.
     pub(super) has_later_boot: AtomicBool,
     /// Oldest version of the protocol that a peer may use.
     pub(super) version_min: AtomicU16,
     events: Sender<Event>,
-    /// Callback of the owner: see [`notify_owner`](Self::notify_owner).
+    /// The callback that was passed to `Endpoint::start`. It is called when new events are in the channel.
     on_events: Box<dyn Fn() + Send + Sync>,
     last_number: AtomicU64,
 }
@@ -60,11 +62,11 @@ impl EndpointState {
             local: Mutex::new(local),
             secret,
             peers: Mutex::default(),
-            redialled: AtomicU64::new(0),
+            last_redialled: AtomicU64::new(0),
             counters: Counters::default(),
             budget: MemoryBudget::new(config.incoming_bytes_max),
             bulk_limiter: Mutex::new(RateLimiter::new(config.bulk_bytes_per_second)),
-            stop: Stop::new(),
+            stop: StopFlag::new(),
             sockets: Arc::default(),
             threads: Arc::default(),
             handshakes: AtomicUsize::new(0),
@@ -77,18 +79,23 @@ impl EndpointState {
         }
     }
 
-    /// Returns the identity for a handshake, whose socket must be registered before.
+    /// Returns the current identity of this member. A handshake must register its socket before it calls
+    /// this, so that a concurrent [`set_local`](Self::set_local) closes the connection if the identity is
+    /// stale.
     pub(super) fn local(&self) -> LocalIdentity {
         *self.local.lock()
     }
 
-    /// Changes the identity, and ends all connections that may have shown the old one.
+    /// Changes this member's identity, and closes all connections, because their handshakes may have used the
+    /// old one.
     pub(super) fn set_local(&self, local: LocalIdentity) {
         *self.local.lock() = local;
-        self.sockets.state.lock().open.values().for_each(|connection| connection.close());
+        for connection in self.sockets.state.lock().open.values() {
+            connection.close();
+        }
     }
 
-    /// Checks the version of a new connection with a peer.
+    /// Refuses a new connection if its protocol `version` is older than the required minimum.
     pub(super) fn check_version(&self, version: u16) -> Result<(), Refusal> {
         if version < self.version_min.load(Ordering::Relaxed) { Err(Refusal::Version) } else { Ok(()) }
     }
@@ -98,8 +105,8 @@ impl EndpointState {
         self.last_number.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Sends an event to the owner. Waits while the channel is full. Returns false if the endpoint was
-    /// stopped or the owner has dropped the channel.
+    /// Puts an event into the endpoint's event channel, and blocks while the channel is full. Returns false
+    /// if the endpoint was stopped, or the receiver was dropped.
     pub(super) fn emit(&self, event: Event) -> bool {
         select! {
             send(self.events, event) -> sent => sent.is_ok(),
@@ -107,21 +114,23 @@ impl EndpointState {
         }
     }
 
-    /// Tells the owner that there are events. The caller holds no lock, so the owner may call the endpoint.
+    /// Runs the `on_events` callback to announce new events. The caller must hold no lock, because the
+    /// callback may call back into the endpoint.
     pub(super) fn notify_owner(&self) {
         (self.on_events)();
     }
 }
 
 /// Stop flag of an endpoint. Threads can check it, or wait for it.
-pub(super) struct Stop {
+pub(super) struct StopFlag {
     stopped: AtomicBool,
-    /// Disconnected when the flag is set.
+    /// A channel without messages. Setting the flag drops its sender, which wakes all threads that wait on
+    /// it.
     closed: Receiver<()>,
     sender: Mutex<Option<Sender<()>>>,
 }
 
-impl Stop {
+impl StopFlag {
     fn new() -> Self {
         let (sender, closed) = crossbeam_channel::bounded(0);
         Self { stopped: AtomicBool::new(false), closed, sender: Mutex::new(Some(sender)) }
@@ -151,7 +160,8 @@ impl Stop {
     }
 }
 
-/// Open sockets. Stopping shuts them down, which wakes the threads that read or write.
+/// The registry of an endpoint's open sockets. When the endpoint stops, it shuts them all down to wake the
+/// threads that are blocked in a read or write.
 #[derive(Default)]
 pub(super) struct Sockets {
     state: Mutex<SocketsState>,
@@ -160,7 +170,7 @@ pub(super) struct Sockets {
 #[derive(Default)]
 struct SocketsState {
     open: BTreeMap<u64, Arc<Connection>>,
-    last: u64,
+    last_key: u64,
     closed: bool,
 }
 
@@ -171,21 +181,23 @@ impl Sockets {
         if state.closed {
             return None;
         }
-        state.last += 1;
-        let key = state.last;
+        state.last_key += 1;
+        let key = state.last_key;
         state.open.insert(key, Arc::clone(connection));
         Some(RegisteredSocket { sockets: Arc::clone(self), key })
     }
 
-    /// Shuts down all sockets, and registers no more.
+    /// Shuts down all registered sockets, and makes later registrations fail.
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
-        state.open.values().for_each(|connection| connection.close());
+        for connection in state.open.values() {
+            connection.close();
+        }
     }
 }
 
-/// Registration of a socket in [`Sockets`].
+/// A guard that keeps a socket in [`Sockets`] until it is dropped.
 pub(super) struct RegisteredSocket {
     sockets: Arc<Sockets>,
     key: u64,
@@ -197,7 +209,7 @@ impl Drop for RegisteredSocket {
     }
 }
 
-/// Number of running threads, so that stopping can wait for them.
+/// Starts and counts the threads of an endpoint, so that the endpoint can wait for them when it stops.
 #[derive(Default)]
 pub(super) struct Threads {
     running: Mutex<usize>,
@@ -212,8 +224,9 @@ impl Threads {
         work: impl FnOnce() + Send + 'static,
     ) -> io::Result<()> {
         *self.running.lock() += 1;
-        let running = Running(Arc::clone(self));
-        // If the thread cannot be started, the closure is dropped, and with it `running`.
+        let running = RunningThread(Arc::clone(self));
+        // If the thread cannot be started, the closure is dropped along with `running`, which undoes the
+        // increment.
         spawn(&name, move || {
             let _running = running;
             work();
@@ -221,16 +234,17 @@ impl Threads {
         Ok(())
     }
 
-    /// Waits until all threads have ended, or for `timeout`.
+    /// Waits until all threads have exited. Gives up if no thread exits for `timeout`.
     pub(super) fn wait(&self, timeout: Duration) {
         let mut running = self.running.lock();
         while *running > 0 && !self.ended.wait_for(&mut running, timeout).timed_out() {}
     }
 }
 
-struct Running(Arc<Threads>);
+/// A guard that decrements the number of running threads when its thread exits.
+struct RunningThread(Arc<Threads>);
 
-impl Drop for Running {
+impl Drop for RunningThread {
     fn drop(&mut self) {
         *self.0.running.lock() -= 1;
         self.0.ended.notify_all();

@@ -8,15 +8,15 @@ use std::net::SocketAddr;
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum NetError {
-    /// `address` can be reached from other machines. That needs a secret, certificates of all members, or the
-    /// setting that allows it without.
+    /// Other machines can reach `address`, but the endpoint cannot authenticate them. Listening there
+    /// requires a secret, certificates for all members, or `allow_insecure`.
     Insecure {
         /// Address of the listener.
         address: SocketAddr,
     },
     /// The secret is too short.
     WeakSecret {
-        /// Its length.
+        /// Length of the given secret.
         bytes: usize,
         /// Minimum length.
         min: usize,
@@ -42,9 +42,9 @@ pub enum NetError {
     },
     /// The member at the address refuses the connection.
     Refused(Refusal),
-    /// The two members do not agree on TLS. Usually a certificate is not valid.
+    /// The TLS handshake failed, usually because a certificate is not valid.
     Tls {
-        /// Description.
+        /// A description of the failure.
         why: String,
     },
     /// A server accepted the connection, but did not respond in time.
@@ -53,7 +53,7 @@ pub enum NetError {
     Unanswered,
     /// The server at the address does not speak this protocol, or the connection broke.
     Broken {
-        /// Description.
+        /// A description of what went wrong.
         problem: &'static str,
     },
 }
@@ -93,8 +93,8 @@ impl std::error::Error for NetError {
     }
 }
 
-/// Reason why a message was not queued. All of these may pass, so the sender repeats messages that still
-/// matter.
+/// The reason why a message was not queued. The endpoint never retries, so the caller has to send the message
+/// again later if it still matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SendError {
@@ -140,20 +140,21 @@ pub enum Refusal {
     SecretMissing = 4,
     /// The two members have different secrets.
     SecretDiffers = 5,
-    /// A newer process of the same member has connected before.
+    /// A newer process of the same member, with a greater boot id, has already connected.
     OldBoot = 6,
     /// A newer connection of the same member is open.
     OldSession = 7,
-    /// The member has too many connections in their handshake, or too many unlisted members.
+    /// The member is at its limit for concurrent handshakes, or for connections from members that it does not
+    /// know yet.
     Busy = 8,
     /// Only one of the two members uses TLS.
     TlsMissing = 9,
-    /// The two members do not agree on TLS. Usually a certificate is not valid.
+    /// The TLS handshake failed, or a certificate was not accepted.
     Tls = 10,
 }
 
 impl Refusal {
-    /// All reasons, except for those of TLS.
+    /// All variants except [`TlsMissing`](Self::TlsMissing) and [`Tls`](Self::Tls).
     pub const ALL: [Self; 8] = [
         Self::Version,
         Self::Cluster,
@@ -165,12 +166,12 @@ impl Refusal {
         Self::Busy,
     ];
 
-    /// Whether the reason occurs in a sound cluster, too, and passes by itself.
-    pub(super) const fn is_passing(self) -> bool {
+    /// Returns whether this refusal also occurs in a healthy cluster, and goes away without intervention.
+    pub(super) const fn is_transient(self) -> bool {
         matches!(self, Self::OldSession | Self::Busy)
     }
 
-    /// The reason with this number.
+    /// Decodes a refusal from its number in the protocol. Returns `None` for an unknown number.
     pub(super) fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().chain([Self::TlsMissing, Self::Tls]).find(|&refusal| refusal as u8 == number)
     }
@@ -179,9 +180,9 @@ impl Refusal {
 /// A connection that one of the two members has refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusedConnection {
-    /// The reason.
+    /// Why the connection was refused.
     pub refusal: Refusal,
-    /// The reason as text, with the member that refused the connection.
+    /// The reason as a message for people, which also says which side refused.
     pub message: String,
 }
 

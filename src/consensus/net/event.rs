@@ -1,4 +1,4 @@
-//! Events that an endpoint sends to its owner.
+//! The events that an endpoint delivers to the code that started it.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -25,18 +25,19 @@ impl SessionId {
     }
 }
 
-/// Event of an endpoint.
+/// Something that happened on the network, as reported by an [`Endpoint`](super::Endpoint).
 ///
 /// The events of a peer have this order: `Connected`, the `Messages` of that session, and `Disconnected`. If
 /// a new session replaces the old one, the next `Connected` comes without a `Disconnected` before it. After
 /// either, there are no more messages of the old session.
 ///
-/// Bulk messages have sessions of their own, without `Connected` and `Disconnected`. After the `Connected` of
-/// a restarted peer, there are no more bulk messages from before its restart.
+/// Bulk messages (snapshots) use separate sessions, which are not announced by `Connected` or `Disconnected`.
+/// Once `Connected` was delivered for a restarted peer, no more bulk messages from its previous process
+/// follow.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// A session has begun.
+    /// A connection to a peer has completed its handshake, and can carry messages.
     Connected {
         /// The peer.
         member: MemberId,
@@ -47,7 +48,7 @@ pub enum Event {
         /// Version of the protocol in this session.
         version: u16,
     },
-    /// Messages were received: all that could be read at once.
+    /// Messages have arrived. The event contains all that one read from the socket has completed.
     Messages {
         /// The sender, as authenticated by the handshake.
         from: MemberId,
@@ -56,7 +57,8 @@ pub enum Event {
         /// The messages.
         frames: Frames,
     },
-    /// A session has ended. If the peer's process ends, this event comes at once.
+    /// The connection to a peer was closed. If the peer's process exits, this is reported without waiting for
+    /// a timeout.
     Disconnected {
         /// The peer.
         member: MemberId,
@@ -98,7 +100,7 @@ impl Frames {
         self.spans.len()
     }
 
-    /// Whether there are no messages. This is never so in an [`Event`].
+    /// Returns whether there are no messages. The `Frames` in an [`Event`] are never empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.spans.is_empty()
@@ -111,14 +113,15 @@ impl fmt::Debug for Frames {
     }
 }
 
-/// Request of a server that is not a member, or not yet. Dropping it closes the connection without a
-/// response.
+/// A request from a server that is not connected as a member, such as one that wants to join. Dropping the
+/// request closes the connection without a response.
 pub struct JoinRequest {
     pub(super) bytes: Vec<u8>,
     pub(super) version: u16,
     pub(super) credential: Credential,
     pub(super) response: Sender<Vec<u8>>,
-    /// The connection, which its thread does not use until there is a response.
+    /// A second handle to the connection, used to check whether the requester is still waiting. The
+    /// connection's own thread does not touch the socket until there is a response.
     pub(super) socket: TcpStream,
 }
 
@@ -135,14 +138,16 @@ impl JoinRequest {
         self.version
     }
 
-    /// The proof that the server gave in its handshake.
+    /// Returns how the requester authenticated itself in the handshake.
     pub(crate) fn credential(&self) -> &Credential {
         &self.credential
     }
 
-    /// Whether the server has stopped waiting for the response. It sends nothing else after its request.
+    /// Returns whether the requester has stopped waiting for the response.
     #[must_use]
     pub fn is_abandoned(&self) -> bool {
+        // A waiting requester sends nothing after its request. So any result other than `WouldBlock` means
+        // that it has given up.
         let peeked = self.socket.set_nonblocking(true).and_then(|()| self.socket.peek(&mut [0]));
         let is_silent = peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
         self.socket.set_nonblocking(false).is_err() || !is_silent

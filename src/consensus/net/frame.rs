@@ -3,14 +3,15 @@
 //! ```text
 //!   │ length u32 │ kind u8 │ header checksum u24 │ payload │ MAC: crc32, or 16 bytes of a keyed hash │
 //! ```
-//! All integers are little-endian. The MAC covers the frame's number, the header and the payload. The number
-//! (u64) is not sent: both sides count the frames of each direction from 0. So the MAC detects a frame that
-//! was lost, repeated, moved, or taken from another connection. With a secret ([`FrameMac::Keyed`]) it also
-//! detects a forged one.
+//! All integers are little-endian. The MAC (message authentication code) covers the frame's sequence number,
+//! header and payload. The sequence number (u64) is not sent: both sides count the frames of each direction
+//! from 0. The MAC therefore detects a frame that was lost, repeated or reordered. With a secret
+//! ([`FrameMac::Keyed`]), it also detects a frame that was forged, or taken from another connection.
 //!
-//! The header checksum is the low 24 bits of the crc32 of number, length and kind. It detects a damaged
-//! length at once. Otherwise the reader would wait for a frame of that length, while heartbeats become part
-//! of it. The length limit is checked before anything else is read.
+//! The header checksum is the low 24 bits of the crc32 of sequence number, length and kind. It detects a
+//! corrupt length immediately. Without it, the reader would wait for a payload of that length, and would
+//! mistake the following heartbeats for that payload. The length is also checked against its limit before the
+//! reader waits for the payload.
 
 use super::secret::FrameMac;
 
@@ -21,11 +22,11 @@ pub const HEADER_BYTES: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Kind {
-    /// Message that overtakes data.
+    /// An urgent message, such as a heartbeat. It is sent ahead of queued `Data` messages.
     Urgent = 1,
-    /// Message.
+    /// An ordinary message, or the last part of one that was split.
     Data = 2,
-    /// Message on the bulk connection.
+    /// A message on the separate connection for snapshots.
     Bulk = 3,
     /// Keepalive without a payload.
     Ping = 4,
@@ -33,8 +34,8 @@ pub enum Kind {
     JoinRequest = 5,
     /// Response to a request to join.
     JoinAnswer = 6,
-    /// Part of a [`Data`](Self::Data) message. The last part is a frame of that kind. Urgent messages may
-    /// come between the parts.
+    /// A part of a large message, other than the last. The last part is sent as a [`Data`](Self::Data) frame.
+    /// Urgent messages may come between the parts.
     Part = 7,
 }
 
@@ -68,7 +69,7 @@ impl std::fmt::Display for FrameError {
 
 impl std::error::Error for FrameError {}
 
-/// Header of the frame with this number.
+/// Builds a frame header, including its checksum. `number` is the frame's sequence number on the connection.
 pub(super) fn header_of(number: u64, length: u32, kind: u8) -> [u8; HEADER_BYTES] {
     let [l0, l1, l2, l3] = length.to_le_bytes();
     let mut hasher = crc32fast::Hasher::new();
@@ -86,7 +87,7 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Starts with frame number 0.
+    /// Creates an encoder for a new connection, whose first frame gets the sequence number 0.
     #[must_use]
     pub fn new(mac: FrameMac) -> Self {
         Self { mac, number: 0 }
@@ -96,15 +97,16 @@ impl Encoder {
     ///
     /// # Panics
     ///
-    /// When the payload has 4 GiB or more. Callers check the limit when they accept a message.
+    /// If the payload is 4 GiB or larger. Callers prevent this by checking the size before they queue a
+    /// message.
     pub fn encode(&mut self, kind: Kind, payload: &[u8], bytes: &mut Vec<u8>) {
         let length = u32::try_from(payload.len());
         let length = length.expect("the size is checked when a message is accepted");
-        let begins = bytes.len();
+        let start = bytes.len();
         bytes.reserve(HEADER_BYTES + payload.len() + self.mac.bytes());
         bytes.extend_from_slice(&header_of(self.number, length, kind as u8));
         bytes.extend_from_slice(payload);
-        self.mac.write(self.number, begins, bytes);
+        self.mac.write(self.number, start, bytes);
         self.number += 1;
     }
 }
@@ -132,24 +134,25 @@ pub struct Decoder {
 /// Result of [`Decoder::decode`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decoded {
-    /// Number of bytes that were decoded, which are complete frames.
+    /// How many bytes at the start of the input were consumed. They consist of complete frames.
     pub taken: usize,
-    /// Number of bytes, counted from there, that the next frame needs to be complete. At least the length of
-    /// a header.
+    /// The total length of the next, incomplete frame, which starts at `taken`. If its header is still
+    /// incomplete, this is the length of a header.
     pub wanted: usize,
 }
 
 impl Decoder {
-    /// Starts with frame number 0. Frames must have one of the `allowed` kinds, and a payload of at most
-    /// `bytes_max`.
+    /// Creates a decoder for a new connection. It only accepts frames of the `allowed` kinds, with a payload
+    /// of at most `bytes_max` bytes.
     #[must_use]
     pub fn new(mac: FrameMac, allowed: &'static [Kind], bytes_max: usize) -> Self {
         Self { mac, number: 0, allowed, bytes_max }
     }
 
-    /// Appends to `spans` all complete frames in `bytes`, except pings.
+    /// Decodes all complete frames in `bytes`, and appends the positions of their payloads to `spans`. Pings
+    /// are skipped.
     ///
-    /// Fails when a frame is invalid, or not the next one. The decoder cannot be used afterwards.
+    /// Fails if a frame is invalid or out of sequence. The decoder cannot be used afterwards.
     pub fn decode(&mut self, bytes: &[u8], spans: &mut Vec<Span>) -> Result<Decoded, FrameError> {
         let mut taken = 0;
         loop {
@@ -157,16 +160,18 @@ impl Decoder {
             let Some(header) = rest.first_chunk::<HEADER_BYTES>() else {
                 return Ok(Decoded { taken, wanted: HEADER_BYTES });
             };
-            let (kind, payload_bytes) = self.header(*header)?;
+            let (kind, payload_bytes) = self.parse_header(*header)?;
             let checked_bytes = HEADER_BYTES + payload_bytes;
             let frame_bytes = checked_bytes + self.mac.bytes();
             let Some(frame) = rest.get(..frame_bytes) else {
                 return Ok(Decoded { taken, wanted: frame_bytes });
             };
+
             let (checked, check) = frame.split_at(checked_bytes);
             if !self.mac.verify(self.number, checked, check) {
                 return Err(FrameError::Mac);
             }
+
             self.number += 1;
             if kind != Kind::Ping {
                 spans.push(Span { kind, start: taken + HEADER_BYTES, end: taken + checked_bytes });
@@ -176,7 +181,7 @@ impl Decoder {
     }
 
     /// Checks a header. Returns the kind and the length of the payload.
-    fn header(&self, header: [u8; HEADER_BYTES]) -> Result<(Kind, usize), FrameError> {
+    fn parse_header(&self, header: [u8; HEADER_BYTES]) -> Result<(Kind, usize), FrameError> {
         let [l0, l1, l2, l3, kind, ..] = header;
         let length = u32::from_le_bytes([l0, l1, l2, l3]);
         if header != header_of(self.number, length, kind) {

@@ -1,29 +1,30 @@
-//! Encodes the frames of one connection and writes them to its socket. The thread that holds the
-//! [`FrameWriter`] writes.
+//! Encodes the frames of one connection and writes them to its socket. Threads take turns at this: only the
+//! one that currently holds the [`FrameWriter`] may write.
 //!
 //! ```text
 //!   send ──► queue ──► writer free? ─┬─ yes ──► this thread writes as much as does not block
 //!                                    └─ no, or bytes are left ──► the writer thread writes, and may block
 //! ```
-//! Waking a thread costs as much as writing a message, so a sender that finds the writer free writes by
-//! itself. It never blocks: bytes that the socket does not take stay here for the writer thread.
+//! Waking a thread costs as much as writing a message. So if the `FrameWriter` is free, the thread that sends
+//! a message writes it directly. That thread never blocks: bytes that the socket does not accept stay in the
+//! buffer, and the connection's writer thread sends them.
 //!
-//! Each connection has one writer, which numbers the frames. So frames are sent in the order of their
-//! numbers.
+//! There is only one `FrameWriter` per connection, and it assigns the sequence numbers. This guarantees that
+//! frames are sent in sequence.
 
 use std::io::{self, Write};
 
 use super::connection::Connection;
 use super::frame::{Encoder, Kind};
-use super::queue::PIECE_BYTES;
+use super::queue::PART_BYTES;
 
-/// Buffer capacity that is kept between messages.
-const KEPT_BYTES: usize = 2 * PIECE_BYTES;
+/// The capacity to which the write buffer shrinks after a large message.
+const KEPT_BYTES: usize = 2 * PART_BYTES;
 
 /// Encoder of a connection, with the frames that are encoded but not written yet.
 pub(super) struct FrameWriter {
     encoder: Encoder,
-    /// With TLS, these bytes are encrypted.
+    /// Encoded frames that still have to be written to the socket. With TLS, they are already encrypted.
     unsent: Vec<u8>,
 }
 
@@ -37,8 +38,8 @@ impl FrameWriter {
         !self.unsent.is_empty()
     }
 
-    /// Writes the batch as far as the socket takes it without blocking. Returns the size of the batch. The
-    /// writer thread writes the rest.
+    /// Encodes `batch`, and writes as much as the socket accepts without blocking. The rest stays buffered
+    /// for the writer thread. Returns the encoded size of the whole batch in bytes.
     pub(super) fn write_now(
         &mut self,
         connection: &Connection,
@@ -51,8 +52,8 @@ impl FrameWriter {
         Ok(count)
     }
 
-    /// Writes the bytes that are left, and then the batch. Blocks until all is written. Returns the size of
-    /// the batch.
+    /// Writes any buffered bytes and then `batch`, and blocks until everything is written. Returns the
+    /// encoded size of the batch in bytes.
     pub(super) fn write(&mut self, connection: &Connection, batch: &[(Kind, Vec<u8>)]) -> io::Result<usize> {
         let count = self.encode(connection, batch)?;
         self.write_all(connection)?;
@@ -65,7 +66,7 @@ impl FrameWriter {
         self.write_all(connection)
     }
 
-    /// Encodes a batch. Returns its size.
+    /// Appends the frames of `batch` to the write buffer, and returns the number of bytes added.
     fn encode(&mut self, connection: &Connection, batch: &[(Kind, Vec<u8>)]) -> io::Result<usize> {
         let before = self.unsent.len();
         for (kind, message) in batch {
@@ -84,7 +85,7 @@ impl FrameWriter {
     }
 }
 
-/// Sends bytes as far as the socket takes them without blocking. Returns their number.
+/// Sends as many bytes as the socket accepts without blocking, and returns how many were sent.
 #[cfg(target_os = "linux")]
 fn send_now(connection: &Connection, bytes: &[u8]) -> io::Result<usize> {
     let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
@@ -97,13 +98,15 @@ fn send_now(connection: &Connection, bytes: &[u8]) -> io::Result<usize> {
     }
 }
 
-/// Other systems have no flag for this, so the writer thread sends everything.
+/// Sends nothing. The non-blocking send relies on flags of Linux, so on other systems the writer thread sends
+/// everything.
 #[cfg(not(target_os = "linux"))]
 fn send_now(_: &Connection, _: &[u8]) -> io::Result<usize> {
     Ok(0)
 }
 
-/// Turns the error that a socket returns after a timeout into one that says so.
+/// A socket reports an expired write timeout as `WouldBlock`. This converts it to a `TimedOut` error with a
+/// clear message.
 fn as_timeout(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::WouldBlock => {

@@ -13,11 +13,13 @@
 //!   proof      │ magic 8 │ proof 32 │ zeros 4 │ crc32 u32 │
 //!   verdict    │ magic 8 │ proof 32 │ refusal u8 │ zeros 3 │ crc32 u32 │
 //! ```
-//! Hello and challenge have 128 bytes, proof and verdict 48.
+//! The dialler is the side that opens the connection, and the acceptor is the other side. Hello and challenge
+//! are 128 bytes long, proof and verdict 48.
 //!
 //! All integers are little-endian, and the checksum covers the bytes before it. These layouts are the same in
-//! all versions of the protocol. The dialler sends its proof first, so a stranger gets nothing that was
-//! computed from the secret. A refusal does not show the identity of the acceptor.
+//! all versions of the protocol. The dialler sends its proof first, so that an unauthenticated dialler
+//! receives nothing that was computed from the secret. A refusal in place of the challenge does not reveal
+//! the acceptor's identity.
 
 use super::error::Refusal;
 use super::secret::PROOF_BYTES;
@@ -26,19 +28,24 @@ use crate::base::model::ids::{BootId, ClusterId, MemberId};
 /// First bytes of each message.
 const MAGIC: [u8; 8] = *b"SPINPEER";
 
-/// Oldest supported version of the protocol: that of the previous release, once there is one.
+/// The oldest version of the protocol between members that this build supports.
 pub const VERSION_MIN: u16 = 1;
 
-/// Newest version of the protocol. Since version 2, each message of the Raft core is followed by the sender's
-/// clocks. Since version 3, transactions can require that a directory is unchanged. Since version 4, members
-/// report their number of voters, and writes can have an author and a note. Since version 5, members know the commands of
-/// etcd's v3 API. Since version 6, they know lineages, and each session begins with a greeting that describes their data.
+/// The newest version of the protocol between members that this build supports.
+///
+/// What each version added:
+/// - 2: Each Raft message is followed by the sender's clock readings.
+/// - 3: A transaction can require that a directory is unchanged.
+/// - 4: Members report their number of voters, and writes can carry an author and a note.
+/// - 5: The commands of etcd's v3 API.
+/// - 6: Lineages, which record where a store's data came from. Each session begins with a greeting that
+///   describes the sender's data.
 pub const VERSION_MAX: u16 = 6;
 
-/// Length of a hello and of a challenge.
+/// The encoded length of a [`Hello`] or a [`Challenge`], the first two messages of a handshake.
 pub const GREETING_BYTES: usize = 128;
 
-/// Length of a proof and of a verdict.
+/// The encoded length of a [`Proof`] or a [`Verdict`], the last two messages of a handshake.
 pub const CLOSING_BYTES: usize = 48;
 
 /// Length of the random number that each side adds to a handshake.
@@ -50,7 +57,7 @@ pub const NONCE_BYTES: usize = 32;
 pub enum Purpose {
     /// Messages in both directions.
     Messages = 1,
-    /// Bulk messages from the dialler.
+    /// Bulk messages (snapshots), sent only by the side that opened the connection.
     Bulk = 2,
     /// One request of a server that is not a member yet, and one response.
     Join = 3,
@@ -60,11 +67,11 @@ impl Purpose {
     const ALL: [Self; 3] = [Self::Messages, Self::Bulk, Self::Join];
 }
 
-/// Reason why received bytes are no valid handshake message.
+/// The reason why received bytes are not a valid handshake message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InvalidHandshake(pub &'static str);
 
-/// First message of the dialler.
+/// The first message of a handshake. It is sent by the dialler, the side that opened the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// Oldest version that the dialler supports.
@@ -73,7 +80,7 @@ pub struct Hello {
     pub version_max: u16,
     /// Purpose of the connection.
     pub purpose: Purpose,
-    /// Whether the dialler has a secret.
+    /// Whether the dialler is configured with a cluster secret.
     pub has_secret: bool,
     /// Cluster of the dialler; 0 if it is not a member yet.
     pub cluster: ClusterId,
@@ -81,11 +88,12 @@ pub struct Hello {
     pub from: MemberId,
     /// Member that the dialler wants to reach; 0 for any.
     pub to: MemberId,
-    /// Boot id of the dialler.
+    /// Identifies this run of the dialler's process. It increases with every restart.
     pub boot: BootId,
-    /// Number of the session, if the dialler numbers it.
+    /// The sequence number that the dialler proposes for this connection. On a connection for ordinary
+    /// messages, an acceptor with the smaller member id replaces it by its own.
     pub session: u64,
-    /// Random number of the dialler.
+    /// Random bytes from the dialler, which prevent the replay of an earlier handshake.
     pub nonce: [u8; NONCE_BYTES],
 }
 
@@ -104,27 +112,27 @@ impl Hello {
         put(&mut bytes, 48, self.boot.get().to_le_bytes());
         put(&mut bytes, 56, self.session.to_le_bytes());
         put(&mut bytes, 64, self.nonce);
-        seal(&mut bytes);
+        write_checksum(&mut bytes);
         bytes
     }
 
     /// Decodes the message.
     pub fn decode(bytes: &[u8; GREETING_BYTES]) -> Result<Self, InvalidHandshake> {
-        open(bytes)?;
-        zeros(&bytes[14..16])?;
-        zeros(&bytes[96..124])?;
+        check_magic_and_checksum(bytes)?;
+        check_reserved(&bytes[14..16])?;
+        check_reserved(&bytes[96..124])?;
         let purpose = Purpose::ALL.into_iter().find(|&purpose| purpose as u8 == bytes[12]);
         Ok(Self {
-            version_min: u16::from_le_bytes(take(bytes, 8)),
-            version_max: u16::from_le_bytes(take(bytes, 10)),
+            version_min: u16::from_le_bytes(field_at(bytes, 8)),
+            version_max: u16::from_le_bytes(field_at(bytes, 10)),
             purpose: purpose.ok_or(InvalidHandshake("a hello for an unknown purpose"))?,
-            has_secret: flag(bytes[13])?,
-            cluster: ClusterId::new(u128::from_le_bytes(take(bytes, 16))),
-            from: MemberId::new(u64::from_le_bytes(take(bytes, 32))),
-            to: MemberId::new(u64::from_le_bytes(take(bytes, 40))),
-            boot: BootId::new(u64::from_le_bytes(take(bytes, 48))),
-            session: u64::from_le_bytes(take(bytes, 56)),
-            nonce: take(bytes, 64),
+            has_secret: decode_flag(bytes[13])?,
+            cluster: ClusterId::new(u128::from_le_bytes(field_at(bytes, 16))),
+            from: MemberId::new(u64::from_le_bytes(field_at(bytes, 32))),
+            to: MemberId::new(u64::from_le_bytes(field_at(bytes, 40))),
+            boot: BootId::new(u64::from_le_bytes(field_at(bytes, 48))),
+            session: u64::from_le_bytes(field_at(bytes, 56)),
+            nonce: field_at(bytes, 64),
         })
     }
 
@@ -136,7 +144,7 @@ impl Hello {
     }
 }
 
-/// Response of the acceptor to a [`Hello`].
+/// The second message of a handshake: the acceptor's response to a [`Hello`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Challenge {
     /// Oldest version that the acceptor supports.
@@ -147,7 +155,7 @@ pub struct Challenge {
     pub version: u16,
     /// Reason why the acceptor refuses the connection.
     pub refusal: Option<Refusal>,
-    /// Whether the acceptor has a secret.
+    /// Whether the acceptor is configured with a cluster secret.
     pub has_secret: bool,
     /// Cluster of the acceptor.
     pub cluster: ClusterId,
@@ -155,16 +163,17 @@ pub struct Challenge {
     pub from: MemberId,
     /// Member id of the dialler.
     pub to: MemberId,
-    /// Boot id of the acceptor.
+    /// Identifies this run of the acceptor's process. It increases with every restart.
     pub boot: BootId,
-    /// Number of the session.
+    /// The sequence number of this connection. If two connections exist between the same processes, both
+    /// sides keep the one with the greater number.
     pub session: u64,
-    /// Random number of the acceptor.
+    /// Random bytes from the acceptor, which prevent the replay of an earlier handshake.
     pub nonce: [u8; NONCE_BYTES],
 }
 
 impl Challenge {
-    /// Creates a refusal.
+    /// Creates a challenge that refuses the connection, without revealing the acceptor's identity.
     #[must_use]
     pub fn refusing(refusal: Refusal) -> Self {
         Self {
@@ -190,38 +199,38 @@ impl Challenge {
         put(&mut bytes, 8, self.version_min.to_le_bytes());
         put(&mut bytes, 10, self.version_max.to_le_bytes());
         put(&mut bytes, 12, self.version.to_le_bytes());
-        put(&mut bytes, 14, [number_of(self.refusal), u8::from(self.has_secret)]);
+        put(&mut bytes, 14, [encode_refusal(self.refusal), u8::from(self.has_secret)]);
         put(&mut bytes, 16, self.cluster.get().to_le_bytes());
         put(&mut bytes, 32, self.from.get().to_le_bytes());
         put(&mut bytes, 40, self.to.get().to_le_bytes());
         put(&mut bytes, 48, self.boot.get().to_le_bytes());
         put(&mut bytes, 56, self.session.to_le_bytes());
         put(&mut bytes, 64, self.nonce);
-        seal(&mut bytes);
+        write_checksum(&mut bytes);
         bytes
     }
 
     /// Decodes the message.
     pub fn decode(bytes: &[u8; GREETING_BYTES]) -> Result<Self, InvalidHandshake> {
-        open(bytes)?;
-        zeros(&bytes[96..124])?;
+        check_magic_and_checksum(bytes)?;
+        check_reserved(&bytes[96..124])?;
         Ok(Self {
-            version_min: u16::from_le_bytes(take(bytes, 8)),
-            version_max: u16::from_le_bytes(take(bytes, 10)),
-            version: u16::from_le_bytes(take(bytes, 12)),
-            refusal: refusal_of(bytes[14])?,
-            has_secret: flag(bytes[15])?,
-            cluster: ClusterId::new(u128::from_le_bytes(take(bytes, 16))),
-            from: MemberId::new(u64::from_le_bytes(take(bytes, 32))),
-            to: MemberId::new(u64::from_le_bytes(take(bytes, 40))),
-            boot: BootId::new(u64::from_le_bytes(take(bytes, 48))),
-            session: u64::from_le_bytes(take(bytes, 56)),
-            nonce: take(bytes, 64),
+            version_min: u16::from_le_bytes(field_at(bytes, 8)),
+            version_max: u16::from_le_bytes(field_at(bytes, 10)),
+            version: u16::from_le_bytes(field_at(bytes, 12)),
+            refusal: decode_refusal(bytes[14])?,
+            has_secret: decode_flag(bytes[15])?,
+            cluster: ClusterId::new(u128::from_le_bytes(field_at(bytes, 16))),
+            from: MemberId::new(u64::from_le_bytes(field_at(bytes, 32))),
+            to: MemberId::new(u64::from_le_bytes(field_at(bytes, 40))),
+            boot: BootId::new(u64::from_le_bytes(field_at(bytes, 48))),
+            session: u64::from_le_bytes(field_at(bytes, 56)),
+            nonce: field_at(bytes, 64),
         })
     }
 }
 
-/// Last message of the dialler.
+/// The third message of a handshake, in which the dialler authenticates itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Proof {
     /// Proof that the dialler knows the secret; zeros without a secret.
@@ -235,22 +244,24 @@ impl Proof {
         let mut bytes = [0; CLOSING_BYTES];
         put(&mut bytes, 0, MAGIC);
         put(&mut bytes, 8, self.proof);
-        seal(&mut bytes);
+        write_checksum(&mut bytes);
         bytes
     }
 
     /// Decodes the message.
     pub fn decode(bytes: &[u8; CLOSING_BYTES]) -> Result<Self, InvalidHandshake> {
-        open(bytes)?;
-        zeros(&bytes[40..44])?;
-        Ok(Self { proof: take(bytes, 8) })
+        check_magic_and_checksum(bytes)?;
+        check_reserved(&bytes[40..44])?;
+        Ok(Self { proof: field_at(bytes, 8) })
     }
 }
 
-/// Last message of the acceptor.
+/// The last message of a handshake, in which the acceptor either authenticates itself or refuses the
+/// connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// Proof that the acceptor knows the secret; zeros without a secret, and in a refusal.
+    /// Proof that the acceptor knows the cluster secret. All zeros if no secret is configured, or if the
+    /// connection is refused.
     pub proof: [u8; PROOF_BYTES],
     /// Reason why the acceptor refuses the connection.
     pub refusal: Option<Refusal>,
@@ -263,16 +274,16 @@ impl Verdict {
         let mut bytes = [0; CLOSING_BYTES];
         put(&mut bytes, 0, MAGIC);
         put(&mut bytes, 8, self.proof);
-        bytes[40] = number_of(self.refusal);
-        seal(&mut bytes);
+        bytes[40] = encode_refusal(self.refusal);
+        write_checksum(&mut bytes);
         bytes
     }
 
     /// Decodes the message.
     pub fn decode(bytes: &[u8; CLOSING_BYTES]) -> Result<Self, InvalidHandshake> {
-        open(bytes)?;
-        zeros(&bytes[41..44])?;
-        Ok(Self { proof: take(bytes, 8), refusal: refusal_of(bytes[40])? })
+        check_magic_and_checksum(bytes)?;
+        check_reserved(&bytes[41..44])?;
+        Ok(Self { proof: field_at(bytes, 8), refusal: decode_refusal(bytes[40])? })
     }
 }
 
@@ -280,19 +291,19 @@ fn put<const N: usize>(bytes: &mut [u8], offset: usize, field: [u8; N]) {
     bytes[offset..offset + N].copy_from_slice(&field);
 }
 
-fn take<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
+fn field_at<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
     let mut field = [0; N];
     field.copy_from_slice(&bytes[offset..offset + N]);
     field
 }
 
 /// Writes the checksum to the last four bytes.
-fn seal(bytes: &mut [u8]) {
+fn write_checksum(bytes: &mut [u8]) {
     let (checked, crc) = bytes.split_at_mut(bytes.len() - 4);
     crc.copy_from_slice(&crc32fast::hash(checked).to_le_bytes());
 }
 
-fn open(bytes: &[u8]) -> Result<(), InvalidHandshake> {
+fn check_magic_and_checksum(bytes: &[u8]) -> Result<(), InvalidHandshake> {
     let (checked, crc) = bytes.split_at(bytes.len() - 4);
     if checked[..8] != MAGIC {
         return Err(InvalidHandshake("not the protocol of cluster members"));
@@ -303,14 +314,15 @@ fn open(bytes: &[u8]) -> Result<(), InvalidHandshake> {
     Ok(())
 }
 
-fn zeros(bytes: &[u8]) -> Result<(), InvalidHandshake> {
+/// Checks that reserved bytes are all zero.
+fn check_reserved(bytes: &[u8]) -> Result<(), InvalidHandshake> {
     if bytes.iter().any(|&byte| byte != 0) {
         return Err(InvalidHandshake("a handshake message with unknown fields"));
     }
     Ok(())
 }
 
-fn flag(byte: u8) -> Result<bool, InvalidHandshake> {
+fn decode_flag(byte: u8) -> Result<bool, InvalidHandshake> {
     match byte {
         0 => Ok(false),
         1 => Ok(true),
@@ -318,11 +330,11 @@ fn flag(byte: u8) -> Result<bool, InvalidHandshake> {
     }
 }
 
-fn number_of(refusal: Option<Refusal>) -> u8 {
+fn encode_refusal(refusal: Option<Refusal>) -> u8 {
     refusal.map_or(0, |refusal| refusal as u8)
 }
 
-fn refusal_of(number: u8) -> Result<Option<Refusal>, InvalidHandshake> {
+fn decode_refusal(number: u8) -> Result<Option<Refusal>, InvalidHandshake> {
     match number {
         0 => Ok(None),
         number => Refusal::from_number(number).map(Some).ok_or(InvalidHandshake("an unknown refusal")),

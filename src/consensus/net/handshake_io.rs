@@ -15,7 +15,8 @@ use super::peer::SessionOrder;
 use super::secret::{FrameMac, Secret, Side, Transcript};
 use crate::base::model::ids::{BootId, ClusterId, MemberId};
 
-/// Size of the buffer for bytes that are not read before a refusal. The first message of TLS fits.
+/// How many received bytes are read and discarded before a refused connection is closed. This is enough for
+/// the first message of a TLS handshake.
 const UNREAD_BYTES: usize = 4 << 10;
 
 /// Reason why a handshake failed.
@@ -63,7 +64,7 @@ impl HandshakeError {
         }
     }
 
-    /// The refused connection, if one of the two members refused it.
+    /// If either side refused the connection, returns the reason together with this error's message.
     pub(super) fn refused(&self) -> Option<RefusedConnection> {
         self.refusal().map(|refusal| RefusedConnection { refusal, message: self.to_string() })
     }
@@ -96,7 +97,8 @@ impl std::fmt::Display for HandshakeError {
     }
 }
 
-/// Connection with a deadline for reading, however slowly the bytes come.
+/// A connection whose reads share one deadline, so that a peer cannot prolong a handshake by sending its
+/// bytes slowly.
 pub(super) struct DeadlineStream<'a> {
     connection: &'a Connection,
     deadline: Instant,
@@ -104,7 +106,7 @@ pub(super) struct DeadlineStream<'a> {
 }
 
 impl<'a> DeadlineStream<'a> {
-    /// Sets the deadline to `timeout` from now.
+    /// Wraps `connection`, with a deadline that is `timeout` from now.
     pub(super) fn new(
         connection: &'a Connection,
         timeout: Duration,
@@ -122,7 +124,7 @@ impl<'a> DeadlineStream<'a> {
         Ok(())
     }
 
-    /// Reads the bytes that are there, at least one.
+    /// Reads at least one byte, and returns the number of bytes read. The end of the stream is an error.
     pub(super) fn read_some(&mut self, bytes: &mut [u8]) -> Result<usize, HandshakeError> {
         match self.until_deadline(|connection| connection.read(bytes))? {
             0 => Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
@@ -130,7 +132,8 @@ impl<'a> DeadlineStream<'a> {
         }
     }
 
-    /// Calls `read` with the rest of the time as its timeout, and again if it was interrupted.
+    /// Calls `read` with the socket's timeout set to the time that remains until the deadline. Retries if a
+    /// signal interrupts the call.
     fn until_deadline<T>(
         &self,
         mut read: impl FnMut(&Connection) -> io::Result<T>,
@@ -148,18 +151,21 @@ impl<'a> DeadlineStream<'a> {
         }
     }
 
-    /// Runs the TLS handshake, if this member uses TLS. If the other one does not, both get the refusal
-    /// [`Refusal::TlsMissing`], which is sent without TLS.
+    /// Runs the TLS handshake if this member uses TLS. If the other side does not use TLS, both sides fail
+    /// with [`Refusal::TlsMissing`], which is sent unencrypted.
     fn start_tls(&mut self, side: Side) -> Result<(), HandshakeError> {
         if !self.connection.is_handshaking() {
             return Ok(());
         }
+
         if side == Side::Dialler {
+            // An empty write flushes the pending TLS messages, in this case the client's first one.
             self.write(&[])?;
         }
         if !self.until_deadline(Connection::receives_tls)? {
             return Err(self.refuse_without_tls(side)?);
         }
+
         while self.connection.is_handshaking() {
             let received = self.until_deadline(Connection::continue_handshake);
             // Sends the next messages of the handshake, or the reason why it has failed.
@@ -169,7 +175,8 @@ impl<'a> DeadlineStream<'a> {
         Ok(())
     }
 
-    /// Ends the handshake with a member that does not use TLS. Returns the refusal.
+    /// Ends the handshake when this member uses TLS but the other side does not. Returns `Ok` with the
+    /// refusal to report, or `Err` if the other side's unencrypted message cannot be read or decoded.
     fn refuse_without_tls(&self, side: Side) -> Result<HandshakeError, HandshakeError> {
         let mut bytes = [0; GREETING_BYTES];
         let mut filled = 0;
@@ -180,6 +187,7 @@ impl<'a> DeadlineStream<'a> {
                     count => count,
                 };
         }
+
         if side == Side::Acceptor {
             Hello::decode(&bytes)?;
             refuse_now(self.connection.socket(), Refusal::TlsMissing);
@@ -203,7 +211,7 @@ impl<'a> DeadlineStream<'a> {
     }
 }
 
-/// Identity of the peer, and the MACs of the frames.
+/// The result of a successful handshake: who the peer is, and how the following frames are authenticated.
 #[derive(Debug)]
 pub(super) struct HandshakeResult {
     pub(super) cluster: ClusterId,
@@ -215,20 +223,23 @@ pub(super) struct HandshakeResult {
     pub(super) order: SessionOrder,
     /// MAC of the frames that this member sends.
     pub(super) outgoing: FrameMac,
-    /// MAC of the frames that it receives.
+    /// MAC of the frames that this member receives.
     pub(super) incoming: FrameMac,
 }
 
-/// Member that a connection is for.
+/// Whom an outgoing connection is meant to reach.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum DialTarget {
-    /// This member, for messages or bulk messages.
-    Member(LocalIdentity, MemberId, Purpose),
+    /// The member `to`, which must belong to the same cluster as `local`.
+    Member { local: LocalIdentity, to: MemberId, purpose: Purpose },
     /// Any member of any cluster, for a join request.
     Any,
 }
 
-/// Runs the handshake of the dialler, with `secret` and none of its previous ones.
+/// Runs the handshake on a connection that this side has opened. `number` is the sequence number that it
+/// proposes for the connection.
+///
+/// Only `secret` itself is tried. To fall back to a previous secret, the caller must open a new connection.
 pub(super) fn dial(
     socket: &mut DeadlineStream<'_>,
     secret: Option<&Secret>,
@@ -238,7 +249,7 @@ pub(super) fn dial(
     let no_member =
         LocalIdentity { cluster: ClusterId::new(0), member: MemberId::new(0), boot: BootId::new(0) };
     let (local, to, purpose) = match target {
-        DialTarget::Member(local, to, purpose) => (local, to, purpose),
+        DialTarget::Member { local, to, purpose } => (local, to, purpose),
         DialTarget::Any => (no_member, MemberId::new(0), Purpose::Join),
     };
     let hello = Hello {
@@ -264,6 +275,7 @@ pub(super) fn dial(
     }
     check_challenge(&hello, &challenge)?;
 
+    // Prove that we know the secret, and then check the acceptor's proof.
     let binding = socket.connection.binding()?;
     let transcript =
         Transcript { secret, hello: &hello_bytes, challenge: &challenge_bytes, binding: &binding };
@@ -278,7 +290,8 @@ pub(super) fn dial(
     Ok(result_of(&transcript, Side::Dialler, &hello, &challenge))
 }
 
-/// Checks that the acceptor is the wanted member, with a version that this one supports.
+/// Checks that the challenge comes from the member that was dialled, and that both sides agree on the
+/// protocol version and on whether a secret is used.
 fn check_challenge(hello: &Hello, challenge: &Challenge) -> Result<(), HandshakeError> {
     if !(hello.version_min..=hello.version_max).contains(&challenge.version) {
         return Err(HandshakeError::RefusedLocally(Refusal::Version));
@@ -301,8 +314,9 @@ fn check_challenge(hello: &Hello, challenge: &Challenge) -> Result<(), Handshake
     Ok(())
 }
 
-/// Runs the handshake of the acceptor. `admit` is called when the dialler has proved its identity, and may
-/// refuse it.
+/// Runs the handshake on an incoming connection. Once the other side has proved its identity, `admit` is
+/// called, and may still refuse the connection. `number` becomes the connection's sequence number if it is
+/// this side's job to assign one.
 pub(super) fn accept(
     socket: &mut DeadlineStream<'_>,
     secret: Option<&Secret>,
@@ -313,6 +327,7 @@ pub(super) fn accept(
     socket.start_tls(Side::Acceptor)?;
     let hello_bytes = socket.read::<GREETING_BYTES>()?;
     if hello_bytes[0] == TLS_HANDSHAKE {
+        // The dialler uses TLS, but this member does not.
         refuse_now(socket.connection.socket(), Refusal::TlsMissing);
         return Err(HandshakeError::RefusedLocally(Refusal::TlsMissing));
     }
@@ -324,6 +339,7 @@ pub(super) fn accept(
             return Err(HandshakeError::RefusedLocally(refusal));
         }
     };
+
     let challenge = Challenge {
         version_min: VERSION_MIN,
         version_max: VERSION_MAX,
@@ -340,6 +356,8 @@ pub(super) fn accept(
     let challenge_bytes = challenge.encode();
     socket.write(&challenge_bytes)?;
 
+    // Check the dialler's proof before sending ours, so that a stranger receives nothing derived from the
+    // secret.
     let proof = Proof::decode(&socket.read::<CLOSING_BYTES>()?)?;
     let binding = socket.connection.binding()?;
     let transcript =
@@ -361,8 +379,8 @@ pub(super) fn accept(
     }
 }
 
-/// Refuses a connection without a handshake and without TLS, as far as that is possible without blocking. So
-/// the dialler learns that a member is running here.
+/// Sends an unencrypted refusal without running the handshake, if that is possible without blocking. Unlike
+/// just closing the socket, this tells the other side that a member is running at this address.
 pub(super) fn refuse_now(mut socket: &TcpStream, refusal: Refusal) {
     if socket.set_nonblocking(true).is_ok()
         && socket.write_all(&Challenge::refusing(refusal).encode()).is_ok()
@@ -372,7 +390,8 @@ pub(super) fn refuse_now(mut socket: &TcpStream, refusal: Refusal) {
     }
 }
 
-/// Checks a hello. Returns the version of the connection.
+/// Checks that a hello is addressed to this member and is compatible with it. Returns the protocol version to
+/// use.
 fn check_hello(hello: &Hello, secret: Option<&Secret>, local: LocalIdentity) -> Result<u16, Refusal> {
     let version = hello.version().ok_or(Refusal::Version)?;
     if hello.purpose != Purpose::Join {
@@ -390,12 +409,14 @@ fn check_hello(hello: &Hello, secret: Option<&Secret>, local: LocalIdentity) -> 
     Ok(version)
 }
 
-/// Whether the acceptor numbers the session. For messages, the member with the smaller id does so, and for
-/// bulk messages the dialler.
+/// Returns whether the accepting side assigns the connection's sequence number. For ordinary messages, the
+/// member with the smaller id assigns it, no matter who dialled, so that the numbers of two competing
+/// connections are comparable. Otherwise the dialling side assigns it.
 fn numbered_by_acceptor(hello: &Hello, acceptor: MemberId) -> bool {
     hello.purpose == Purpose::Messages && acceptor < hello.from
 }
 
+/// Builds the result of a successful handshake from the point of view of `side`.
 fn result_of(
     transcript: &Transcript<'_>,
     side: Side,

@@ -1,6 +1,7 @@
 //! Join requests: one request and one response, between a member and a server that is not a member yet.
 //!
-//! The endpoint does not know their content. The owner of the endpoint decides what it responds.
+//! Both are opaque bytes here. The endpoint delivers a request as an [`Event::Join`], and whoever receives
+//! that event chooses the response.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -24,12 +25,12 @@ pub const JOIN_BYTES_MAX: usize = 1 << 20;
 /// Size of the read buffer.
 const READ_BYTES: usize = 4 << 10;
 
-/// The member that answers a request, as the handshake has shown it.
+/// The member that answers a join request, as it identified itself in the handshake.
 #[derive(Clone, Copy, Debug)]
 pub struct Responder {
-    /// Its cluster.
+    /// The cluster that the responding member belongs to.
     pub cluster: ClusterId,
-    /// Its id.
+    /// The id of the responding member.
     pub member: MemberId,
     /// Newest version of the protocol that both sides know.
     pub version: u16,
@@ -38,8 +39,8 @@ pub struct Responder {
 /// Sends a request to the member at `address` (`127.0.0.1:7001`, `host:7001`), whichever member that is, and
 /// returns its response.
 ///
-/// If a host name has several addresses, they are tried one after the other, until a member may have received
-/// the request.
+/// If a host name resolves to several addresses, they are tried in order. As soon as a member may have
+/// received the request, no further address is tried.
 ///
 /// This blocks for the connect and handshake timeouts of each address, and once for
 /// [`NetConfig::join_timeout`]. Resolving a host name may take longer than the connect timeout. Then this call
@@ -61,8 +62,8 @@ pub fn join(
     ask(address, &|_| request.to_vec(), secret, config).map(|(_, response)| response)
 }
 
-/// Does the same as [`join`], with the request that `request_for` chooses for the member that answers. Returns
-/// that member, too.
+/// Like [`join`], but builds the request after the handshake: `request_for` is told which member has
+/// answered, and returns the bytes to send. Returns that member and its response.
 pub fn ask(
     address: &str,
     request_for: &dyn Fn(Responder) -> Vec<u8>,
@@ -73,19 +74,19 @@ pub fn ask(
     let mut failed = None;
     for candidate in config.resolver.resolve(address, config.connect_timeout, config.clock)? {
         let error = match ask_at(address, candidate, request_for, secret, config) {
-            // The member may have received the request.
+            // The member may have received the request, so do not send it to another address.
             Err(error @ (NetError::TimedOut | NetError::Unanswered)) => return Err(error),
             Err(error) => error,
             response => return response,
         };
-        if failed.as_ref().is_none_or(|before| weight(&error) > weight(before)) {
+        if failed.as_ref().is_none_or(|before| error_rank(&error) > error_rank(before)) {
             failed = Some(error);
         }
     }
     Err(failed.unwrap_or(NetError::Broken { problem: "the host name has no address" }))
 }
 
-/// Does the same as [`ask`] at `candidate`, one of the addresses that `address` resolves to.
+/// Like [`ask`], but only tries `candidate`, which is one of the IP addresses that `address` resolves to.
 pub(crate) fn ask_at(
     address: &str,
     candidate: SocketAddr,
@@ -102,10 +103,15 @@ pub(crate) fn ask_at(
     })
 }
 
-/// Importance of an error, if several addresses of a host name have failed. The greatest one is returned: a
-/// refusal by a member; then errors that leave unknown whether a member is running; then those that show that
-/// none is; and last a missing route to the address.
-fn weight(error: &NetError) -> u8 {
+/// Ranks an error by how informative it is. If all addresses of a host name fail, the error with the highest
+/// rank is reported.
+///
+/// The ranks are:
+/// - 3: A member is running, and refused the connection.
+/// - 2: It is unknown whether a member is running.
+/// - 1: No member is running at the address.
+/// - 0: This machine has no route to the address.
+fn error_rank(error: &NetError) -> u8 {
     use std::io::ErrorKind::{
         AddrNotAvailable, ConnectionAborted, ConnectionRefused, ConnectionReset, NetworkUnreachable,
     };
@@ -121,11 +127,13 @@ fn weight(error: &NetError) -> u8 {
     }
 }
 
-/// Whether this machine does not support the address family. Usually that is IPv6, if it is disabled.
+/// Returns whether `error` says that this machine does not support the address family, usually because IPv6
+/// is disabled.
 pub fn is_family_unsupported(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EAFNOSUPPORT)
 }
 
+/// Runs the handshake on an open connection, sends the request, and waits for the response.
 fn ask_on(
     connection: &Connection,
     request_for: &dyn Fn(Responder) -> Vec<u8>,
@@ -136,13 +144,15 @@ fn ask_on(
     let handshake = handshake_io::dial(&mut stream, secret, DialTarget::Any, 0)?;
     let responder =
         Responder { cluster: handshake.cluster, member: handshake.member, version: handshake.version };
-    let response = exchange(&mut stream, handshake, &request_for(responder), config);
-    response.map(|response| (responder, response)).map_err(|failure| match failure {
-        HandshakeError::Io(_) | HandshakeError::Invalid(_) => NetError::Unanswered,
-        other => other.into(),
-    })
+
+    match exchange(&mut stream, handshake, &request_for(responder), config) {
+        Ok(response) => Ok((responder, response)),
+        Err(HandshakeError::Io(_) | HandshakeError::Invalid(_)) => Err(NetError::Unanswered),
+        Err(other) => Err(other.into()),
+    }
 }
 
+/// Sends the request as one frame, and reads the response.
 fn exchange(
     stream: &mut DeadlineStream<'_>,
     handshake: HandshakeResult,
@@ -156,8 +166,8 @@ fn exchange(
     read_one(stream, Decoder::new(handshake.incoming, &[Kind::JoinAnswer], JOIN_BYTES_MAX))
 }
 
-/// Handles a request on an accepted connection after the handshake: sends it to the owner, and the owner's
-/// response back.
+/// Serves an incoming join connection after its handshake. Reads the request, delivers it as an
+/// [`Event::Join`], waits for the event's receiver to respond, and writes that response.
 pub(super) fn serve(
     shared: &EndpointState,
     connection: &Connection,
@@ -168,12 +178,15 @@ pub(super) fn serve(
     let credential = Credential::of(connection, &handshake);
     let decoder = Decoder::new(handshake.incoming, &[Kind::JoinRequest], JOIN_BYTES_MAX);
     let bytes = read_one(&mut stream, decoder)?;
+
     let (response, responses) = crossbeam_channel::bounded(1);
-    let (socket, version) = (connection.socket().try_clone()?, handshake.version);
+    let socket = connection.socket().try_clone()?;
+    let version = handshake.version;
     if !shared.emit(Event::Join(JoinRequest { bytes, version, credential, response, socket })) {
         return Ok(());
     }
     shared.notify_owner();
+
     let response: Vec<u8> = select! {
         recv(responses) -> response => match response {
             Ok(response) => response,
@@ -182,12 +195,13 @@ pub(super) fn serve(
         recv(shared.stop.closed()) -> _ => return Ok(()),
         default(config.join_timeout) => return Err(HandshakeError::TimedOut),
     };
+
     let mut bytes = Vec::new();
     Encoder::new(handshake.outgoing).encode(Kind::JoinAnswer, &response, &mut bytes);
     stream.write(&bytes)
 }
 
-/// Reads exactly one frame.
+/// Reads exactly one frame, and returns its payload.
 fn read_one(socket: &mut DeadlineStream<'_>, mut decoder: Decoder) -> Result<Vec<u8>, HandshakeError> {
     let mut bytes = Vec::new();
     let mut spans = Vec::new();
@@ -222,7 +236,7 @@ mod tests {
         let ordered = [&no_route[..], &not_running, &unknown, &[NetError::Refused(Refusal::Busy)]];
         for (expected, errors) in ordered.iter().enumerate() {
             for error in *errors {
-                assert_eq!(usize::from(weight(error)), expected, "{error:?}");
+                assert_eq!(usize::from(error_rank(error)), expected, "{error:?}");
             }
         }
     }

@@ -1,14 +1,14 @@
-//! Memory budget for received messages: backpressure from the owner of an endpoint to the senders.
+//! Limits the memory of received messages, which slows the senders down when this member cannot keep up.
 //!
-//! A reader thread takes a permit for the messages that it has read, before it hands them to the owner. If
-//! the budget is used up, the thread waits and reads nothing more from its connection. Then the peer's socket
-//! blocks.
+//! A reader thread acquires a permit for the messages that it has read before it delivers them. If the budget
+//! is used up, the thread waits, and reads nothing more from its connection. The TCP buffers then fill up,
+//! and the peer's writes block.
 
 use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
 
-/// Limit for the memory of received messages that the owner has not dropped yet.
+/// Limits the total memory of the messages that were received but not yet processed and dropped.
 #[derive(Debug)]
 pub(super) struct MemoryBudget {
     bytes_max: usize,
@@ -28,8 +28,8 @@ impl MemoryBudget {
         Arc::new(Self { bytes_max, state: Mutex::default(), changed: Condvar::new() })
     }
 
-    /// Waits until `bytes` fit into the budget. More than the whole budget is granted when no other permit
-    /// exists. Returns `None` if the budget was closed.
+    /// Waits until `bytes` fit into the budget, and reserves them. A request that exceeds the whole budget is
+    /// granted once nothing else is reserved. Returns `None` if the budget was closed.
     pub(super) fn acquire(self: &Arc<Self>, bytes: usize) -> Option<MemoryPermit> {
         let mut state = self.state.lock();
         while !state.is_closed && state.bytes > 0 && state.bytes.saturating_add(bytes) > self.bytes_max {
@@ -42,7 +42,7 @@ impl MemoryBudget {
         Some(MemoryPermit { bytes, budget: Arc::clone(self) })
     }
 
-    /// Ends all waiting. Later calls of [`acquire`](Self::acquire) return `None`.
+    /// Closes the budget. All waiting and future calls of [`acquire`](Self::acquire) return `None`.
     pub(super) fn close(&self) {
         self.state.lock().is_closed = true;
         self.changed.notify_all();
@@ -53,7 +53,7 @@ impl MemoryBudget {
     }
 }
 
-/// Part of the budget. Dropping it returns the memory.
+/// A reservation of bytes in a [`MemoryBudget`]. Dropping the permit releases them.
 #[derive(Debug)]
 pub(super) struct MemoryPermit {
     bytes: usize,
@@ -74,7 +74,8 @@ mod tests {
     #[test]
     fn a_permit_larger_than_the_budget_waits_until_it_is_alone() {
         let budget = MemoryBudget::new(10);
-        let (first, second) = (budget.acquire(4).unwrap(), budget.acquire(6).unwrap());
+        let first = budget.acquire(4).unwrap();
+        let second = budget.acquire(6).unwrap();
         assert_eq!(budget.bytes_in_use(), 10);
         std::thread::scope(|scope| {
             let waiting = scope.spawn(|| budget.acquire(50).map(drop));

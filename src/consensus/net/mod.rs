@@ -1,4 +1,22 @@
-//! Network between the members of a cluster: authenticated sessions over TCP that carry messages as bytes.
+//! The network between the members of a cluster. It carries messages over authenticated TCP connections, and
+//! treats each message as opaque bytes.
+//!
+//! Start reading in `endpoint`, which contains the API. Then follow a connection: `dial` opens it,
+//! `handshake_io` authenticates it, `peer` decides whether to keep it, and `session` reads from it and writes
+//! to it.
+//!
+//! # Terms
+//!
+//! These words are used throughout the folder:
+//! - An [`Endpoint`] is one member's end of the network. Its *owner* is the code that started it, sends
+//!   messages through it, and receives its [`Event`]s.
+//! - A *peer* is another member. It is *listed* if the owner has passed it to [`Endpoint::set_peers`].
+//! - The *dialler* is the side that opens a connection, and the *acceptor* is the side that accepts it.
+//! - A *session* is a connection whose handshake has succeeded. It carries messages in *frames*.
+//! - A *boot id* identifies one run of a member's process, and increases with every restart.
+//! - *Bulk messages* carry snapshots. They use a separate, rate-limited connection.
+//!
+//! # Connections
 //!
 //! ```text
 //!   owner ── set_peers, send ──► Endpoint ──► peer ─┬─ queue ─ writer ──►┐
@@ -8,13 +26,14 @@
 //!
 //!   connection │ handshake: hello, challenge, proof, verdict │ frame │ frame │ …   see `handshake`, `frame`
 //! ```
-//! One connection serves both directions, whichever member has opened it. So one of the two members needs to
-//! know an address of the other, and a member that was away meets members that were added meanwhile. If both
-//! members dial each other, both keep the same connection: see `peer`.
+//! One connection serves both directions, no matter which member opened it. It is therefore enough if one of
+//! the two knows the other's address. For example, a member that was offline can talk to members that were
+//! added in the meantime, because they dial it. If two members dial each other, they agree on which
+//! connection to keep: see `peer`.
 //!
-//! Heartbeats and votes overtake data in the queue. A large message is sent in parts, and the kernel gets no
-//! more bytes than it can send soon, so urgent messages are quick on a slow link, too. Snapshots are bulk
-//! messages: they have a connection of their own, with a rate limit.
+//! Heartbeats and votes must arrive quickly even on a slow link, so they overtake other messages in the send
+//! queue. For the same reason, a large message is sent in parts, and the kernel is given only as many bytes
+//! as it can send soon.
 //!
 //! # Threads
 //!
@@ -26,9 +45,10 @@
 //! | `spinney-to-N` | the writer of a connection to member N |
 //! | `spinney-resolve` | one lookup of a host name |
 //!
-//! Usually the sender's thread writes a message: the writer takes over when the socket would block
-//! (`frame_writer`). A reader sends all messages that it has read at once as one event, so that the owner can
-//! write them with one sync. The owner may handle the event on the reader's thread.
+//! Usually the thread that calls `send` writes the message itself, and the writer thread only takes over when
+//! the socket would block (see `frame_writer`). A reader delivers all messages from one read as a single
+//! event, so that the owner can write them to disk with one sync. The owner may handle the event on the
+//! reader's thread.
 //!
 //! # Invariants
 //!
@@ -37,19 +57,21 @@
 //! - Memory is limited, whatever peers send. A length is checked before it is used, received messages count
 //!   until the owner drops them (`memory_budget`), and the number of connections in their handshake is
 //!   limited (`endpoint`).
-//! - After a new session with a peer has begun, the owner gets no event of an older one.
-//! - A connection is closed at the first invalid frame. No received bytes cause a panic.
-//! - Without a secret, an endpoint listens on loopback only, unless a setting allows more.
-//! - A learner that cannot be reached has no thread: such learners are dialled in turns (`dial`).
+//! - Once a new session with a peer has begun, the owner receives no more events from an older session.
+//! - A connection is closed at the first invalid frame. No received bytes can cause a panic.
+//! - An endpoint that cannot authenticate its peers listens on loopback only, unless
+//!   [`NetConfig::allow_insecure`] is set.
+//! - An unreachable learner does not occupy a thread, because such learners are dialled in turn (`dial`).
 //! - A stopped endpoint has no threads.
 //!
 //! # Security
 //!
-//! With a secret, only members can connect, and a third party cannot forge, change, repeat, reorder or omit
-//! frames, or move them to another connection. Messages are not encrypted, and connections can be cut.
+//! If the cluster uses a shared secret, only members can connect. A third party cannot forge, change, replay,
+//! reorder or omit frames, or move them to another connection. It can still read the messages, which are not
+//! encrypted, and it can cut connections.
 //!
-//! With TLS (`connection`), the same handshake and frames are sent encrypted. The proofs of the secret then
-//! cover the TLS connection, too, so no third party can be its other end.
+//! With TLS (see `connection`), the same handshake and frames are sent encrypted. Each side's proof that it
+//! knows the secret is then bound to the TLS connection, which rules out a man in the middle.
 
 mod config;
 mod connection;

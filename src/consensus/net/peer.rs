@@ -5,14 +5,15 @@
 //!         ├─ bulk out   opened here when there is a bulk message to send
 //!         └─ bulk in    opened by the peer
 //! ```
-//! Both members of a pair may dial each other, because perhaps only one of them knows an address of the
-//! other. So there may be two connections at a time, and both members must keep the same one: the one with
-//! the greater [`SessionOrder`]. The member with the smaller id numbers the message sessions of the pair. The
-//! member that opens a bulk connection numbers it.
+//! Both members of a pair dial, because it is possible that only one of them knows the other's address. This
+//! can result in two connections, and both members must then keep the same one. They keep the one with the
+//! greater [`SessionOrder`], which is agreed in the handshake. For ordinary messages, the member with the
+//! smaller id assigns this order. For a bulk connection, the member that opens it does.
 //!
-//! The `event_lock` of a peer is held while a session begins, ends, or sends an event to the owner. So the
-//! owner gets no event of an old session after the new one has begun. The lock is held while the owner's
-//! channel is full, so no function that the owner calls may take it.
+//! A peer's `event_lock` is held while a session begins, ends, or delivers an event. This ensures that no
+//! event of an old session is delivered after a new one has begun. A thread keeps the lock while it waits for
+//! space in the event channel. The methods of `Endpoint` must therefore never take it: their caller is the
+//! one who drains that channel, and would deadlock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,25 +28,28 @@ use super::event::{Event, SessionId};
 use super::frame_writer::FrameWriter;
 use super::handshake::Purpose;
 use super::handshake_io::HandshakeResult;
-use super::queue::{PIECE_BYTES, Priority, Queue, messages_in};
+use super::queue::{PART_BYTES, Priority, Queue, messages_in};
 use crate::base::model::ids::{BootId, MemberId};
 
-/// Maximum size of a message that the sender writes by itself. Between two of them, it checks for more urgent
-/// messages.
-const INLINE_WRITE_BYTES_MAX: usize = PIECE_BYTES;
+/// The maximum number of bytes that a thread calling `send` writes to the socket in one go. Between two such
+/// writes, it checks the queue for more urgent messages. Larger frames are left to the writer thread.
+const INLINE_WRITE_BYTES_MAX: usize = PART_BYTES;
 
 /// Kind of a connection to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConnectionKind {
+    /// Carries everything except snapshots, in both directions.
     Messages,
+    /// Carries snapshots to the peer.
     BulkOut,
+    /// Carries snapshots from the peer.
     BulkIn,
 }
 
 impl ConnectionKind {
     const ALL: [Self; 3] = [Self::Messages, Self::BulkOut, Self::BulkIn];
 
-    /// Purpose in the handshake.
+    /// Returns the purpose that the handshake announces for this kind of connection.
     pub(super) fn purpose(self) -> Purpose {
         match self {
             Self::Messages => Purpose::Messages,
@@ -54,9 +58,12 @@ impl ConnectionKind {
     }
 }
 
-/// Order of the sessions of a pair. It is the same on both sides, and the greatest one is kept.
+/// Decides which of two connections between the same members survives: the one with the greater value. Both
+/// sides derive the same value from the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SessionOrder {
+    /// The boot id of the member that assigned `number`. It is compared first, because the numbers start over
+    /// after a restart.
     pub(super) boot: BootId,
     pub(super) number: u64,
 }
@@ -65,7 +72,7 @@ pub(super) struct SessionOrder {
 pub(super) struct Session {
     pub(super) id: SessionId,
     pub(super) kind: ConnectionKind,
-    /// Boot id of the peer.
+    /// Identifies the run of the peer's process that this connection belongs to.
     boot: BootId,
     order: SessionOrder,
     pub(super) connection: Arc<Connection>,
@@ -80,12 +87,14 @@ impl Session {
     }
 }
 
-/// Another member.
+/// Another member of the cluster, and the state of the connections to it.
 pub(super) struct Peer {
     pub(super) member: MemberId,
-    /// Whether the owner has listed this member as a peer. Otherwise the member has connected by itself.
+    /// True if this member was passed to `Endpoint::set_peers`. False if it is only known because it
+    /// connected to this endpoint.
     pub(super) is_listed: AtomicBool,
-    /// Greatest boot id of the member that was seen. Written under the event lock.
+    /// The greatest boot id that this peer has presented, which identifies its newest process. Only written
+    /// while `event_lock` is held.
     newest_boot: AtomicU64,
     event_lock: Mutex<()>,
     connections: [PeerConnection; 3],
@@ -104,20 +113,22 @@ pub(super) struct PeerConnection {
 pub(super) struct ConnectionState {
     pub(super) queue: Queue,
     pub(super) session: Option<Arc<Session>>,
-    /// Writer of the session. `None` while a thread writes with it.
+    /// The session's frame writer. A thread takes it out to write without holding the lock, and then puts it
+    /// back.
     pub(super) writer: Option<FrameWriter>,
-    /// Whether a message was written since the writer thread checked last.
+    /// Whether a sending thread has written a message since the writer thread last checked. If so, no
+    /// keepalive ping is needed.
     pub(super) was_written: bool,
     /// Addresses of the peer. If there are none, it is not dialled.
     pub(super) addresses: Vec<String>,
-    /// Whether a thread dials the peer.
+    /// Whether a dialler thread is running for this connection.
     pub(super) has_dialler: bool,
-    /// Number of attempts to dial a learner that may still fail before its dialler ends. `None` for a voter, whose
-    /// dialler never gives up.
+    /// For a learner, how many more attempts to connect may fail before the dialler thread gives up. `None`
+    /// for a voter, which is dialled indefinitely.
     pub(super) attempts_left: Option<u32>,
-    /// The last connection, if it was refused on either side.
+    /// If either side refused the latest attempt to connect, the reason.
     pub(super) refused: Option<RefusedConnection>,
-    /// Address and reason, if the last attempt to dial the peer has failed.
+    /// If the latest attempt to dial the peer failed, the address and the error as text.
     pub(super) dial_error: Option<String>,
 }
 
@@ -168,11 +179,14 @@ impl Peer {
             if priority == Priority::Bulk { ConnectionKind::BulkOut } else { ConnectionKind::Messages };
         let connection = self.connection(kind);
         let mut state = connection.state.lock();
-        let can_call = kind == ConnectionKind::BulkOut && !state.addresses.is_empty();
-        if state.session.is_none() && !can_call {
+
+        // A bulk connection is opened on demand, so its messages can be queued before it exists.
+        let can_dial = kind == ConnectionKind::BulkOut && !state.addresses.is_empty();
+        if state.session.is_none() && !can_dial {
             return Err(SendError::NotConnected);
         }
         state.queue.push(priority, message)?;
+
         if let Some(session) = state.session.clone() {
             if kind == ConnectionKind::Messages {
                 self.write_now(shared, &session, state);
@@ -181,6 +195,7 @@ impl Peer {
             }
             return Ok(SendOutcome::Queued);
         }
+
         if state.has_dialler {
             return Ok(SendOutcome::Queued);
         }
@@ -188,8 +203,8 @@ impl Peer {
         Ok(SendOutcome::NeedsDialler)
     }
 
-    /// Writes the queued messages, if no other thread does, as far as the socket takes them without blocking.
-    /// The writer thread writes the rest.
+    /// Writes queued messages on the calling thread, as long as that does not block and no other thread is
+    /// writing. Wakes the writer thread for whatever remains.
     fn write_now<'a>(
         &'a self,
         shared: &EndpointState,
@@ -202,11 +217,14 @@ impl Peer {
             && let Some(mut writer) = state.writer.take_if(|writer| !writer.has_unsent())
         {
             state.queue.pop_batch(INLINE_WRITE_BYTES_MAX, &mut batch);
+
+            // Write without the lock, so that other threads can queue messages in the meantime.
             drop(state);
             let written = writer.write_now(&session.connection, &batch);
             state = connection.state.lock();
+
             let Ok(bytes) = written else {
-                // The reader thread cleans up.
+                // Closing the socket wakes the reader thread, which removes the session.
                 return session.close();
             };
             if !state.is_current(session) {
@@ -218,9 +236,11 @@ impl Peer {
             shared.counters.bytes_sent.add(bytes);
             batch.clear();
         }
-        // If another thread has the writer, it checks the queue again afterwards.
-        let is_left = !state.queue.is_empty() || state.writer.as_ref().is_some_and(FrameWriter::has_unsent);
-        if is_left && state.writer.is_some() {
+
+        // If another thread is writing right now, no wakeup is needed, because it checks the queue when it is
+        // done.
+        let has_more = !state.queue.is_empty() || state.writer.as_ref().is_some_and(FrameWriter::has_unsent);
+        if has_more && state.writer.is_some() {
             connection.write_wake.notify_one();
         }
     }
@@ -228,7 +248,8 @@ impl Peer {
     /// Wakes all threads that wait for this peer.
     pub(super) fn wake(&self) {
         for connection in &self.connections {
-            // Under the lock, so that no thread is between its check and its wait.
+            // Notify while holding the lock. Otherwise a thread that has checked its condition, but is not
+            // waiting yet, would miss the wakeup.
             let _state = connection.state.lock();
             connection.write_wake.notify_all();
             connection.dial_wake.notify_all();
@@ -244,7 +265,8 @@ impl Peer {
         }
     }
 
-    /// Checks that a new session would replace the current one.
+    /// Checks whether a new connection may replace the current one. It is refused if it comes from an
+    /// outdated process of the peer, or if the current connection is at least as new.
     pub(super) fn admit(
         &self,
         kind: ConnectionKind,
@@ -261,24 +283,27 @@ impl Peer {
         }
     }
 
-    /// Stores the refused connections of an attempt to connect, or that there were none.
+    /// Records why the latest attempt to connect was refused, for status reports. `refused` contains one item
+    /// for each address at which that happened. An empty list clears the stored reason.
     pub(super) fn note_refused(&self, kind: ConnectionKind, refused: Vec<RefusedConnection>) {
         let mut state = self.connection(kind).state.lock();
-        // A refusal that passes by itself does not replace one that lasts.
-        let is_passing = refused.iter().any(|refused| refused.refusal.is_passing());
-        let lasting = refused.into_iter().find(|refused| !refused.refusal.is_passing());
-        if lasting.is_some() || !is_passing {
+        // If all refusals were transient, keep the stored reason, which may describe a lasting problem.
+        let is_transient = refused.iter().any(|refused| refused.refusal.is_transient());
+        let lasting = refused.into_iter().find(|refused| !refused.refusal.is_transient());
+        if lasting.is_some() || !is_transient {
             state.refused = lasting;
         }
     }
 
-    /// Forgets the refusal, because the peer has sent a frame. A handshake alone does not prove that the peer
-    /// accepts the connection: a dialler may refuse it afterwards.
+    /// Clears the stored reason for a refused connection. Called when the first frame arrives from the peer.
+    /// A completed handshake would be too early, because the dialling side can still refuse the connection
+    /// afterwards.
     pub(super) fn forget_refusal(&self, kind: ConnectionKind) {
         self.connection(kind).state.lock().refused = None;
     }
 
-    /// Makes the connection the current session, and tells the owner.
+    /// Makes a connection that has completed its handshake the current session, and closes the previous one.
+    /// Emits [`Event::Connected`], unless this is a bulk connection.
     pub(super) fn begin(
         &self,
         shared: &EndpointState,
@@ -289,10 +314,13 @@ impl Peer {
     ) -> Result<Arc<Session>, Refusal> {
         let event_lock = self.event_lock.lock();
         self.admit(kind, boot, order)?;
+
+        // If the peer has restarted, all connections to its previous process are stale.
         if boot.get() > self.newest_boot.load(Ordering::Relaxed) {
             self.newest_boot.store(boot.get(), Ordering::Relaxed);
             self.end_sessions_before(shared, &event_lock, boot);
         }
+
         let id = SessionId(shared.next_number());
         let session = Arc::new(Session {
             id,
@@ -302,6 +330,7 @@ impl Peer {
             connection: opened,
             has_received: AtomicBool::new(false),
         });
+
         let connection = self.connection(kind);
         {
             let mut state = connection.state.lock();
@@ -314,20 +343,23 @@ impl Peer {
             connection.write_wake.notify_all();
             connection.dial_wake.notify_all();
         }
+
         if kind == ConnectionKind::Messages {
             shared.emit(Event::Connected { member: self.member, boot, session: id, version });
         }
         Ok(session)
     }
 
-    /// Sends an event of a session to the owner. Returns false if the session has ended.
+    /// Puts `event` into the event channel, provided that `session` is still the current one. Returns false
+    /// if the event was not delivered, in which case the caller should stop reading.
     pub(super) fn deliver(&self, shared: &EndpointState, session: &Session, event: Event) -> bool {
         let _event_lock = self.event_lock.lock();
         let is_current = self.connection(session.kind).state.lock().is_current(session);
         is_current && shared.emit(event)
     }
 
-    /// Ends a session. If it was the current one, tells the owner.
+    /// Closes a session. Unless a newer session has replaced it, also drops the queued messages and reports
+    /// the disconnect.
     pub(super) fn end(&self, shared: &EndpointState, session: &Session) {
         session.close();
         let event_lock = self.event_lock.lock();
@@ -345,7 +377,8 @@ impl Peer {
         }
     }
 
-    /// Ends the sessions of earlier processes of the peer.
+    /// Closes the sessions that date from before the peer's restart, which are those with a boot id below
+    /// `boot`.
     fn end_sessions_before(&self, shared: &EndpointState, event_lock: &MutexGuard<'_, ()>, boot: BootId) {
         for kind in ConnectionKind::ALL {
             let earlier =
@@ -357,7 +390,8 @@ impl Peer {
         }
     }
 
-    /// Removes the session of a connection, and drops the queued messages.
+    /// Removes the current session of a connection, drops its queued messages, and emits the resulting
+    /// events.
     fn clear(&self, shared: &EndpointState, _event_lock: &MutexGuard<'_, ()>, kind: ConnectionKind) {
         let connection = self.connection(kind);
         let (session, is_writable) = {
@@ -366,8 +400,9 @@ impl Peer {
             connection.write_wake.notify_all();
             connection.dial_wake.notify_all();
             state.writer = None;
-            (state.session.take(), state.queue.is_writable_again())
+            (state.session.take(), state.queue.take_writable_again())
         };
+
         if let (ConnectionKind::Messages, Some(session)) = (kind, session) {
             shared.emit(Event::Disconnected { member: self.member, session: session.id });
         }
@@ -377,10 +412,10 @@ impl Peer {
     }
 }
 
-/// State of a message that was accepted.
+/// What the caller of [`Peer::send`] has to do after its message was queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SendOutcome {
-    /// A thread writes it, or dials the peer for it.
+    /// Nothing. The message was written, or a running thread will take care of it.
     Queued,
     /// The caller has to start a thread that dials the peer.
     NeedsDialler,

@@ -11,11 +11,11 @@ use super::frame::Kind;
 /// lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
-    /// Small messages such as heartbeats and votes. They overtake data.
+    /// Small messages such as heartbeats and votes. They are sent ahead of queued `Data` messages.
     Urgent,
     /// Log entries, and other messages whose order matters.
     Data,
-    /// Snapshots. They have a connection of their own, which is opened when needed, and a rate limit.
+    /// Snapshots. They use a separate, rate-limited connection, which is opened on demand.
     Bulk,
 }
 
@@ -41,38 +41,42 @@ impl Priority {
     }
 }
 
-/// Size of the parts in which data is sent. An urgent message waits for one part only, not for a large
-/// message.
-pub(super) const PIECE_BYTES: usize = 64 << 10;
+/// Large `Data` messages are split into parts of this size, so that an urgent message waits for at most one
+/// part.
+pub(super) const PART_BYTES: usize = 64 << 10;
 
-/// Approximate memory of a queued message besides its bytes, so that small messages count, too.
+/// The approximate memory that a queued message uses in addition to its payload. It is counted against the
+/// queue's size limit, so that tiny messages are not free.
 const MESSAGE_OVERHEAD: usize = 64;
 
 /// Queued messages of one priority.
 #[derive(Debug, Default)]
-struct Messages {
+struct PriorityLane {
     messages: VecDeque<Vec<u8>>,
     bytes: usize,
-    /// Number of bytes of the first message that were sent.
+    /// How many bytes of the message at the front were already taken out as parts.
     sent: usize,
 }
 
-impl Messages {
-    /// Number of bytes that [`pop`](Self::pop) returns.
+impl PriorityLane {
+    /// Returns the size of the message or part that [`pop`](Self::pop) would return next.
     fn bytes_of_next(&self, priority: Priority) -> Option<usize> {
         let left = self.messages.front()?.len() - self.sent;
-        Some(if priority == Priority::Data { left.min(PIECE_BYTES) } else { left })
+        Some(if priority == Priority::Data { left.min(PART_BYTES) } else { left })
     }
 
     /// Removes the next message, or the next part of it.
     fn pop(&mut self, priority: Priority) -> Option<(Kind, Vec<u8>)> {
-        let (bytes, message) = (self.bytes_of_next(priority)?, self.messages.front()?);
-        let ends = self.sent + bytes;
-        if ends < message.len() {
-            let piece = message[self.sent..ends].to_vec();
-            self.sent = ends;
+        let bytes = self.bytes_of_next(priority)?;
+        let message = self.messages.front()?;
+        let end = self.sent + bytes;
+        if end < message.len() {
+            let piece = message[self.sent..end].to_vec();
+            self.sent = end;
             return Some((Kind::Part, piece));
         }
+
+        // The rest of the message fits into one frame.
         let sent = std::mem::take(&mut self.sent);
         let mut message = self.messages.pop_front()?;
         self.bytes -= message.len() + MESSAGE_OVERHEAD;
@@ -84,7 +88,7 @@ impl Messages {
 /// Queued messages of all priorities, limited in size and number.
 #[derive(Debug)]
 pub(super) struct Queue {
-    waiting: [Messages; 3],
+    waiting: [PriorityLane; 3],
     bytes_max: usize,
     messages_max: usize,
     /// Whether a message was refused since the queue was last half empty.
@@ -92,7 +96,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Sets the maximum size and number of the messages of each priority.
+    /// Creates an empty queue. Both limits apply to each priority separately.
     pub(super) fn new(bytes_max: usize, messages_max: usize) -> Self {
         Self { waiting: Default::default(), bytes_max, messages_max, has_refused: false }
     }
@@ -111,8 +115,8 @@ impl Queue {
         Ok(())
     }
 
-    /// Moves messages to `batch`, the most urgent first, up to `bytes_max`. The first message or part is
-    /// moved whatever its size.
+    /// Moves up to `bytes_max` bytes of messages to `batch`, the most urgent first. The first message or part
+    /// is always moved, even if it exceeds that limit.
     pub(super) fn pop_batch(&mut self, bytes_max: usize, batch: &mut Vec<(Kind, Vec<u8>)>) {
         let mut bytes = 0;
         for priority in PRIORITIES {
@@ -132,13 +136,17 @@ impl Queue {
         PRIORITIES.iter().find_map(|&priority| self.waiting[priority as usize].bytes_of_next(priority))
     }
 
-    /// Whether backpressure is over: a message was refused, and since then the queue has become half empty.
-    /// Returns true once.
-    pub(super) fn is_writable_again(&mut self) -> bool {
-        let is_half_empty = |waiting: &Messages| {
+    /// Returns true if the queue has refused a message, and has since drained to half of its limits. This
+    /// resets the flag, so that the sender is told only once that it can continue.
+    pub(super) fn take_writable_again(&mut self) -> bool {
+        let is_half_empty = |waiting: &PriorityLane| {
             waiting.bytes <= self.bytes_max / 2 && waiting.messages.len() <= self.messages_max / 2
         };
-        self.has_refused && self.waiting.iter().all(is_half_empty) && std::mem::take(&mut self.has_refused)
+        if self.has_refused && self.waiting.iter().all(is_half_empty) {
+            self.has_refused = false;
+            return true;
+        }
+        false
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -152,15 +160,15 @@ impl Queue {
         dropped
     }
 
-    /// Size and number of the queued messages.
+    /// Returns the memory of the queued messages in bytes, and their number.
     pub(super) fn size(&self) -> (usize, usize) {
-        self.waiting.iter().fold((0, 0), |(bytes, messages), waiting| {
-            (bytes + waiting.bytes, messages + waiting.messages.len())
-        })
+        let bytes = self.waiting.iter().map(|waiting| waiting.bytes).sum();
+        let messages = self.waiting.iter().map(|waiting| waiting.messages.len()).sum();
+        (bytes, messages)
     }
 }
 
-/// Number of messages in a batch. A part counts only if it is the last of its message.
+/// Counts the messages in a batch of frames. A message that was split is counted once, at its last part.
 pub(super) fn messages_in(batch: &[(Kind, Vec<u8>)]) -> usize {
     batch.iter().filter(|(kind, _)| *kind != Kind::Part).count()
 }
@@ -178,7 +186,7 @@ mod tests {
     #[test]
     fn urgent_messages_are_sent_between_the_parts_of_a_large_one() {
         let mut queue = Queue::new(1 << 20, 100);
-        let large: Vec<u8> = (0..2 * PIECE_BYTES + 9).map(|n| (n % 251) as u8).collect();
+        let large: Vec<u8> = (0..2 * PART_BYTES + 9).map(|n| (n % 251) as u8).collect();
         queue.push(Priority::Data, large.clone()).unwrap();
         queue.push(Priority::Data, vec![7; 5]).unwrap();
         let size = queue.size();
@@ -223,16 +231,16 @@ mod tests {
         queue.push(Priority::Data, vec![0; 5000]).unwrap();
         assert_eq!(queue.push(Priority::Data, vec![1]), Err(SendError::Full), "by bytes");
         queue.push(Priority::Urgent, vec![1]).unwrap();
-        assert!(!queue.is_writable_again());
+        assert!(!queue.take_writable_again());
         assert_eq!(lengths(&mut queue, 1), [(Kind::Urgent, 1)]);
         assert_eq!(lengths(&mut queue, 1), [(Kind::Data, 5000)]);
-        assert!(queue.is_writable_again());
-        assert!(!queue.is_writable_again());
+        assert!(queue.take_writable_again());
+        assert!(!queue.take_writable_again());
         for _ in 0..3 {
             queue.push(Priority::Data, vec![1]).unwrap();
         }
         assert_eq!(queue.push(Priority::Data, vec![1]), Err(SendError::Full), "by number");
         assert_eq!(queue.clear(), 3);
-        assert!(queue.is_writable_again());
+        assert!(queue.take_writable_again());
     }
 }

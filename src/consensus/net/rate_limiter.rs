@@ -2,17 +2,19 @@
 
 use std::time::{Duration, Instant};
 
-/// Limits the number of bytes per second, with bursts of a tenth of a second.
+/// Limits the number of bytes sent per second. After an idle period, it allows a burst of a tenth of a
+/// second's worth of bytes.
 ///
 /// A message may be larger than a burst. It is sent at once, and the next one waits for longer.
 #[derive(Debug)]
 pub(super) struct RateLimiter {
     bytes_per_second: u64,
-    /// Time until which the rate is used up.
+    /// The time at which all bytes so far would have been sent at exactly the allowed rate. The next message
+    /// waits until then.
     spent_until: Option<Instant>,
 }
 
-/// Idle time that the limiter saves up for a burst.
+/// While nothing is sent, the limiter saves up unused bandwidth for at most this long.
 const BURST: Duration = Duration::from_millis(100);
 
 impl RateLimiter {
@@ -20,7 +22,7 @@ impl RateLimiter {
         Self { bytes_per_second, spent_until: None }
     }
 
-    /// Takes `bytes` from the rate. Returns the time to wait before they are sent.
+    /// Charges `bytes` against the limit, and returns how long the caller must wait before sending them.
     pub(super) fn take(&mut self, bytes: usize, now: Instant) -> Duration {
         let earliest = now.checked_sub(BURST).unwrap_or(now);
         let from = self.spent_until.map_or(earliest, |until| until.max(earliest));
@@ -31,7 +33,8 @@ impl RateLimiter {
     }
 }
 
-/// Maximum time that one message uses up. It keeps a very low rate from overflowing the clock.
+/// The longest delay that a single message can cause. This cap prevents an `Instant` from overflowing if the
+/// rate is very low.
 const COST_MAX: Duration = Duration::from_secs(24 * 3600);
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Resolver of host names, with a cache.
 //!
-//! A lookup by the system may take long and cannot be interrupted: if the name server does not respond, it
-//! takes 5 s or more. So each lookup has a thread of its own. A caller waits for the first result up to its
-//! timeout, and may ask again while the same lookup goes on. Later callers get the last result at once. If it
-//! is old, a new lookup starts in the background.
+//! A lookup by the operating system cannot be interrupted, and takes 5 s or more if the name server does not
+//! respond. Each lookup therefore runs on its own thread. For a new name, the caller waits until its timeout.
+//! The lookup continues after that, so a retry can pick up the result. Once a result is cached, callers
+//! receive it immediately, and a stale result is refreshed in the background.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,37 +17,39 @@ use parking_lot::{Condvar, Mutex};
 use super::error::NetError;
 use crate::base::os::threads::spawn;
 
-/// Age of a result from which on a new lookup starts. The member may have moved.
-const FRESH: Duration = Duration::from_secs(1);
+/// A cached result that is this old is refreshed at its next use, because the member may have moved to
+/// another address.
+const REFRESH_AFTER: Duration = Duration::from_secs(1);
 
 /// Resolver of host names. Clones share one cache.
 #[derive(Clone, Default)]
-pub struct Resolver(Arc<Names>);
+pub struct Resolver(Arc<NameCache>);
 
 #[derive(Default)]
-struct Names {
+struct NameCache {
     lookups: Mutex<BTreeMap<String, Lookup>>,
     /// Notified when a lookup has ended.
     ended: Condvar,
-    /// Replacement of the system's resolver in a test.
-    fixed: Option<Box<LookUp>>,
+    /// In tests, a function that replaces the operating system's resolver.
+    fixed: Option<Box<ResolveFn>>,
 }
 
-type LookUp = dyn Fn(&str) -> Vec<SocketAddr> + Send + Sync;
+type ResolveFn = dyn Fn(&str) -> Vec<SocketAddr> + Send + Sync;
 
+/// The cached state of one host name.
 #[derive(Default)]
 struct Lookup {
     /// Addresses of the last successful lookup.
     addresses: Vec<SocketAddr>,
-    /// Error of the last lookup, if none was successful.
-    failure: Option<Failure>,
+    /// Why the latest lookup failed. It is only reported if no earlier lookup has found addresses.
+    failure: Option<LookupFailure>,
     is_under_way: bool,
     ended_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy)]
-enum Failure {
-    /// The system failed. The name may have an address.
+enum LookupFailure {
+    /// The lookup itself failed with this OS error code, so it is unknown whether the name exists.
     System(i32),
     NoAddress,
 }
@@ -56,13 +58,14 @@ impl Resolver {
     /// Resolver that calls `look_up`, and never asks the system.
     #[cfg(feature = "testing")]
     pub(crate) fn fixed(look_up: impl Fn(&str) -> Vec<SocketAddr> + Send + Sync + 'static) -> Self {
-        Self(Arc::new(Names { fixed: Some(Box::new(look_up)), ..Names::default() }))
+        Self(Arc::new(NameCache { fixed: Some(Box::new(look_up)), ..NameCache::default() }))
     }
 
     /// Resolves `address`, such as `127.0.0.1:7001`, `[::1]:7001` or `host:7001`. Waits up to `timeout` for
     /// the first lookup of a name.
     ///
-    /// Returns [`NetError::Broken`] when the name has no address, [`NetError::Io`] when that is unknown.
+    /// Returns [`NetError::Broken`] if the name resolves to no address, and [`NetError::Io`] if the lookup
+    /// failed or is still running.
     pub(crate) fn resolve(
         &self,
         address: &str,
@@ -75,34 +78,41 @@ impl Resolver {
         if let Some(look_up) = &self.0.fixed {
             return Ok(look_up(address));
         }
+
         let unknown = |source| NetError::Io { action: "resolve the host name", source };
         let end = clock() + timeout;
         let mut lookups = self.0.lookups.lock();
         let lookup = lookups.entry(address.to_owned()).or_default();
-        let is_fresh = lookup.ended_at.is_some_and(|ended_at| clock().duration_since(ended_at) < FRESH);
+        let is_fresh =
+            lookup.ended_at.is_some_and(|ended_at| clock().duration_since(ended_at) < REFRESH_AFTER);
         if !is_fresh && !lookup.is_under_way {
             self.start(address, clock).map_err(unknown)?;
-            (lookup.is_under_way, lookup.failure) = (true, None);
+            lookup.is_under_way = true;
+            lookup.failure = None;
         }
+
+        // Return cached addresses even if they are stale. Wait only if there is no result at all.
         loop {
             match lookups.get(address) {
                 Some(lookup) if !lookup.addresses.is_empty() => return Ok(lookup.addresses.clone()),
-                Some(Lookup { failure: Some(Failure::System(code)), .. }) => {
+                Some(Lookup { failure: Some(LookupFailure::System(code)), .. }) => {
                     return Err(unknown(io::Error::from_raw_os_error(*code)));
                 }
-                Some(Lookup { failure: Some(Failure::NoAddress), .. }) => {
+                Some(Lookup { failure: Some(LookupFailure::NoAddress), .. }) => {
                     return Err(NetError::Broken { problem: "the host name has no address" });
                 }
                 _ => {}
             }
             if self.0.ended.wait_until(&mut lookups, end).timed_out() {
-                // Not `TimedOut`: that would mean that the member was reached.
+                // `NetError::TimedOut` would be wrong here, because it tells the caller that the member was
+                // reached.
                 return Err(unknown(io::Error::other("no name server has responded yet")));
             }
         }
     }
 
-    /// Drops the results for these addresses. Members with ever new host names would fill the cache otherwise.
+    /// Removes these addresses from the cache. Otherwise it would grow forever in a cluster whose members
+    /// keep being replaced by ones with new host names.
     pub(super) fn forget(&self, addresses: &[String]) {
         let mut lookups = self.0.lookups.lock();
         lookups.retain(|name, lookup| lookup.is_under_way || !addresses.contains(name));
@@ -115,19 +125,22 @@ impl Resolver {
         lookups.get(address).is_some_and(|lookup| lookup.is_under_way && lookup.ended_at.is_none())
     }
 
-    /// Starts a lookup. The caller holds the lock, and the lookup takes it when it has ended.
+    /// Starts a thread that looks up `address` and caches the result. The caller holds the cache's lock, so
+    /// it can mark the lookup as running before the thread can finish.
     fn start(&self, address: &str, clock: fn() -> Instant) -> io::Result<()> {
-        let (names, address) = (Arc::clone(&self.0), address.to_owned());
+        let names = Arc::clone(&self.0);
+        let address = address.to_owned();
         let look_up = move || {
             let found = address.to_socket_addrs().map(Iterator::collect::<Vec<_>>);
             let mut lookups = names.lookups.lock();
             let lookup = lookups.entry(address).or_default();
-            (lookup.is_under_way, lookup.ended_at) = (false, Some(clock()));
+            lookup.is_under_way = false;
+            lookup.ended_at = Some(clock());
             match found {
                 Ok(addresses) if !addresses.is_empty() => lookup.addresses = addresses,
                 found => {
                     let code = found.err().and_then(|error| error.raw_os_error());
-                    lookup.failure = Some(code.map_or(Failure::NoAddress, Failure::System));
+                    lookup.failure = Some(code.map_or(LookupFailure::NoAddress, LookupFailure::System));
                 }
             }
             names.ended.notify_all();
@@ -136,7 +149,8 @@ impl Resolver {
     }
 }
 
-// A `Builder` has a resolver, and programs rely on its auto traits. A panic leaves the cache valid.
+// The public `Builder` contains a resolver, and programs rely on `Builder` being unwind safe. These impls are
+// correct because a panic leaves the cache valid.
 impl std::panic::UnwindSafe for Resolver {}
 impl std::panic::RefUnwindSafe for Resolver {}
 
@@ -185,7 +199,10 @@ mod tests {
         let found: SocketAddr = "127.0.0.1:1".parse().unwrap();
         thread::scope(|scope| {
             let waiting = scope.spawn(|| resolve(&resolver, "slow:1", TIMEOUT));
-            slow(&|lookup| (lookup.addresses, lookup.ended_at) = (vec![found], Some(Instant::now())));
+            slow(&|lookup| {
+                lookup.addresses = vec![found];
+                lookup.ended_at = Some(Instant::now());
+            });
             assert_eq!(waiting.join().unwrap().unwrap(), [found]);
         });
         // A new lookup starts, and the last result is used meanwhile.

@@ -6,10 +6,12 @@
 //!                                                                                     ├─► proof of the acceptor
 //!                                                                                     └─► MAC key of its frames
 //! ```
-//! Hello and challenge hold a nonce of each side, so proofs and keys are valid for one connection only. The
-//! binding identifies the TLS connection, and is empty without TLS. A third party between two members has a
-//! TLS connection with each, so no proof that it passes on is valid.
-//! BLAKE3 does all three: key derivation, keyed hashes, and comparison in constant time.
+//! The hello and the challenge each contain a random nonce, so the proofs and keys are valid for one
+//! connection only. The binding identifies the TLS connection, and is empty without TLS. A man in the middle
+//! would need a separate TLS connection to each member. The two bindings would differ, so a proof that it
+//! relays is invalid.
+//!
+//! BLAKE3 provides the key derivation, the keyed hashes, and the constant-time comparison.
 
 use std::fmt;
 
@@ -18,10 +20,11 @@ use super::error::NetError;
 /// Minimum length of a secret.
 const SECRET_BYTES_MIN: usize = 16;
 
-/// Key-derivation context. Another use of the same secret gives another key.
+/// The context string for deriving the key. It ensures that using the same secret for another purpose yields
+/// an unrelated key.
 const CONTEXT: &str = "spinney 2026-11 the key that peers prove to each other";
 
-/// Length of a proof.
+/// The length of the hash with which each side of a handshake proves that it knows the secret.
 pub(super) const PROOF_BYTES: usize = 32;
 
 /// Length of a frame's MAC, which is a truncated keyed hash.
@@ -32,12 +35,13 @@ pub(super) const KEYED_MAC_BYTES: usize = 16;
 /// It should be random, such as 32 bytes of `/dev/urandom`: an eavesdropper could guess a weak one. The
 /// secret authenticates members and their messages, but does not encrypt them.
 ///
-/// While the members change to a new secret one after the other, those that have the new one accept the
-/// previous one, too: see [`with_previous`](Self::with_previous).
+/// The secret can be rotated one member at a time, because a member can be configured to accept the previous
+/// secret too: see [`with_previous`](Self::with_previous).
 #[derive(Clone)]
 pub struct Secret {
     key: [u8; 32],
-    /// Secrets that are accepted besides this one. They have no previous ones themselves.
+    /// Older secrets that are still accepted during a rotation. The list is flat: their own `previous` lists
+    /// are empty.
     previous: Vec<Secret>,
 }
 
@@ -60,8 +64,9 @@ impl Secret {
         self
     }
 
-    /// Calls `dial` with the secret. While its error is a refusal of the secret, calls it again with each
-    /// previous one. Each call needs a new connection.
+    /// Calls `dial` with the current secret, and falls back to each previous secret in turn as long as
+    /// `is_refused` says that the peer rejected the secret. Returns the last result. `dial` must open a new
+    /// connection each time.
     pub(super) fn dial_with_each<T, E>(
         secret: Option<&Self>,
         is_refused: impl Fn(&E) -> bool,
@@ -77,7 +82,8 @@ impl Secret {
         result
     }
 
-    /// Keyed hash for one use, given by the label, of one connection.
+    /// Derives a value from the secret that is unique to one connection, identified by `transcript`, and to
+    /// one purpose, named by `label`.
     fn bind(&self, label: &[u8; 16], transcript: &Transcript<'_>) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         hasher.update(label).update(transcript.hello).update(transcript.challenge).update(transcript.binding);
@@ -111,7 +117,8 @@ impl Side {
     }
 }
 
-/// Handshake messages that the proofs cover, and the secret if there is one.
+/// The inputs from which a connection's proofs and frame keys are derived: the secret, and the first two
+/// handshake messages.
 #[derive(Clone, Copy)]
 pub(super) struct Transcript<'a> {
     pub(super) secret: Option<&'a Secret>,
@@ -122,22 +129,28 @@ pub(super) struct Transcript<'a> {
 }
 
 impl Transcript<'_> {
-    /// Finds the secret that the dialler has proved to know: the current one, or a previous one. Returns the
-    /// transcript with that secret.
+    /// Checks the dialler's `proof` against the current secret and then against the previous ones. Returns a
+    /// transcript that uses the matching secret, or `None` if none matches.
     pub(super) fn with_proved_secret(self, proof: [u8; PROOF_BYTES]) -> Option<Self> {
-        let previous = self.secret.map_or(&[][..], |secret| &secret.previous);
-        let with_previous = previous.iter().map(|secret| Transcript { secret: Some(secret), ..self });
-        std::iter::once(self)
-            .chain(with_previous)
-            .find(|transcript| transcript.is_proof(Side::Dialler, proof))
+        if self.is_proof(Side::Dialler, proof) {
+            return Some(self);
+        }
+        for previous in &self.secret?.previous {
+            let transcript = Transcript { secret: Some(previous), ..self };
+            if transcript.is_proof(Side::Dialler, proof) {
+                return Some(transcript);
+            }
+        }
+        None
     }
 
-    /// Proof of `side`; zeros without a secret.
+    /// Returns the hash with which `side` proves that it knows the secret. All zeros if no secret is
+    /// configured.
     pub(super) fn proof(&self, side: Side) -> [u8; PROOF_BYTES] {
         self.expected_proof(side).map_or([0; PROOF_BYTES], |hash| *hash.as_bytes())
     }
 
-    /// Checks a proof of `side` in constant time.
+    /// Returns whether `proof` shows that `side` knows the secret. The comparison takes constant time.
     pub(super) fn is_proof(&self, side: Side, proof: [u8; PROOF_BYTES]) -> bool {
         match self.expected_proof(side) {
             Some(expected) => expected == blake3::Hash::from_bytes(proof),
@@ -169,7 +182,7 @@ impl Transcript<'_> {
 /// Checksum or message authentication code of frames.
 #[derive(Clone)]
 pub enum FrameMac {
-    /// CRC-32, without a secret. It detects damage.
+    /// CRC-32, used if no secret is configured. It detects accidental corruption only.
     Crc,
     /// Keyed hash, with a key for one direction of one connection. It detects forgery, too.
     Keyed([u8; 32]),
@@ -184,10 +197,10 @@ impl FrameMac {
         }
     }
 
-    /// Appends the MAC of a frame to `bytes`. The frame is what `bytes` has from `begins` on, and `number` is
-    /// its number in its direction.
-    pub(super) fn write(&self, number: u64, begins: usize, bytes: &mut Vec<u8>) {
-        let frame = &bytes[begins..];
+    /// Computes the MAC of the frame in `bytes[start..]`, and appends it to `bytes`. `number` is the frame's
+    /// sequence number.
+    pub(super) fn write(&self, number: u64, start: usize, bytes: &mut Vec<u8>) {
+        let frame = &bytes[start..];
         match self {
             Self::Crc => bytes.extend_from_slice(&crc_of(number, frame).to_le_bytes()),
             Self::Keyed(key) => {
@@ -197,13 +210,14 @@ impl FrameMac {
         }
     }
 
-    /// Checks the MAC of a frame. It must have the right length.
+    /// Returns whether `check` is the correct MAC for `frame` with the sequence number `number`. `check` must
+    /// be [`bytes`](Self::bytes) long.
     pub(super) fn verify(&self, number: u64, frame: &[u8], check: &[u8]) -> bool {
         match self {
             Self::Crc => check == crc_of(number, frame).to_le_bytes(),
             Self::Keyed(key) => {
-                // Comparing whole hashes takes constant time. So the truncated part is filled in with the
-                // expected bytes.
+                // BLAKE3 only compares full hashes in constant time, but the received MAC is truncated. So
+                // pad it with the rest of the expected hash.
                 let expected = keyed_hash_of(key, number, frame);
                 let mut whole = *expected.as_bytes();
                 whole[..KEYED_MAC_BYTES].copy_from_slice(check);

@@ -1,10 +1,12 @@
-//! Threads of a session: the reader, and the writer thread.
+//! Runs a session, which is a connection after its handshake. The thread that ran the handshake becomes the
+//! reader, and a second thread is started for writing.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::config::NetConfig;
 use super::connection::Connection;
 use super::endpoint_state::EndpointState;
 use super::event::{Event, Frames};
@@ -12,19 +14,20 @@ use super::frame::{Decoder, Encoder, FrameError, Kind, Span};
 use super::frame_writer::FrameWriter;
 use super::handshake_io::{HandshakeError, HandshakeResult};
 use super::peer::{ConnectionKind, Peer, Session};
-use super::queue::{PIECE_BYTES, messages_in};
+use super::queue::{PART_BYTES, messages_in};
 use super::stats::Rejection;
 
 /// Size of the read buffer. It grows for a larger frame.
 const READ_BYTES: usize = 128 << 10;
 
-/// Approximate number of bytes that are written at once, and that the kernel buffers beyond what it can send.
-/// An urgent message waits for no more than that, on a slow link, too.
-const WRITE_BYTES: usize = PIECE_BYTES;
+/// Roughly how many bytes are written at once, and how many unsent bytes the kernel may buffer. This bounds
+/// the data that an urgent message has to wait behind, which matters on a slow link.
+const WRITE_BYTES: usize = PART_BYTES;
 
 /// Begins a session on a connection after its handshake, and reads from it until it ends.
 ///
-/// Returns whether the session was of use: the peer has sent a valid frame, or is not expected to.
+/// Returns true if the connection worked, meaning that the peer sent at least one valid frame. An outgoing
+/// bulk connection never receives frames, so it counts as working once its session has begun.
 pub(super) fn run(
     shared: &Arc<EndpointState>,
     peer: &Arc<Peer>,
@@ -33,30 +36,27 @@ pub(super) fn run(
     connection: Arc<Connection>,
 ) -> bool {
     let config = &shared.config;
-    let silence = (kind != ConnectionKind::BulkOut).then_some(config.silence_timeout);
-    let socket = connection.socket();
-    let timeouts =
-        socket.set_read_timeout(silence).and_then(|()| socket.set_write_timeout(Some(config.write_timeout)));
-    if timeouts.is_err() {
+    if configure_socket(&connection, kind, config).is_err() {
         return false;
     }
-    #[cfg(target_os = "linux")]
-    if kind == ConnectionKind::Messages {
-        // Without this option, urgent messages wait a little longer.
-        let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(WRITE_BYTES as u32);
-    }
-    let writer =
-        (kind != ConnectionKind::BulkIn).then(|| FrameWriter::new(Encoder::new(handshake.outgoing.clone())));
+
+    let writer = match kind {
+        ConnectionKind::BulkIn => None,
+        ConnectionKind::Messages | ConnectionKind::BulkOut => {
+            Some(FrameWriter::new(Encoder::new(handshake.outgoing.clone())))
+        }
+    };
     let session = match peer.begin(shared, kind, &handshake, connection, writer) {
         Ok(session) => session,
         Err(refusal) => {
-            // Usually, the other connection of the pair has become the current one meanwhile.
+            // Usually both members dialled at the same time, and the other connection won.
             peer.note_refused(kind, HandshakeError::RefusedLocally(refusal).refused().into_iter().collect());
             shared.counters.note_error(format!("member {}: {refusal}", peer.member));
             return false;
         }
     };
     shared.notify_owner();
+
     if kind != ConnectionKind::BulkIn {
         let thread = WriterThread::new(shared, peer, &session);
         let name = format!("spinney-to-{}", peer.member);
@@ -65,6 +65,7 @@ pub(super) fn run(
             session.close();
         }
     }
+
     let allowed: &[Kind] = match kind {
         ConnectionKind::Messages => &[Kind::Urgent, Kind::Data, Kind::Part, Kind::Ping],
         ConnectionKind::BulkIn => &[Kind::Bulk, Kind::Ping],
@@ -81,14 +82,31 @@ pub(super) fn run(
             _ => shared.counters.note_error(message),
         }
     }
+
     peer.end(shared, &session);
     shared.notify_owner();
     kind == ConnectionKind::BulkOut || session.has_received.load(Ordering::Relaxed)
 }
 
-/// Reads messages and sends them to the owner, until the connection ends.
+/// Replaces the socket's handshake timeouts by the options for a running session.
+fn configure_socket(connection: &Connection, kind: ConnectionKind, config: &NetConfig) -> io::Result<()> {
+    // The peer never sends anything on an outgoing bulk connection, so silence is normal there.
+    let read_timeout = if kind == ConnectionKind::BulkOut { None } else { Some(config.silence_timeout) };
+    let socket = connection.socket();
+    socket.set_read_timeout(read_timeout)?;
+    socket.set_write_timeout(Some(config.write_timeout))?;
+
+    #[cfg(target_os = "linux")]
+    if kind == ConnectionKind::Messages {
+        // Limit the unsent bytes in the kernel. If this fails, urgent messages merely wait a little longer.
+        let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(WRITE_BYTES as u32);
+    }
+    Ok(())
+}
+
+/// Reads messages and delivers them as events, until the connection closes.
 fn read(shared: &EndpointState, peer: &Peer, session: &Session, mut decoder: Decoder) -> io::Result<()> {
-    let mut input = Input { bytes: vec![0; READ_BYTES], filled: 0 };
+    let mut input = ReadBuffer { bytes: vec![0; READ_BYTES], filled: 0 };
     let mut spans = Vec::new();
     let mut partial = PartialMessage { bytes: Vec::new(), bytes_max: shared.config.frame_bytes_max };
     loop {
@@ -104,15 +122,17 @@ fn read(shared: &EndpointState, peer: &Peer, session: &Session, mut decoder: Dec
         };
         input.filled += count;
         shared.counters.bytes_received.add(count);
-        let decoded = decoder.decode(&input.bytes[..input.filled], &mut spans).map_err(broken)?;
+
+        let decoded = decoder.decode(&input.bytes[..input.filled], &mut spans).map_err(invalid_data)?;
         if decoded.taken > 0 && !session.has_received.swap(true, Ordering::Relaxed) {
             peer.forget_refusal(session.kind);
         }
         let mut bytes = input.take(decoded.taken, decoded.wanted);
-        partial.assemble(&mut bytes, &mut spans).map_err(broken)?;
+        partial.assemble(&mut bytes, &mut spans).map_err(invalid_data)?;
         if spans.is_empty() {
             continue;
         }
+
         let Some(frames) = with_permit(shared, bytes, std::mem::take(&mut spans)) else { return Ok(()) };
         shared.counters.messages_received.add(frames.len());
         let event = Event::Messages { from: peer.member, session: session.id, frames };
@@ -123,7 +143,7 @@ fn read(shared: &EndpointState, peer: &Peer, session: &Session, mut decoder: Dec
     }
 }
 
-fn broken(error: FrameError) -> io::Error {
+fn invalid_data(error: FrameError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
@@ -134,22 +154,24 @@ fn with_permit(shared: &EndpointState, bytes: Vec<u8>, spans: Vec<Span>) -> Opti
     Some(Frames { bytes, spans, _permit: permit })
 }
 
-/// Parts of a large message that is not complete yet.
+/// Collects the parts of a large message until its last part arrives.
 struct PartialMessage {
     bytes: Vec<u8>,
     bytes_max: usize,
 }
 
 impl PartialMessage {
-    /// Replaces the parts in `spans` by complete messages. A completed message is appended to `bytes`.
+    /// Reassembles messages that were split into parts. `spans` lists the frames in `bytes`. Parts are
+    /// removed from that list and buffered. When the last part arrives, the whole message is appended to
+    /// `bytes`, and that part's span is changed to point to it.
     fn assemble(&mut self, bytes: &mut Vec<u8>, spans: &mut Vec<Span>) -> Result<(), FrameError> {
         let is_whole = |span: &Span| span.kind != Kind::Part;
         if self.bytes.is_empty() && spans.iter().all(is_whole) {
             return Ok(());
         }
         for span in spans.iter_mut() {
-            let ends = span.kind == Kind::Data && !self.bytes.is_empty();
-            if is_whole(span) && !ends {
+            let is_last_part = span.kind == Kind::Data && !self.bytes.is_empty();
+            if is_whole(span) && !is_last_part {
                 continue;
             }
             let length = self.bytes.len() + span.end - span.start;
@@ -157,8 +179,9 @@ impl PartialMessage {
                 return Err(FrameError::TooLarge { bytes: u32::try_from(length).unwrap_or(u32::MAX) });
             }
             self.bytes.extend_from_slice(&bytes[span.start..span.end]);
-            if ends {
-                (span.start, span.end) = (bytes.len(), bytes.len() + length);
+            if is_last_part {
+                span.start = bytes.len();
+                span.end = bytes.len() + length;
                 bytes.append(&mut self.bytes);
             }
         }
@@ -168,18 +191,21 @@ impl PartialMessage {
 }
 
 /// Bytes that were read, but not decoded yet.
-struct Input {
+struct ReadBuffer {
     bytes: Vec<u8>,
     filled: usize,
 }
 
-impl Input {
-    /// Takes out the first `taken` bytes, and frees space for the next frame, which needs `wanted` bytes. The
-    /// buffer at most doubles, so that memory grows with the bytes that were received, not with a length that
-    /// a peer only announces.
+impl ReadBuffer {
+    /// Removes and returns the first `taken` bytes, and makes room for the next frame, whose length is
+    /// `wanted`.
+    ///
+    /// The buffer at most doubles per call. Memory therefore grows with the bytes that actually arrive, and a
+    /// peer cannot cause a large allocation just by announcing a large frame.
     fn take(&mut self, taken: usize, wanted: usize) -> Vec<u8> {
         let rest = self.filled - taken;
         let bytes = if 2 * taken >= self.bytes.len() {
+            // At least half of the buffer is returned, so hand over the buffer itself and copy only the rest.
             let mut next = vec![0; READ_BYTES.max(rest)];
             next[..rest].copy_from_slice(&self.bytes[taken..self.filled]);
             let mut bytes = std::mem::replace(&mut self.bytes, next);
@@ -198,7 +224,8 @@ impl Input {
     }
 }
 
-/// Thread that writes the messages that no sender could write by itself, and keepalive pings.
+/// The thread that does a connection's blocking writes. It sends the messages that callers of `send` could
+/// not write immediately, and keepalive pings.
 struct WriterThread {
     shared: Arc<EndpointState>,
     peer: Arc<Peer>,
@@ -208,64 +235,78 @@ struct WriterThread {
 }
 
 /// Next step of the writer thread.
-enum Next {
+enum WriterAction {
+    /// Write a batch. `is_writable` is true if a queue that was full now has room again.
     Write { writer: FrameWriter, is_writable: bool },
+    /// Send a keepalive ping.
     Ping { writer: FrameWriter },
+    /// Close the session and exit.
     End,
 }
 
 impl WriterThread {
     fn new(shared: &Arc<EndpointState>, peer: &Arc<Peer>, session: &Arc<Session>) -> Self {
-        let (shared, peer, session) = (Arc::clone(shared), Arc::clone(peer), Arc::clone(session));
-        Self { shared, peer, session, idle: Duration::ZERO }
+        Self {
+            shared: Arc::clone(shared),
+            peer: Arc::clone(peer),
+            session: Arc::clone(session),
+            idle: Duration::ZERO,
+        }
     }
 
     fn run(mut self) {
+        if let Err(error) = self.write_until_end() {
+            self.shared.counters.note_error(format!("writing to member {}: {error}", self.peer.member));
+        }
+        // Closing the socket wakes the reader thread, which removes the session.
+        self.session.close();
+    }
+
+    /// Writes messages and pings until the session ends or a write fails.
+    fn write_until_end(&mut self) -> io::Result<()> {
         let mut batch = Vec::new();
-        let written = loop {
-            let written = match self.next(&mut batch) {
-                Next::Write { writer, is_writable } => self.write(writer, &batch).inspect(|()| {
+        loop {
+            match self.next_action(&mut batch) {
+                WriterAction::Write { writer, is_writable } => {
+                    self.write(writer, &batch)?;
                     if is_writable && self.session.kind == ConnectionKind::BulkOut {
                         self.shared.emit(Event::BulkWritable { member: self.peer.member });
                         self.shared.notify_owner();
                     }
-                }),
-                Next::Ping { mut writer } => {
-                    writer.ping(&self.session.connection).map(|()| self.put_back(writer))
                 }
-                Next::End => break Ok(()),
-            };
-            batch.clear();
-            if written.is_err() {
-                break written;
+                WriterAction::Ping { mut writer } => {
+                    writer.ping(&self.session.connection)?;
+                    self.put_back(writer);
+                }
+                WriterAction::End => return Ok(()),
             }
-        };
-        if let Err(error) = written {
-            self.shared.counters.note_error(format!("writing to member {}: {error}", self.peer.member));
+            batch.clear();
         }
-        // The reader thread cleans up.
-        self.session.close();
     }
 
-    /// Waits until there is something to write, and no other thread has the writer.
-    fn next(&mut self, batch: &mut Vec<(Kind, Vec<u8>)>) -> Next {
+    /// Blocks until this thread has something to do. For a write, it moves the messages into `batch`. It only
+    /// starts a write or a ping while no other thread is writing.
+    fn next_action(&mut self, batch: &mut Vec<(Kind, Vec<u8>)>) -> WriterAction {
         let is_bulk = self.session.kind == ConnectionKind::BulkOut;
         let connection = self.peer.connection(self.session.kind);
         let mut state = connection.state.lock();
         loop {
             if self.shared.stop.is_set() || !state.is_current(&self.session) {
-                return Next::End;
+                return WriterAction::End;
             }
-            let is_wanted =
+            let has_work =
                 !state.queue.is_empty() || state.writer.as_ref().is_some_and(FrameWriter::has_unsent);
-            if is_wanted && let Some(writer) = state.writer.take() {
+            if has_work && let Some(writer) = state.writer.take() {
                 self.idle = Duration::ZERO;
+                // A limit of 0 takes bulk messages one at a time.
                 state.queue.pop_batch(if is_bulk { 0 } else { WRITE_BYTES }, batch);
-                return Next::Write { writer, is_writable: state.queue.is_writable_again() };
+                return WriterAction::Write { writer, is_writable: state.queue.take_writable_again() };
             }
+
             let interval = self.shared.config.ping_interval;
             let has_timed_out = connection.write_wake.wait_for(&mut state, interval).timed_out();
-            // If a new session has begun, `state.writer` belongs to it.
+            // Start over if anything changed during the wait. In particular, if a new session has replaced
+            // this one, `state.writer` belongs to the new session, and must not be used for a ping.
             if !has_timed_out || !state.queue.is_empty() || !state.is_current(&self.session) {
                 continue;
             }
@@ -273,12 +314,14 @@ impl WriterThread {
                 self.idle = Duration::ZERO;
                 continue;
             }
+
+            // Nothing was written for a whole ping interval.
             self.idle += interval;
             if is_bulk && self.idle >= self.shared.config.bulk_idle_timeout {
-                return Next::End;
+                return WriterAction::End;
             }
             if let Some(writer) = state.writer.take() {
-                return Next::Ping { writer };
+                return WriterAction::Ping { writer };
             }
         }
     }
@@ -294,6 +337,7 @@ impl WriterThread {
         Ok(())
     }
 
+    /// Makes the frame writer available to other threads again, unless the session has ended.
     fn put_back(&self, writer: FrameWriter) {
         let mut state = self.peer.connection(self.session.kind).state.lock();
         if state.is_current(&self.session) {

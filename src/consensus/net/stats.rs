@@ -17,7 +17,8 @@ pub struct Stats {
     pub accepted: u64,
     /// Accepted connections that were closed at once, because too many others were in their handshake.
     pub rejected_busy: u64,
-    /// Connections that ended in the handshake: another protocol, a disconnect, or a timeout.
+    /// Incoming connections whose handshake failed because the other side spoke another protocol,
+    /// disconnected, or timed out.
     pub bad_handshakes: u64,
     /// Refused connections by reason.
     pub refused: BTreeMap<Refusal, u64>,
@@ -27,22 +28,23 @@ pub struct Stats {
     pub broken_frames: u64,
     /// Received messages, bulk messages included.
     pub messages_received: u64,
-    /// Bytes received in sessions.
+    /// Bytes received from peers, excluding handshakes.
     pub bytes_received: u64,
     /// Sent messages.
     pub messages_sent: u64,
-    /// Bytes sent in sessions.
+    /// Bytes sent to peers, excluding handshakes and pings.
     pub bytes_sent: u64,
-    /// Messages that were refused because a queue was full, or dropped when their connection ended.
+    /// Messages that could not be queued, for example because the queue was full, or that were dropped when
+    /// their connection closed.
     pub messages_dropped: u64,
-    /// Memory of received messages that the owner has not dropped yet, those in the channel included.
+    /// The memory of received messages that are still in the event channel, or are still being processed.
     pub incoming_bytes: usize,
     /// Message of the last error.
     pub last_error: Option<String>,
     /// Rejected connections and messages, one entry for each reason, in the order in which the reasons first
     /// occurred.
     pub rejected: Vec<RejectedConnections>,
-    /// Listed peers, and other members that have connected.
+    /// The configured peers, and any other members that have connected to this one.
     pub peers: BTreeMap<MemberId, PeerStats>,
 }
 
@@ -50,23 +52,24 @@ pub struct Stats {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RejectedConnections {
-    /// The reason.
+    /// Why the connections or messages were rejected.
     pub rejection: Rejection,
     /// Number of rejections.
     pub count: u64,
-    /// Description of the first one, with the member or the address.
+    /// A description of the first such rejection, including the member or address that caused it.
     pub first: String,
 }
 
-/// Reason of a rejection.
+/// Why an incoming connection or message was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Rejection {
     /// A connection was refused.
     Refused(Refusal),
-    /// The handshake failed: another protocol, or a timeout.
+    /// The handshake failed because the other side spoke another protocol, or timed out.
     Garbage,
-    /// A connection was closed before the end of the handshake, as by a member that stops or by a health check.
+    /// The other side closed the connection during the handshake. This is typical of a health check, or of a
+    /// member that is shutting down.
     Disconnected,
     /// A connected member sent an invalid frame, which ended the connection, or a message that was ignored.
     Nonsense,
@@ -76,7 +79,7 @@ pub enum Rejection {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PeerStats {
-    /// The current session.
+    /// The id of the current connection, or `None` if the peer is not connected.
     pub session: Option<SessionId>,
     /// Memory of the queued messages.
     pub waiting_bytes: usize,
@@ -84,7 +87,7 @@ pub struct PeerStats {
     pub waiting_messages: usize,
 }
 
-/// Counters of [`Stats`].
+/// The live counters that the endpoint's threads update. [`Stats`] is a copy of them at one moment.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     pub(super) accepted: Counter,
@@ -96,11 +99,11 @@ pub(super) struct Counters {
     pub(super) messages_sent: Counter,
     pub(super) bytes_sent: Counter,
     pub(super) messages_dropped: Counter,
-    messages: Mutex<Messages>,
+    errors: Mutex<RecordedErrors>,
 }
 
 #[derive(Debug, Default)]
-struct Messages {
+struct RecordedErrors {
     rejected: Vec<RejectedConnections>,
     last: Option<String>,
 }
@@ -109,7 +112,7 @@ impl Counters {
     /// Counts a rejection. Only the first message of each reason is kept, so that many rejections take no
     /// more memory than one.
     pub(super) fn reject(&self, rejection: Rejection, message: String) {
-        let mut state = self.messages.lock();
+        let mut state = self.errors.lock();
         match state.rejected.iter_mut().find(|known| known.rejection == rejection) {
             Some(known) => known.count += 1,
             None => state.rejected.push(RejectedConnections { rejection, count: 1, first: message.clone() }),
@@ -119,15 +122,15 @@ impl Counters {
 
     /// Keeps the message of the last error.
     pub(super) fn note_error(&self, message: String) {
-        self.messages.lock().last = Some(message);
+        self.errors.lock().last = Some(message);
     }
 
-    /// Returns the statistics that are counted here.
+    /// Returns the current counter values. The caller has to fill in `incoming_bytes` and `peers`.
     pub(super) fn stats(&self) -> Stats {
-        let messages = self.messages.lock();
+        let errors = self.errors.lock();
         let mut refused = BTreeMap::new();
         let mut bad_handshakes = 0;
-        for known in &messages.rejected {
+        for known in &errors.rejected {
             match known.rejection {
                 Rejection::Refused(refusal) => _ = refused.insert(refusal, known.count),
                 Rejection::Garbage | Rejection::Disconnected => bad_handshakes += known.count,
@@ -147,8 +150,8 @@ impl Counters {
             bytes_sent: self.bytes_sent.get(),
             messages_dropped: self.messages_dropped.get(),
             incoming_bytes: 0,
-            last_error: messages.last.clone(),
-            rejected: messages.rejected.clone(),
+            last_error: errors.last.clone(),
+            rejected: errors.rejected.clone(),
             peers: BTreeMap::new(),
         }
     }

@@ -1,7 +1,7 @@
-//! Golden bytes of the protocol, and checks that other bytes are refused.
+//! Tests that pin the exact bytes of the protocol, and check that corrupt bytes are refused.
 //!
-//! Members of two neighbouring versions must understand each other. So a changed format needs a new version
-//! of the protocol, and the old format beside it.
+//! Members of consecutive releases must understand each other. Any change to the format therefore requires a
+//! new protocol version, and the old format must stay supported.
 
 use super::error::Refusal;
 use super::frame::{Decoder, Encoder, FrameError, HEADER_BYTES, Kind, Span, header_of};
@@ -18,7 +18,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn bare(pinned: &str) -> String {
+fn without_whitespace(pinned: &str) -> String {
     pinned.split_whitespace().collect()
 }
 
@@ -55,7 +55,8 @@ fn challenge() -> Challenge {
 
 fn transcript<T>(use_it: impl FnOnce(Transcript<'_>) -> T) -> T {
     let secret = Secret::new(b"0123456789abcdef").unwrap();
-    let (hello, challenge) = (hello().encode(), challenge().encode());
+    let hello = hello().encode();
+    let challenge = challenge().encode();
     use_it(Transcript { secret: Some(&secret), hello: &hello, challenge: &challenge, binding: &[] })
 }
 
@@ -67,7 +68,7 @@ fn handshake_golden_bytes() {
         "5350494e50454552 0100 0200 02 01 0000 02010000000000000000000000000000
          0300000000000000 0400000000000000 0500000000000000 0600000000000000 {nonce} {zeros} fd99251d"
     );
-    assert_eq!(hex(&hello().encode()), bare(&pinned));
+    assert_eq!(hex(&hello().encode()), without_whitespace(&pinned));
     assert_eq!(Hello::decode(&hello().encode()), Ok(hello()));
 
     let nonce = "09".repeat(32);
@@ -75,7 +76,7 @@ fn handshake_golden_bytes() {
         "5350494e50454552 0100 0200 0100 00 01 02010000000000000000000000000000
          0400000000000000 0300000000000000 0800000000000000 0600000000000000 {nonce} {zeros} 5feb24d8"
     );
-    assert_eq!(hex(&challenge().encode()), bare(&pinned));
+    assert_eq!(hex(&challenge().encode()), without_whitespace(&pinned));
     assert_eq!(Challenge::decode(&challenge().encode()), Ok(challenge()));
     let refusal = Challenge::refusing(Refusal::Cluster);
     assert_eq!(refusal.encode()[8..16], [VERSION_MIN as u8, 0, VERSION_MAX as u8, 0, 0, 0, 2, 0]);
@@ -84,13 +85,13 @@ fn handshake_golden_bytes() {
     let proof = Proof { proof: transcript(|transcript| transcript.proof(Side::Dialler)) };
     let pinned =
         "5350494e50454552 c8d2ae751bbad2385365a8cbe0f6faffcce77bc69ad7b188712cdb385bd8231f 00000000 e20bd265";
-    assert_eq!(hex(&proof.encode()), bare(pinned));
+    assert_eq!(hex(&proof.encode()), without_whitespace(pinned));
     assert_eq!(Proof::decode(&proof.encode()), Ok(proof));
 
     let verdict = Verdict { proof: transcript(|transcript| transcript.proof(Side::Acceptor)), refusal: None };
     let pinned =
         "5350494e50454552 07c688273f41c8eab54a11d7d27dd5873b7955f2bdd92b272fe587d70c5a0e32 00000000 ae0dc1d4";
-    assert_eq!(hex(&verdict.encode()), bare(pinned));
+    assert_eq!(hex(&verdict.encode()), without_whitespace(pinned));
     assert_eq!(Verdict::decode(&verdict.encode()), Ok(verdict));
     for (number, refusal) in (1..).zip(Refusal::ALL) {
         let verdict = Verdict { proof: [0; 32], refusal: Some(refusal) };
@@ -108,31 +109,34 @@ fn frame_golden_bytes() {
     encoder.encode(Kind::Ping, b"", &mut bytes);
     let pinned =
         "02000000 01 7425b3 6162 0dcf4e2b   02000000 01 f1fc25 6162 5f74d81f   00000000 04 d03745 7ad941ff";
-    assert_eq!(hex(&bytes), bare(pinned));
+    assert_eq!(hex(&bytes), without_whitespace(pinned));
 
     let mut bytes = Vec::new();
     let mut encoder = Encoder::new(transcript(|transcript| transcript.frame_mac(Side::Dialler)));
     encoder.encode(Kind::Data, b"ab", &mut bytes);
     encoder.encode(Kind::Bulk, b"", &mut bytes);
     let pinned = "02000000 02 ce74ba 6162 5ae1464581b822db5bb5368c76b5f4a5   00000000 03 bdceeb 74fb43cd7f8317cf1b9743b2606e944e";
-    assert_eq!(hex(&bytes), bare(pinned));
+    assert_eq!(hex(&bytes), without_whitespace(pinned));
     assert_eq!(Kind::JoinRequest as u8, 5);
     assert_eq!(Kind::JoinAnswer as u8, 6);
 }
 
 #[test]
 fn a_handshake_message_with_any_flipped_bit_is_invalid() {
-    let (hello, challenge) = (hello().encode(), challenge().encode());
+    let hello = hello().encode();
+    let challenge = challenge().encode();
     let proof = Proof { proof: [1; 32] }.encode();
     let verdict = Verdict { proof: [1; 32], refusal: None }.encode();
     for bit in 0..8 * hello.len() {
         let flip = |bytes: &mut [u8]| bytes[bit / 8] ^= 1 << (bit % 8);
-        let (mut flipped_hello, mut flipped_challenge) = (hello, challenge);
+        let mut flipped_hello = hello;
+        let mut flipped_challenge = challenge;
         flip(&mut flipped_hello);
         flip(&mut flipped_challenge);
         assert!(Hello::decode(&flipped_hello).is_err() && Challenge::decode(&flipped_challenge).is_err());
         if bit < 8 * proof.len() {
-            let (mut flipped_proof, mut flipped_verdict) = (proof, verdict);
+            let mut flipped_proof = proof;
+            let mut flipped_verdict = verdict;
             flip(&mut flipped_proof);
             flip(&mut flipped_verdict);
             assert!(Proof::decode(&flipped_proof).is_err() && Verdict::decode(&flipped_verdict).is_err());
@@ -160,7 +164,8 @@ fn proofs_and_keys_differ_by_secret_connection_and_direction() {
     for (secret, (hello, challenge)) in
         secrets.iter().flat_map(|secret| connections.iter().map(move |one| (secret, one)))
     {
-        let (hello, challenge) = (hello.encode(), challenge.encode());
+        let hello = hello.encode();
+        let challenge = challenge.encode();
         // Without TLS, and with two TLS connections, as if a third party were between the members.
         for binding in [&[][..], &[5; 32], &[6; 32]] {
             let transcript =
@@ -184,10 +189,11 @@ fn macs() -> [FrameMac; 2] {
     [FrameMac::Crc, transcript(|transcript| transcript.frame_mac(Side::Dialler))]
 }
 
-/// Encodes three frames. Returns the bytes and the start of each frame.
+/// Encodes three frames. Returns the bytes, and the offset of each frame followed by the total length.
 fn three_frames(mac: &FrameMac) -> (Vec<u8>, Vec<usize>) {
     let mut encoder = Encoder::new(mac.clone());
-    let (mut bytes, mut starts) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut starts = Vec::new();
     for (kind, payload) in [(Kind::Data, &b"first"[..]), (Kind::Urgent, b""), (Kind::Data, b"the third")] {
         starts.push(bytes.len());
         encoder.encode(kind, payload, &mut bytes);
@@ -207,7 +213,8 @@ fn frames_are_decoded_from_parts_of_any_size() {
         let (bytes, _) = three_frames(&mac);
         for piece in 1..=bytes.len() {
             let mut decoder = Decoder::new(mac.clone(), ALL_KINDS, 100);
-            let (mut waiting, mut payloads) = (Vec::new(), Vec::new());
+            let mut waiting = Vec::new();
+            let mut payloads = Vec::new();
             for piece in bytes.chunks(piece) {
                 waiting.extend_from_slice(piece);
                 let mut spans = Vec::new();
@@ -231,7 +238,7 @@ fn decoding_ends_at_a_frame_with_any_flipped_bit() {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             let before = starts[1..].iter().filter(|&&end| end <= bit / 8).count();
-            // The frames before it are decoded, and the damaged one is refused.
+            // The frames before the corrupt one are decoded, and the corrupt one is refused.
             let mut spans = Vec::new();
             let decoded = Decoder::new(mac.clone(), ALL_KINDS, 100).decode(&flipped, &mut spans);
             assert_eq!((spans, decoded.is_err()), (whole[..before].to_vec(), true));
@@ -239,8 +246,8 @@ fn decoding_ends_at_a_frame_with_any_flipped_bit() {
     }
 }
 
-/// Otherwise the reader would wait for as many bytes as a damaged length says. On a connection with
-/// heartbeats only, that could take hours.
+/// A corrupt length must be detected from the header alone. Otherwise the reader would wait for that many
+/// bytes, which could take hours on a connection that only carries heartbeats.
 #[test]
 fn a_header_with_any_flipped_bit_is_refused_at_once() {
     for mac in macs() {
