@@ -1,4 +1,10 @@
-//! Data types and system calls that all other layers use.
+//! The bottom layer of the crate: data types and system calls that all other layers use.
+//!
+//! Start with `model::key` and `node`, which describe what a store contains.
+//! - `model` defines plain data, such as keys, ids, changes and log entries, and their binary encoding.
+//! - `node` defines the files and directories that make up the tree of keys.
+//! - `os` wraps system calls and starts threads. It contains all `unsafe` code of the crate.
+//! - `problem` describes the health problems that a store reports to its operator.
 
 pub(crate) mod model;
 pub(crate) mod node;

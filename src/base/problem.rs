@@ -1,66 +1,79 @@
-//! Problems of a member. Code decides by their kinds; [`Status::problems`](crate::Status::problems) lists their texts.
+//! The health problems that a member reports, such as a full disk or an unreachable peer.
+//!
+//! Each problem consists of a kind, which code can match on, and a message for people, which appears in
+//! [`Status::problems`](crate::Status::problems).
 #![cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the server has all kinds of problems"))]
 
 use std::fmt;
 
-/// A condition that an operator should know of, for as long as it lasts.
+/// An ongoing condition that an operator should know about. It is reported for as long as it lasts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Problem {
     pub(crate) kind: ProblemKind,
-    /// The peer or file that has the problem, with the cause if another one has another remedy. Empty for this member.
+    /// Distinguishes problems of the same kind. It names the affected peer or file, and includes the cause if
+    /// different causes need different fixes. Empty if the problem concerns this member itself.
     subject: String,
-    /// Message for people. It may change while the problem lasts, as when it has a duration.
+    /// The message for people. It may change while the problem lasts, for example if it includes a duration.
     pub(crate) text: String,
 }
 
+/// The category of a [`Problem`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProblemKind {
     // Disk and memory.
     /// The log cannot be written any more, and may lack the newest writes.
     LogFailed,
-    /// The log of this member, or of the subject, has no space for data.
+    /// The log on disk is too full to store more data, either on this member or on the peer that the problem
+    /// names.
     LogFull,
-    /// A store without a cluster has no space even for deletes.
+    /// The disk of a standalone store is so full that even deletes are refused.
     DiskFull,
+    /// Log space is short, so all writes except deletes are refused.
     OnlyDeletes,
+    /// The keys and values have reached the memory limit `tree_bytes`.
     TreeFull,
     SnapshotFailed,
+    /// Syncs to disk are slow on average.
     SlowDisk,
+    /// A sync to disk has been running for a long time, and has not finished.
     StalledSync,
-    /// The writer or the driver makes no progress.
+    /// The thread that processes this store's writes is making no progress.
     Stalled,
 
-    // This member in its cluster.
+    // The state of this member within its cluster.
     Stopped,
     Bootstrapping,
     NotCaughtUp,
     NoLeader,
-    /// What the member waits for, and what the operator can do about it.
+    /// The member is waiting for something. The message says for what, and what the operator can do about it.
     Waiting,
     Learner,
     MembershipChange,
+    /// This member's clock differs noticeably from the leader's.
     ClockDiffers,
+    /// A peer has seen a newer process of this same member, and refuses this one.
     LaterBoot,
-    /// The member was removed, and joins anew.
+    /// The member was removed from the cluster, and is joining again.
     Rejoining,
-    /// Absent voters leave no further failure to tolerate.
+    /// So many voters are absent that the cluster would lose its majority if one more failed.
     NoSpareVoter,
 
-    // The subject is a peer.
+    // Problems with a peer, which `Problem::subject` names.
     PeerUnreachable,
     PeerRefused,
     PeerLags,
-    /// It has applied writes that this member lacks, and the two can never agree again.
+    /// The peer has applied writes that this member lacks, and their logs can never agree again.
     PeerForked,
-    /// It has another setting `voters`.
+    /// The peer is configured with a different value for `voters` than this member.
     VotersDiffer,
     SnapshotUndeliverable,
 
-    // The subject is a file.
+    // Problems with a certificate file, which `Problem::subject` names.
     CertificateExpires,
     CertificateExpired,
     CertificateRefused,
 
+    /// The process is short of file descriptors for client connections.
     NoDescriptors,
     /// The cache of a mirror cannot be written.
     #[cfg(feature = "connect")]
@@ -72,17 +85,20 @@ impl Problem {
         Self { kind, subject: String::new(), text: text.into() }
     }
 
+    /// Sets the peer or file that the problem concerns.
     pub(crate) fn about(self, subject: impl fmt::Display) -> Self {
         Self { subject: subject.to_string(), ..self }
     }
 
-    /// Whether both are reports of one problem, perhaps from different times.
+    /// Returns whether `self` and `other` describe the same problem, even if its message has changed in
+    /// between.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.kind == other.kind && self.subject == other.subject
     }
 }
 
-/// Problems that were reported to `tracing`.
+/// Remembers which problems were already logged through `tracing`, so that each is only logged when it starts
+/// and when it ends.
 #[cfg(feature = "tracing")]
 #[derive(Debug, Default)]
 pub(crate) struct ReportedProblems(Vec<Problem>);

@@ -1,8 +1,9 @@
 //! Binary encoding: serde with bincode, little-endian, with integers of variable length.
 //!
-//! All data for disks and peers goes through [`encode`] and [`decode`]. Decoding allocates no more than the
-//! length of its input justifies, and rejects trailing bytes. The format version is in the container:
-//! segment, record or snapshot part. Tests with golden bytes pin the layouts.
+//! All data that is written to disk or sent to peers goes through [`encode`] and [`decode`]. Decoding only
+//! allocates memory in proportion to its input, and rejects trailing bytes. An encoded value carries no
+//! format version, because the enclosing log segment, record or snapshot part does. Tests compare the
+//! encodings with fixed bytes, so that they cannot change by accident.
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use bincode::enc::write::SizeWriter;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Maximum size of an encoded value: 64 MiB. So a damaged length cannot cause a large allocation.
+/// The maximum size of an encoded value: 64 MiB. The limit prevents a corrupt length field from causing a
+/// huge allocation.
 pub const ENCODED_BYTES_MAX: usize = 64 << 20;
 
 const CONFIG: Configuration<LittleEndian, Varint, Limit<ENCODED_BYTES_MAX>> =
@@ -49,7 +51,8 @@ pub fn encode(value: &impl Serialize) -> Vec<u8> {
     bytes
 }
 
-/// Returns the encoding of `value` for several owners. A small value needs a single allocation.
+/// Encodes `value` into an `Arc`. A small value is encoded on the stack first, so that it needs only one
+/// allocation.
 pub(crate) fn encode_shared(value: &impl Serialize) -> Arc<[u8]> {
     let mut buffer = [0; 512];
     match bincode::serde::encode_into_slice(value, &mut buffer, bincode::config::standard()) {
@@ -68,7 +71,7 @@ pub(crate) fn encoded_len(value: &impl Serialize) -> usize {
 
 /// Decodes a value from all of `bytes`.
 ///
-/// Fails if `bytes` are not a valid encoding, or are longer than the value.
+/// Fails if `bytes` are not a valid encoding, or if bytes are left over after the value.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let (value, read) = decode_prefix(bytes)?;
     if read != bytes.len() {
@@ -98,8 +101,8 @@ impl<'de: 'a, 'a> Deserialize<'de> for Slice<'a> {
     }
 }
 
-/// Serde module for fields that own a byte string. Encoding it whole takes a tenth of the time of encoding
-/// each byte.
+/// A module for `#[serde(with = ...)]` that encodes a field as one byte string. This is ten times faster than
+/// serde's default, which encodes each byte separately.
 pub mod bytes {
     use std::fmt;
     use std::marker::PhantomData;

@@ -1,15 +1,16 @@
-//! Deduplication of proposals, a part of the replicated state. It makes a retry safe: each proposal is
-//! applied once.
+//! Ensures that each proposal (a write submitted to Raft) is applied only once, which makes retries safe.
 //!
-//! A member that does not learn the outcome of a proposal proposes it again under the same id. So the log may
-//! contain it twice, and all members skip the second entry. The proposals of a member are in order, so the
-//! table needs one row for each member, and no row expires:
+//! If a member does not learn the outcome of a proposal, it proposes it again under the same id. The log may
+//! then contain the proposal twice, and all members must skip the second entry. A member numbers its
+//! proposals consecutively within each *boot* (one run of its process), and they are applied in that order. A
+//! table with one row per member is therefore enough, and rows never have to expire:
 //!
 //! ```text
 //!   member │ boot │ applied        next proposal: applied + 1 of this boot, or 1 of a newer boot
 //! ```
-//! The replica calls [`AppliedProposals::admit`] before it runs a command, and [`AppliedProposals::follow`]
-//! for each membership. Snapshots contain the table.
+//! The table is part of the replicated state, so snapshots contain it. The code that applies the log calls
+//! [`AppliedProposals::admit`] before each command, and [`AppliedProposals::follow`] for each membership
+//! change.
 
 use std::collections::BTreeMap;
 
@@ -18,39 +19,41 @@ use serde::{Deserialize, Serialize};
 use super::entry::{Membership, ProposalId};
 use super::ids::{BootId, MemberId};
 
-/// Number of the last applied proposal of each member.
+/// Records the sequence number of each member's last applied proposal, in order to detect duplicates.
 ///
 /// Equal on all members that have applied the same entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AppliedProposals {
-    rows: BTreeMap<MemberId, Row>,
+    rows: BTreeMap<MemberId, LastApplied>,
 }
 
-/// Newest boot id of a member, and its last applied proposal.
+/// The last applied proposal of one member: which run of its process made it, and its sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-struct Row {
+struct LastApplied {
     boot: BootId,
     applied: u64,
 }
 
-/// Decision about a command.
+/// Whether a committed command should be run or skipped, as decided by [`AppliedProposals::admit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DedupResult {
     /// The proposal is new and is recorded as applied. Run the command.
     Fresh,
     /// The proposal was applied before. Skip the command.
     Duplicate,
-    /// The proposal is from an earlier boot, from no member, or out of order. Skip the command; it is never
-    /// applied.
+    /// The proposal is out of sequence, or its sender has since restarted or is not a member. Skip the
+    /// command; it is never applied.
     Refused,
 }
 
 impl AppliedProposals {
-    /// Decides whether the command with this proposal id runs, and records it. A command without an id always
-    /// runs.
+    /// Decides whether the command with this proposal id should run, and if so, records it as applied. A
+    /// command without an id always runs.
     pub fn admit(&mut self, proposal_id: Option<ProposalId>) -> DedupResult {
         let Some(ProposalId { member, boot, sequence }) = proposal_id else { return DedupResult::Fresh };
         let Some(row) = self.rows.get_mut(&member) else { return DedupResult::Refused };
+
+        // Sequence numbers start again at 1 after a restart.
         let applied = if row.boot == boot { row.applied } else { 0 };
         if boot < row.boot || sequence > applied + 1 {
             return DedupResult::Refused;
@@ -58,11 +61,12 @@ impl AppliedProposals {
         if sequence <= applied {
             return DedupResult::Duplicate;
         }
-        *row = Row { boot, applied: sequence };
+        *row = LastApplied { boot, applied: sequence };
         DedupResult::Fresh
     }
 
-    /// Adds and removes rows to match `membership`. Ids of removed members are never reused.
+    /// Starts tracking the new members in `membership`, and forgets the removed ones. Forgetting them is safe
+    /// because member ids are never reused.
     pub fn follow(&mut self, membership: &Membership) {
         self.rows.retain(|member, _| membership.contains(*member));
         for member in membership.members() {
@@ -70,7 +74,7 @@ impl AppliedProposals {
         }
     }
 
-    /// Whether commands of `member` are applied at all.
+    /// Returns whether `member` is tracked here. Proposals from any other member are refused.
     #[must_use]
     pub fn knows(&self, member: MemberId) -> bool {
         self.rows.contains_key(&member)
@@ -82,19 +86,22 @@ impl AppliedProposals {
         self.rows.get(&member).is_some_and(|row| row.boot != BootId::default())
     }
 
-    /// Returns the newest boot of `member` from which a proposal was applied, or 0.
+    /// Returns the boot id (the run of the process) of the last applied proposal from `member`, or 0 if there
+    /// is none.
     #[must_use]
     pub fn newest_boot(&self, member: MemberId) -> BootId {
         self.rows.get(&member).map(|row| row.boot).unwrap_or_default()
     }
 
-    /// Whether a proposal of `member` from a later boot was applied.
+    /// Returns whether a proposal was applied that came from a newer process of `member` than the one with
+    /// the id `boot`.
     #[must_use]
     pub fn has_later_boot(&self, member: MemberId, boot: BootId) -> bool {
         self.rows.get(&member).is_some_and(|row| row.boot > boot)
     }
 
-    /// Returns the number of the last applied proposal of `member` from this boot, or 0.
+    /// Returns the sequence number of the last applied proposal from `member`. Returns 0 if there is none, or
+    /// if it came from another run of the process than `boot`.
     #[must_use]
     pub fn applied(&self, member: MemberId, boot: BootId) -> u64 {
         self.rows.get(&member).filter(|row| row.boot == boot).map_or(0, |row| row.applied)

@@ -8,36 +8,41 @@ use serde::{Deserialize, Serialize};
 use super::event::Change;
 use super::ids::{Index, Timestamp};
 
-/// Maximum length of a note. It holds a paragraph, and fits into a log record beside the largest write.
+/// The maximum length of the note that can be attached to a write. This is enough for a paragraph, and still
+/// fits into one log record together with the largest write.
 pub const NOTE_BYTES_MAX: usize = 1 << 10;
 
-/// Write or transaction that has changed keys without a TTL, from [`Store::edits`](crate::Store::edits).
+/// A past write or transaction, as listed by [`Store::edits`](crate::Store::edits). Only changes to keys that
+/// have no TTL count as edits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Edit {
-    /// Index of the state after the edit.
+    /// The store's index after the edit.
     pub index: Index,
-    /// Index of the state before the edit. A revert to this index undoes it.
+    /// The store's index before the edit. Reverting to this index undoes the edit.
     pub previous: Index,
-    /// Log time of the edit.
+    /// When the edit was made, according to the store's clock.
     pub time: Timestamp,
-    /// `None` for a store without a name, and for a directory that has expired.
+    /// Who made the edit. `None` if it was made by a store that was given no name, or if the edit is the
+    /// expiry of a directory.
     pub author: Option<Author>,
-    /// Text of [`Transaction::note`](crate::Transaction::note).
+    /// The note that was attached with [`Transaction::note`](crate::Transaction::note), if any.
     pub note: Option<String>,
-    /// Changes of the keys that the caller has asked for, in order. There is at least one.
+    /// The edit's changes in order, limited to the keys whose edits were requested. Never empty.
     pub changes: Vec<Arc<Change>>,
 }
 
-/// Author of an [`Edit`]. The member that accepts the write sets it. `Display` gives the kind and the name.
+/// Who made an [`Edit`], as determined by the member that accepted the write. `Display` prints the kind and
+/// the name, such as `user alice`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Author {
     /// An authenticated user, over HTTP or through a mirror.
     User(String),
-    /// A member: its own program, or a client without a user.
+    /// The name of the member that accepted the write. Used if the write came from the program that embeds
+    /// the member, or from an unauthenticated client.
     Member(String),
-    /// A mirror without a user. The mirror chooses this name itself.
+    /// The name of a mirror that did not log in as a user. The mirror chooses this name itself.
     Mirror(String),
 }
 
@@ -69,8 +74,9 @@ impl fmt::Display for Author {
 /// Author and note of a write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signature {
-    /// In a command, `None` stands for the member that has proposed it.
+    /// Who made the write. In a command of the log, `None` means that the author is the member that proposed
+    /// the command.
     pub author: Option<Author>,
-    /// At most [`NOTE_BYTES_MAX`].
+    /// The author's comment on the write, at most [`NOTE_BYTES_MAX`] bytes long.
     pub note: Option<String>,
 }

@@ -25,10 +25,10 @@ pub struct EntryId {
 pub struct Entry {
     /// Term and position. Terms never decrease along a log.
     pub id: EntryId,
-    /// Log time at which the leader created the entry. Never decreases along a log.
+    /// When the leader created the entry, according to the cluster's clock. Never decreases along a log.
     pub time: Timestamp,
-    /// Id of the proposal. `None` for entries that are never proposed again: those that a leader adds itself,
-    /// and the proposals of a leader that is the only member.
+    /// The id by which a retried proposal is recognized as a duplicate. `None` for entries that are never
+    /// retried: those that a leader adds on its own, and the proposals of a leader that is the only member.
     pub proposal_id: Option<ProposalId>,
     /// Content of the entry.
     pub payload: Payload,
@@ -40,11 +40,11 @@ pub struct Entry {
 /// apply it once: see [`AppliedProposals`](super::dedup::AppliedProposals).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProposalId {
-    /// Member whose caller made the proposal.
+    /// The member on which the write was submitted.
     pub member: MemberId,
-    /// Boot id of that member when it made the proposal.
+    /// Identifies the run of the member's process that made the proposal.
     pub boot: BootId,
-    /// Number of the proposal within that boot.
+    /// The number of the proposal, counted from 1 since the member's process started.
     pub sequence: u64,
 }
 
@@ -55,17 +55,17 @@ pub enum Payload {
     Noop,
     /// Membership that takes effect with this entry. Boxed, because it is rare and large.
     Membership(Box<Membership>),
-    /// Encoded command of the tree. Neither Raft nor the log decodes it.
+    /// An encoded command for the tree of keys. Raft and the log treat it as opaque bytes.
     Command(#[serde(with = "super::codec::bytes")] Arc<[u8]>),
 }
 
-/// Members of the cluster and their votes.
+/// The members of the cluster, and which of them vote.
 ///
 /// While the voters change, the configuration is *joint*: a decision needs a majority of `voters` and a
 /// majority of `outgoing`.
 ///
-/// `contacts` has exactly the members of the three sets. A voter is never a learner. A member that stops
-/// being a voter may be in `outgoing` and in `learners`.
+/// `contacts` contains exactly the members that are in `voters`, `outgoing` or `learners`. No member is in
+/// both `voters` and `learners`, but one that is being demoted may be in both `outgoing` and `learners`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Membership {
     /// Members that vote, and whose durable copies count towards a majority.
@@ -85,9 +85,9 @@ pub struct Membership {
 pub struct MemberAddresses {
     /// Name for people to read.
     pub name: String,
-    /// Addresses for peers.
+    /// The addresses at which other members reach this member.
     pub peer_addresses: Vec<String>,
-    /// Addresses for clients. Empty if the member serves none.
+    /// The addresses at which clients reach this member. Empty if it serves no clients.
     pub client_addresses: Vec<String>,
 }
 
@@ -98,24 +98,26 @@ pub struct HardState {
     pub term: Term,
     /// Candidate that this member voted for in that term.
     pub vote: Option<MemberId>,
-    /// Newest boot id of this member.
+    /// The id of the most recent start of this member's process.
     pub boot: BootId,
-    /// Minimum log position, from before a lost disk. This member votes for no candidate whose log is behind
-    /// it.
+    /// How far this member's log may have reached before it lost its disk, as learned from the other members.
+    /// It votes for no candidate whose log is behind this position, because that candidate could lack
+    /// committed entries.
     pub min_log_position: LogPosition,
 }
 
-/// Newest term and last entry of a member. Initial members report it to one that may have lost its disk.
+/// How far a member has progressed: its newest term and its last log entry. A member that starts with an
+/// empty disk asks the other initial members for theirs, in case it has lost data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LogPosition {
-    /// Newest term that the member knows or knew.
+    /// The newest term that the member has seen, or may have seen before it lost its disk.
     pub term: Term,
-    /// Last entry that the member has or had.
+    /// The last entry that the member stores, or may have stored before it lost its disk.
     pub last: EntryId,
 }
 
 impl LogPosition {
-    /// Returns the later term and the later entry of the two.
+    /// Combines two positions by taking the maximum of each field separately.
     #[must_use]
     pub fn later_of_each(self, other: Self) -> Self {
         Self { term: self.term.max(other.term), last: self.last.max(other.last) }
@@ -127,20 +129,21 @@ impl LogPosition {
 pub struct LogAppend {
     /// New hard state, if it changed.
     pub hard_state: Option<HardState>,
-    /// First position to truncate, when a new leader overwrites an old tail.
+    /// If set, the entries from this position on are removed, because a new leader is overwriting them.
     pub truncate_from: Option<LogIndex>,
     /// New entries at consecutive positions, after the truncation.
     pub entries: Vec<Entry>,
-    /// Last entry of a snapshot that is durable beside the log and replaces the log up to there.
+    /// If set, a snapshot that is already on disk replaces the log up to and including this entry.
     pub snapshot: Option<EntryId>,
-    /// Commit index when this record was written, or 0. A hint that never causes a sync: after a restart, a
-    /// member applies the log up to here before it hears from a leader.
+    /// The commit index when this record was written, or 0. After a restart, the member can apply the log up
+    /// to here without waiting for a leader. It is only a hint, so a new commit index alone never causes a
+    /// sync.
     pub committed: LogIndex,
 }
 
 impl LogAppend {
-    /// Returns the log indexes of the entries in an encoded append. Decodes only its start: the fields before
-    /// `entries`, their number, and the id of the first entry.
+    /// Returns the range of log indexes that an encoded `LogAppend` contains, without decoding all of it.
+    /// Only the fields before `entries`, the number of entries, and the id of the first entry are read.
     pub(crate) fn decode_indexes(bytes: &[u8]) -> Result<Range<LogIndex>, DecodeError> {
         let ((_, _, count), read) =
             codec::decode_prefix::<(Option<HardState>, Option<LogIndex>, u64)>(bytes)?;

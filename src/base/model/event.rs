@@ -1,4 +1,4 @@
-//! Changes and events: the results of writes, and what watchers get.
+//! [`Change`], which a write returns, and [`Event`], which a watcher receives.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use super::key::Key;
 use super::stamp::Revision;
 use crate::base::node::Node;
 
-/// Number of changes or nodes that are loaded into the processor's cache at once, before they are dropped or read one
-/// by one. The processor then waits for them together.
+/// How many changes or nodes are prefetched into the CPU cache as a group, before they are read or dropped
+/// one by one. This lets their cache misses overlap.
 pub(crate) const PREFETCHED: usize = 32;
 
-/// Type of a change. `Display` gives etcd's name.
+/// The kind of a change. `Display` prints the name that etcd uses for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Action {
@@ -63,7 +63,7 @@ impl fmt::Display for Action {
     }
 }
 
-/// Change of the tree. Each change has the next index: see [`Change::index`].
+/// One change to a file or directory. Changes are numbered consecutively: see [`Change::index`].
 ///
 /// ```
 /// use spinney::Action;
@@ -86,7 +86,7 @@ pub struct Change {
     pub node: Node,
     /// Node before the change, if it existed. A directory is shown without its children.
     pub prev_node: Option<Node>,
-    /// Log time of the change.
+    /// When the change was made, according to the store's clock.
     pub time: Timestamp,
     /// Whether the change only renewed a TTL. Watchers do not get such changes.
     pub refresh: bool,
@@ -97,22 +97,27 @@ impl Change {
         Self { action, node, prev_node, time, refresh: false }
     }
 
-    /// Loads what dropping this handle will touch into the processor's cache.
+    /// If this is the last reference to the change, prefetches its nodes into the CPU cache, so that dropping
+    /// it is faster.
     #[inline]
     pub(crate) fn prefetch(self: &Arc<Self>) {
         if Arc::strong_count(self) == 1 {
             self.node.prefetch();
-            self.prev_node.iter().for_each(Node::prefetch);
+            if let Some(prev_node) = &self.prev_node {
+                prev_node.prefetch();
+            }
         }
     }
 
-    /// Approximate memory of both nodes in bytes. A mirror's frame with this change is smaller.
+    /// Returns the approximate memory of `node` and `prev_node` in bytes. This is also an upper bound for the
+    /// size of the change when it is sent to a mirror.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         self.node.bytes() + self.prev_node.as_ref().map_or(0, Node::bytes)
     }
 
-    /// Size of the keys and values in bytes, including those that are shared. A history limits their sum.
+    /// Returns the size of the keys and values of both nodes in bytes, even if their memory is shared with
+    /// other nodes. The history of changes counts this against its size limit.
     #[inline]
     pub(crate) fn content_bytes(&self) -> usize {
         let size = |node: &Node| node.key().len() + node.value().len();
@@ -132,16 +137,17 @@ impl Change {
     }
 }
 
-/// Effect of one change on the tree.
+/// A [`Change`], together with the internal details that watches and the history need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effect {
-    /// Event for the caller and for watchers.
+    /// The change as the writer and the watchers see it.
     pub change: Arc<Change>,
-    /// A directory that was deleted, with its content: watchers below it need an event, too, and the history
-    /// needs it to undo the change. `None` in a history that no longer has it.
+    /// If the change deleted a directory, that directory with all its content. It is needed to notify the
+    /// watchers of keys inside it, and to undo the change. The history may later discard it, which leaves
+    /// `None`.
     pub removed: Option<Node>,
-    /// Revision of the command, if the change puts or deletes keys of the v3 API. 0 for all other changes, such as a
-    /// renewal or the move of a file.
+    /// If the change puts or deletes keys of etcd's v3 API, the v3 revision at which that happened. 0 for all
+    /// other changes, such as renewing a TTL or moving a file.
     pub revision: Revision,
 }
 
@@ -260,7 +266,7 @@ pub struct Resync {
     pub missed_from: Index,
     /// Oldest index in the history when this event was created.
     pub history_from: Index,
-    /// Index of the content. Later changes follow as events.
+    /// The store's index at which `node` was read. Later changes follow as events.
     pub index: Index,
     /// Node at the key with everything below it. `None` if it does not exist.
     pub node: Option<Node>,

@@ -1,10 +1,11 @@
-//! Numbers that all modules use. Each has its own type, so that swapping two does not compile.
+//! Ids, counters and timestamps. Each is a separate type, so that mixing two of them up is a compile error.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
+/// Defines a newtype around an integer.
 macro_rules! number {
     ($(#[$doc:meta])* $visibility:vis $name:ident($inner:ty)) => {
         $(#[$doc])*
@@ -12,7 +13,7 @@ macro_rules! number {
         $visibility struct $name($inner);
 
         impl $name {
-            /// Creates it from a plain number.
+            /// Wraps a plain number.
             #[must_use]
             pub const fn new(number: $inner) -> Self {
                 Self(number)
@@ -65,17 +66,18 @@ number! {
 }
 
 number! {
-    /// Number of a start of a member's process. Each start has a greater one than those before.
+    /// Identifies one run of a member's process. Every restart gets a greater id.
     pub BootId(u64)
 }
 
 number! {
-    /// Id of a cluster: a random number from its bootstrap.
+    /// The id of a cluster. It is chosen when the cluster is created, restored or recovered.
     pub ClusterId(u128)
 }
 
 number! {
-    /// Log time in milliseconds since the start of 1970, UTC.
+    /// A point in *log time*, which is the clock that all members of a cluster share. It counts milliseconds
+    /// since the start of 1970, UTC.
     ///
     /// The first leader takes log time from its wall clock, and later leaders continue it. So it never goes
     /// back, even if a wall clock does.
@@ -109,7 +111,7 @@ impl LogIndex {
         Self(self.0 + 1)
     }
 
-    /// Returns the position before this one. Position 0, which no entry has, stays 0.
+    /// Returns the previous position. Entries start at 1, and the result saturates at 0.
     #[must_use]
     pub const fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))

@@ -1,4 +1,7 @@
-//! [`Key`]: the path of a node. It is validated once, when it is parsed.
+//! [`Key`]: the path of a file or directory. It is validated once, when it is parsed.
+//!
+//! A path is *canonical* if it is valid, starts with `/`, and does not end with `/` (except for the root).
+//! The free functions here work on such paths as plain strings, so that a lookup need not allocate a `Key`.
 
 use std::borrow::{Borrow, Cow};
 use std::cmp::Ordering;
@@ -29,21 +32,23 @@ use smol_str::SmolStr;
 /// # Ok::<(), spinney::KeyError>(())
 /// ```
 #[derive(Clone)]
-pub struct Key(Text);
+pub struct Key(KeyText);
 
-/// Memory of a key.
+/// How the text of a key is stored.
 #[derive(Clone)]
-enum Text {
+enum KeyText {
+    /// The key stores its own text.
     Own(SmolStr),
-    /// The start of a longer key, at least half of it. With a copy for each, the directories above a deep key
-    /// would take the square of its length. The pointer is thin, so that a key still takes three words.
-    Prefix {
-        of: Arc<SmolStr>,
-        len: usize,
-    },
+    /// The key is the first `len` bytes of a longer key, and shares its memory. If every directory above a
+    /// deep key stored a copy, memory would grow with the square of the key's length.
+    ///
+    /// This is only used if the prefix is at least half of the longer key. `Arc<SmolStr>` is a thin pointer,
+    /// unlike `Arc<str>`, so a key still fits into three words.
+    Prefix { of: Arc<SmolStr>, len: usize },
 }
 
-/// Minimum length of a key that shares the memory of a longer one. A shorter copy is smaller than its node.
+/// A parent key only shares the memory of its child's key if it is at least this long. Shorter keys are
+/// copied, because the copy is smaller than the node that it belongs to anyway.
 pub(crate) const SHARED_BYTES_MIN: usize = 128;
 
 /// Key of the flag that enables authentication for clients. Its value is `true` or `false`.
@@ -89,7 +94,7 @@ impl Key {
     /// Returns the key of the root directory.
     #[must_use]
     pub fn root() -> Self {
-        Self(Text::Own(SmolStr::new_static("/")))
+        Self(KeyText::Own(SmolStr::new_static("/")))
     }
 
     /// Parses a key.
@@ -103,14 +108,15 @@ impl Key {
         canonical(text).map(|path| Self::copy_of(&path))
     }
 
-    /// Creates a key from a path in canonical form.
+    /// Creates a key from a path that is already known to be valid and normalized. Only debug builds check
+    /// this.
     pub(crate) fn from_canonical(path: &str) -> Self {
         debug_assert_eq!(canonical(path).as_deref(), Ok(path));
         Self::copy_of(path)
     }
 
     fn copy_of(path: &str) -> Self {
-        Self(Text::Own(SmolStr::new(path)))
+        Self(KeyText::Own(SmolStr::new(path)))
     }
 
     /// Returns the key as text. It starts with `/`, and only the root ends with one.
@@ -118,8 +124,8 @@ impl Key {
     #[inline]
     pub fn as_str(&self) -> &str {
         match &self.0 {
-            Text::Own(path) => path,
-            Text::Prefix { of, len } => &of[..*len],
+            KeyText::Own(path) => path,
+            KeyText::Prefix { of, len } => &of[..*len],
         }
     }
 
@@ -140,15 +146,16 @@ impl Key {
     #[must_use]
     pub fn parent(&self) -> Option<Self> {
         let path = parent(self)?;
-        let shares = |whole: &str| path.len() >= SHARED_BYTES_MIN.max(whole.len() / 2);
+        let is_worth_sharing = |whole: &str| path.len() >= SHARED_BYTES_MIN.max(whole.len() / 2);
         let shared = match &self.0 {
-            Text::Own(whole) => shares(whole).then(|| Arc::new(whole.clone())),
-            Text::Prefix { of, .. } => shares(of).then(|| Arc::clone(of)),
+            KeyText::Own(whole) if is_worth_sharing(whole) => Arc::new(whole.clone()),
+            KeyText::Prefix { of, .. } if is_worth_sharing(of) => Arc::clone(of),
+            _ => return Some(Self::copy_of(path)),
         };
-        Some(shared.map_or_else(|| Self::copy_of(path), |of| Self(Text::Prefix { of, len: path.len() })))
+        Some(Self(KeyText::Prefix { of: shared, len: path.len() }))
     }
 
-    /// Returns the key of a child. A `name` with several parts, such as `b/c`, leads further down.
+    /// Appends `name` to this key. `name` may consist of several parts, such as `b/c`.
     ///
     /// # Errors
     ///
@@ -206,15 +213,15 @@ pub(crate) fn parts(path: &str) -> impl Iterator<Item = &str> {
         let end = rest.bytes().position(|byte| byte == b'/').unwrap_or(rest.len());
         let part = &rest[..end];
         rest = rest.get(end + 1..).unwrap_or_default();
-        (!part.is_empty()).then_some(part)
+        if part.is_empty() { None } else { Some(part) }
     })
 }
 
-/// Iterates over the paths that lead to the canonical `path`, without the root, from the top down. Yields
-/// each with its last part.
+/// Iterates over the prefixes of the canonical `path`, each with its last part. For `/a/b`, it yields `("/a",
+/// "a")` and `("/a/b", "b")`. The root is not included.
 pub(crate) fn prefixes(path: &str) -> impl Iterator<Item = (&str, &str)> {
     let ends = path.bytes().enumerate().skip(1).filter(|&(_, byte)| byte == b'/').map(|(at, _)| at);
-    let last = (path.len() > 1).then_some(path.len());
+    let last = if path.len() > 1 { Some(path.len()) } else { None };
     ends.chain(last).map(|end| (&path[..end], name(&path[..end])))
 }
 
@@ -226,11 +233,12 @@ pub(crate) fn name(path: &str) -> &str {
 
 /// Returns the parent of the canonical `path`. `None` for the root.
 pub(crate) fn parent(path: &str) -> Option<&str> {
-    match last_slash(path) {
-        _ if path.len() == 1 => None,
-        Some(0) => Some("/"),
-        Some(slash) => Some(&path[..slash]),
-        None => None,
+    if path.len() == 1 {
+        return None;
+    }
+    match last_slash(path)? {
+        0 => Some("/"),
+        slash => Some(&path[..slash]),
     }
 }
 
@@ -239,17 +247,17 @@ fn last_slash(path: &str) -> Option<usize> {
     path.bytes().rposition(|byte| byte == b'/')
 }
 
-/// Returns the part of `path` that follows `directory` and a slash, if `path` is below it. Both are
-/// canonical.
+/// Returns `path` relative to `directory`, or `None` if it is not below it. For example, `/a/b/c` relative to
+/// `/a` is `b/c`. Both arguments must be canonical.
 pub(crate) fn below<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
     if directory.len() == 1 {
-        return (path.len() > 1).then(|| &path[1..]);
+        return if path.len() > 1 { Some(&path[1..]) } else { None };
     }
     path.strip_prefix(directory)?.strip_prefix('/')
 }
 
-/// Returns `text` in canonical form. It is borrowed if it has this form already, so that reads do not
-/// allocate.
+/// Validates `text`, and returns it in canonical form: with a leading slash, and without a trailing one. The
+/// result is borrowed unless the leading slash is missing, so that reads usually do not allocate.
 pub(crate) fn canonical(text: &str) -> Result<Cow<'_, str>, KeyError> {
     if text.is_empty() {
         return Err(KeyError::Empty);
@@ -260,19 +268,22 @@ pub(crate) fn canonical(text: &str) -> Result<Cow<'_, str>, KeyError> {
         return if path.is_empty() { Ok(Cow::Borrowed("/")) } else { Err(KeyError::EmptyPart) };
     }
     check_parts(trimmed)?;
-    if path.len() != text.len() {
+
+    let has_leading_slash = path.len() != text.len();
+    if has_leading_slash {
         return Ok(Cow::Borrowed(&text[..trimmed.len() + 1]));
     }
     Ok(Cow::Owned(format!("/{trimmed}")))
 }
 
-/// Checks all parts in a single pass.
+/// Validates the slash-separated parts of `path`, and their number, in a single pass.
 fn check_parts(path: &str) -> Result<(), KeyError> {
     let bytes = path.as_bytes();
-    let (mut start, mut slashes) = (0, 0);
+    let mut start = 0;
+    let mut slashes = 0;
     for (at, &byte) in bytes.iter().enumerate() {
         match byte {
-            // Letters and digits need only this comparison.
+            // The fast path: letters and digits sort after both `/` and NUL, so one comparison is enough.
             b'0'.. => {}
             b'/' => {
                 check_part(&bytes[start..at])?;
@@ -382,7 +393,8 @@ impl Serialize for Key {
     }
 }
 
-/// Accepts only keys in canonical form, because the bytes come from a disk or a peer.
+/// Accepts only keys in canonical form. Keys are always written to disk and to peers in that form, so
+/// anything else is invalid data.
 impl<'de> Deserialize<'de> for Key {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Path;
@@ -408,6 +420,7 @@ impl<'de> Deserialize<'de> for Key {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::model::codec;
 
     #[test]
     fn keys_are_parsed_like_in_etcd() {
@@ -467,7 +480,7 @@ mod tests {
         }
     }
 
-    /// Each node has a key.
+    /// The size matters because every node of the tree contains a key.
     #[test]
     #[cfg(target_pointer_width = "64")]
     fn a_key_takes_three_words() {
@@ -483,15 +496,9 @@ mod tests {
 
     #[test]
     fn only_canonical_bytes_decode() {
-        assert_eq!(
-            crate::base::model::codec::decode::<Key>(&crate::base::model::codec::encode(&"/a/b")).unwrap(),
-            "/a/b"
-        );
+        assert_eq!(codec::decode::<Key>(&codec::encode(&"/a/b")).unwrap(), "/a/b");
         for text in ["", "a", "/a/", "//", "/a/..", "/a\0"] {
-            assert!(
-                crate::base::model::codec::decode::<Key>(&crate::base::model::codec::encode(&text)).is_err(),
-                "{text:?}"
-            );
+            assert!(codec::decode::<Key>(&codec::encode(&text)).is_err(), "{text:?}");
         }
     }
 }

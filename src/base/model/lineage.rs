@@ -1,4 +1,5 @@
-//! [`Lineage`]: which history a store's data belongs to.
+//! [`Lineage`]: where a store's data came from. Members compare their lineages so that they never mix
+//! unrelated data.
 //!
 //! A history begins when a store is created, restored from a backup, or recovered. The lineage lists the histories that
 //! led to the data, oldest first:
@@ -9,12 +10,12 @@
 //!             └── restored on Tuesday                             A, C
 //!                        C
 //! ```
-//! Most histories are identified by their cluster id alone, because that id is random. The exception is a cluster with
-//! several initial members, whose id is a hash of their settings: it has the same id again after all of its disks were
-//! wiped. So its first leader adds a random *stamp*.
+//! Most histories are identified by their cluster id alone, because that id is random. The exception is a
+//! cluster with several initial members. Its id is a hash of their settings, so it gets the same id again if
+//! all its disks are wiped. To tell the two apart, its first leader adds a random number, the *stamp*.
 //!
-//! A store that an earlier version has created has no stamp, and keeps the lineage of its cluster id. Therefore an
-//! upgrade never changes a lineage, and backups from before the upgrade are still recognized.
+//! A store that was created before version 0.4 has no stamp, and its lineage consists of just its cluster id.
+//! An upgrade therefore never changes a lineage, and backups from before the upgrade are still recognized.
 
 use std::fmt;
 use std::str::FromStr;
@@ -23,39 +24,45 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::{ClusterId, Timestamp};
 
-/// Maximum number of histories in a lineage. Beyond it, the oldest restores are forgotten. The first history always
-/// stays, so that relatives never become strangers.
+/// The maximum length of a lineage, which grows by one with every restore or recovery. At the limit, the
+/// oldest restore is forgotten. The original creation is always kept, so that stores with a common origin are
+/// still recognized as related.
 pub const HISTORIES_MAX: usize = 16;
 
-/// The histories that led to a store's data, oldest first. The default value is the *unknown* lineage: that of a store
-/// without any change yet, or of a process whose version does not report one.
+/// The ancestry of a store's data. It lists one *history* for the store's creation, and one for each later
+/// restore or recovery, oldest first.
+///
+/// The default value is empty, and means *unknown*. It is used for a store that was never written to, and for
+/// a process whose version does not report a lineage.
 ///
 /// The text form is a single word of ASCII, which fits into an HTTP header or a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Vec<HistoryId>", into = "Vec<HistoryId>")]
 pub struct Lineage(Vec<HistoryId>);
 
-/// Identifies one history. The order is that in which histories began.
+/// Identifies one history, which is the life of a store from its creation, restore or recovery onwards. Ids
+/// are ordered by the time at which their histories began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct HistoryId {
     /// When the history began. Zero if that was not recorded.
     began: Timestamp,
     cluster: ClusterId,
-    /// Zero if the history has no stamp.
+    /// A random number that distinguishes clusters with the same id, or zero if none was assigned.
     stamp: u64,
 }
 
 impl HistoryId {
-    /// The time does not count here, because it is lost when an earlier version writes a snapshot.
+    /// Returns whether both ids name the same history. `began` is ignored, because it is lost when an older
+    /// version of Spinney writes a snapshot.
     fn is_same(&self, other: &Self) -> bool {
         self.cluster == other.cluster && self.stamp == other.stamp
     }
 }
 
-/// What one lineage is to another: see [`Lineage::relation_to`].
+/// How the data of two stores is related, as returned by [`Lineage::relation_to`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
-    /// Both belong to one history. One of them may still be an old copy.
+    /// Both stem from the same creation, restore or recovery. One of them may still be an outdated copy.
     Same,
     /// The other one was restored or recovered from this one.
     Ancestor,
@@ -65,14 +72,15 @@ pub enum Relation {
     EarlierSibling,
     /// Both were restored or recovered from a common ancestor, and this one last.
     LaterSibling,
-    /// They have no history in common.
+    /// The two stores are unrelated: they share no ancestor.
     Stranger,
-    /// At least one of the two is unknown.
+    /// At least one of the two lineages is unknown, so they cannot be compared.
     Unknown,
 }
 
 impl Relation {
-    /// Whether the operator has replaced this lineage by the other one.
+    /// Returns whether the other store's data replaces this store's, because it comes from a more recent
+    /// restore or recovery.
     #[must_use]
     pub fn is_superseded(self) -> bool {
         matches!(self, Self::Ancestor | Self::EarlierSibling)
@@ -80,7 +88,7 @@ impl Relation {
 }
 
 impl Lineage {
-    /// Returns the lineage of a store that its cluster id alone identifies.
+    /// Returns the lineage of a store that has no ancestors, and is identified by its cluster id alone.
     #[must_use]
     pub fn of_cluster(cluster: ClusterId) -> Self {
         Self(vec![HistoryId { began: Timestamp::default(), cluster, stamp: 0 }])
@@ -92,11 +100,11 @@ impl Lineage {
         Self(vec![HistoryId { began: now, cluster, stamp: stamp.max(1) }])
     }
 
-    /// Returns the lineage after a restore or a recovery, which has drawn the id `cluster`.
+    /// Returns the lineage that this data gets when it is restored or recovered under the new id `cluster`.
     #[must_use]
     pub fn descendant(&self, cluster: ClusterId, now: Timestamp) -> Self {
-        // A descendant is later than its ancestor even if the clock is wrong. Otherwise three relatives could each
-        // supersede the next one.
+        // Give a descendant a later time than its ancestor even if the clock is wrong. Otherwise three
+        // related lineages could supersede each other in a cycle.
         let earliest = self.0.last().map_or(0, |parent| parent.began.get().saturating_add(1));
         let mut histories = self.0.clone();
         histories.push(HistoryId { began: now.max(Timestamp::new(earliest)), cluster, stamp: 0 });
@@ -106,8 +114,8 @@ impl Lineage {
         Self(histories)
     }
 
-    /// Returns what this lineage is to `other`. For example, [`Relation::Ancestor`] means that `other` was restored
-    /// from it.
+    /// Returns how this lineage is related to `other`. For example, [`Relation::Ancestor`] means that `other`
+    /// was restored from this one.
     #[must_use]
     pub fn relation_to(&self, other: &Self) -> Relation {
         let (Some(own), Some(theirs)) = (self.0.last(), other.0.last()) else {
@@ -132,7 +140,7 @@ impl Lineage {
         self.0.iter().any(|own| own.is_same(history))
     }
 
-    /// Whether this is not the unknown lineage.
+    /// Returns false for the empty default value, which means that the origin of the data is unknown.
     #[must_use]
     pub fn is_known(&self) -> bool {
         !self.0.is_empty()
@@ -144,7 +152,8 @@ impl Lineage {
         self.0.len() > 1
     }
 
-    /// Whether the current history has a stamp. Versions before 0.4 cannot take part in it, because they would lose it.
+    /// Returns whether the current cluster is identified by a random stamp in addition to its id. Versions
+    /// before 0.4 cannot be members of such a cluster, because their snapshots would drop the stamp.
     #[must_use]
     pub fn is_stamped(&self) -> bool {
         self.0.last().is_some_and(|current| current.stamp != 0)
@@ -156,7 +165,8 @@ impl Lineage {
         self.0.iter().any(|history| history.cluster == cluster)
     }
 
-    /// The history with which the data began.
+    /// Returns the oldest history, which began when the store was first created. `None` if the lineage is
+    /// unknown.
     #[must_use]
     pub fn origin(&self) -> Option<HistoryId> {
         self.0.first().copied()

@@ -1,4 +1,18 @@
-//! Data that all layers share: keys, ids, changes, log entries and their encoding. No I/O.
+//! The plain data types that all layers share. Nothing here performs I/O.
+//!
+//! Start with `key`, `ids` and `event`, which define most of what users of a store see. The modules fall into
+//! these groups:
+//! - Content: `key` (paths), `event` (changes), `edit` (the changes of one write, with their author), and
+//!   `stamp` (the metadata of a key in etcd's v3 API).
+//! - Replication: `entry` (the Raft log), `dedup` (applying a retried write only once), and `lineage` and
+//!   `term_history` (detecting members whose data does not belong together).
+//! - Typed settings: `settings_problem` and `settings_fallback`, whose types are also sent between a mirror
+//!   and a member.
+//! - Helpers: `codec` (the binary encoding), `random`, `redact`, `rfc3339` and `url`.
+//!
+//! Two counters are easy to confuse. An *index* counts the changes of the tree, whereas a *log index* is a
+//! position in the Raft log. *Log time* is the cluster's shared clock, which the leader records in each log
+//! entry. A *boot* is one run of a member's process.
 
 pub(crate) mod codec;
 pub(crate) mod dedup;

@@ -1,4 +1,5 @@
-//! Random numbers from a seed. Each pure core owns its generator, so a run can be repeated.
+//! Pseudorandom numbers from a seed. Each deterministic component, such as Raft, owns its own generator, so
+//! that a test can replay a run from its seed.
 
 /// Generator SplitMix64 (Steele, Lea and Flood, "Fast Splittable Pseudorandom Number Generators", 2014).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

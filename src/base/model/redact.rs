@@ -6,7 +6,7 @@ use std::ops::Deref;
 /// Text that replaces a secret.
 pub(crate) const REDACTED: &str = "***";
 
-/// Secret value. It can be used like its content, but is printed as `***`.
+/// Wraps a secret value. It dereferences to the value, but `Debug` prints `***`.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Redacted<T>(pub(crate) T);
 

@@ -1,6 +1,7 @@
-//! Text of timestamps: RFC 3339 in UTC. As in etcd, the fraction has no trailing zeros.
+//! Formats timestamps according to RFC 3339, in UTC. As in etcd, fractional seconds are printed without
+//! trailing zeros.
 //!
-//! Written here, because these few lines are smaller than a crate for dates.
+//! These few lines save a dependency on a date crate.
 
 use std::fmt;
 
@@ -11,10 +12,14 @@ const DAY_SECONDS: u64 = 24 * 3600;
 /// RFC 3339 in UTC, such as `2013-12-04T12:01:21.874Z`.
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, millis) = (self.get() / 1000, self.get() % 1000);
+        let seconds = self.get() / 1000;
+        let millis = self.get() % 1000;
         let (year, month, day) = date(seconds / DAY_SECONDS);
-        let second = seconds % DAY_SECONDS;
-        let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
+        let second_of_day = seconds % DAY_SECONDS;
+        let hour = second_of_day / 3600;
+        let minute = second_of_day / 60 % 60;
+        let second = second_of_day % 60;
+
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")?;
         if millis > 0 {
             let fraction = format!(".{millis:03}");
@@ -32,14 +37,26 @@ fn date(days: u64) -> (u64, u64, u64) {
     const ERA_DAYS: u64 = 146_097;
     /// Days from 1 March of the year 0 to 1 January 1970.
     const TO_1970: u64 = 719_468;
+
     let days = days + TO_1970;
-    let (era, day) = (days / ERA_DAYS, days % ERA_DAYS);
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day_of_year = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day_of_month = day_of_year - (153 * month + 2) / 5 + 1;
-    let (month, next_year) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-    (era * 400 + year + next_year, month, day_of_month)
+    let era = days / ERA_DAYS;
+    let day_of_era = days % ERA_DAYS;
+
+    // Without the leap days, every year is 365 days long.
+    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+
+    // From March on, the month lengths repeat every five months, or 153 days.
+    let months_since_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * months_since_march + 2) / 5 + 1;
+
+    // January and February belong to the next calendar year.
+    let year = era * 400 + year_of_era;
+    if months_since_march < 10 {
+        (year, months_since_march + 3, day)
+    } else {
+        (year + 1, months_since_march - 9, day)
+    }
 }
 
 #[cfg(test)]
@@ -66,7 +83,9 @@ mod tests {
     fn dates_of_eight_centuries_are_consecutive() {
         let is_leap =
             |year: u64| year.is_multiple_of(4) && !year.is_multiple_of(100) || year.is_multiple_of(400);
-        let (mut year, mut month, mut day) = (1970, 1, 1);
+        let mut year = 1970;
+        let mut month = 1;
+        let mut day = 1;
         for days in 0..292_194 {
             assert_eq!(date(days), (year, month, day));
             let length = match month {
@@ -76,10 +95,12 @@ mod tests {
             };
             day += 1;
             if day > length {
-                (month, day) = (month + 1, 1);
+                month += 1;
+                day = 1;
             }
             if month > 12 {
-                (year, month) = (year + 1, 1);
+                year += 1;
+                month = 1;
             }
         }
     }

@@ -1,7 +1,9 @@
-//! The question that a replica asks when it cannot read the current content of its settings, and the answer.
+//! Types for falling back to earlier settings. A *replica* is a process that reads its typed settings from a
+//! directory of the store. If the directory's content is invalid when the replica starts, it asks which
+//! earlier states of the directory it may use instead.
 //!
-//! `settings::start` explains the rules. The types are here because mirrors send them to their member, so the order of
-//! fields and variants is part of that protocol.
+//! `settings::live::start` explains the rules. The types are defined here because a mirror exchanges them
+//! with its member. The order of their fields and variants is therefore part of that protocol.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,34 +11,37 @@ use super::ids::Index;
 use super::key::Key;
 use super::settings_problem::Problem;
 
-/// A replica's question: "I cannot read this directory. Which earlier states may I start with?"
+/// Sent by a starting process whose settings directory contains invalid values. It asks which earlier states
+/// of the directory the process may start with instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FallbackQuestion {
     /// Directory of the settings.
     pub directory: Key,
-    /// Why the replica cannot use the content that the directory has at `problem.index`.
+    /// Why the process cannot use the directory's content as of `problem.index`.
     pub problem: Problem,
-    /// The states of this directory that a mirror has in its cache. A member has none.
+    /// If the asking process is a mirror, the states of this directory that its cache contains. Empty for a
+    /// member.
     pub cached: Vec<Standing>,
 }
 
-/// How far a replica has followed the edits of a directory.
+/// Which state of a settings directory a process is using, and why it is not using a newer one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
-    /// An index at which the directory contained the replica's active values.
+    /// A store index at which the directory contained the values that the process is using.
     pub active: Index,
-    /// Why the replica does not apply newer content.
+    /// Why the process does not apply newer content, or `None` if nothing is wrong.
     pub problem: Option<Problem>,
 }
 
 impl Standing {
-    /// Returns the problem if the replica refuses content of the store. A problem with its own file does not count: that
-    /// is reported with the index of the active value.
+    /// If the process has refused newer settings from the store, returns the reason. A problem with its local
+    /// settings file is not returned. Such a problem is recognized by its index, which is not greater than
+    /// `active`.
     pub(crate) fn refusal(&self) -> Option<&Problem> {
         self.problem.as_ref().filter(|problem| problem.index > self.active)
     }
 
-    /// Whether the replica has read the change `index`, and has either applied or refused it.
+    /// Returns whether the process has seen the change at `index`, and has either applied or refused it.
     pub(crate) fn has_read(&self, index: Index) -> bool {
         self.active >= index || self.refusal().is_some_and(|problem| problem.index >= index)
     }
@@ -45,22 +50,25 @@ impl Standing {
 /// The answer to a [`FallbackQuestion`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FallbackPlan {
-    /// The index behind which the replica must not start. `None` if no replica is known to have used the directory.
+    /// The process must not start with settings that are older than this index. `None` if no process is known
+    /// to have used the directory.
     pub floor: Option<Index>,
-    /// Whether a running replica has yet to report on the current content. Its report can change this plan.
+    /// True if some running process has not yet reported whether it accepts the directory's current content.
+    /// Its report can change this plan.
     pub awaits_reports: bool,
-    /// The states to try, newest first. The replica starts with the first that it can read.
+    /// The earlier states to try, newest first. The process starts with the first one that is valid for it.
     pub candidates: Vec<Candidate>,
 }
 
-/// An earlier state of a directory that a replica may start with.
+/// An earlier state of a settings directory that a starting process may fall back to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Candidate {
     /// The last index at which the directory is known to have been in this state.
     pub index: Index,
     /// Where to get the content.
     pub source: StateSource,
-    /// Whether the state counts even if the directory did not exist in it, so that the replica would run with defaults.
+    /// Whether this state may be used even if the directory did not exist at that time. The process would
+    /// then run with its default settings.
     pub may_be_missing: bool,
 }
 
@@ -69,17 +77,18 @@ pub struct Candidate {
 pub enum StateSource {
     /// The store's edit log or watch history.
     History,
-    /// The mirror's cache, by the position in [`FallbackQuestion::cached`].
+    /// The mirror's cache. The number is a position in [`FallbackQuestion::cached`].
     Cache(usize),
-    /// A key that a member has written.
+    /// An internal key in which a member has saved the state.
     Saved(SavedState),
 }
 
-/// An earlier state that a member has saved below `/_spinney`.
+/// Locates an earlier state of a settings directory that a member has saved below `/_spinney`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedState {
-    /// Index of the state.
+    /// The store index at which the directory was in this state.
     pub index: Index,
-    /// Name of the member's record that contains the state. `None` if it is a copy, which was saved for mirrors.
+    /// If the state is stored in the record in which a member reports its active settings, the name of that
+    /// record. `None` if it is a separate copy that was saved for mirrors.
     pub record: Option<String>,
 }

@@ -1,4 +1,5 @@
-//! [`Problem`] of settings, as programs, records and the frames of mirrors have it.
+//! [`Problem`]: why new settings were not applied. The same type is returned to programs, stored in their
+//! status records, and sent between mirrors and members.
 
 use std::fmt;
 
@@ -7,14 +8,16 @@ use serde::{Deserialize, Serialize};
 use super::ids::Index;
 use super::key::Key;
 
-/// Reason why the newest edit of settings is not active.
-// The order of the fields is part of the formats of records and frames.
+/// The reason why the newest edit of the settings was not applied.
+// Do not reorder the fields: their order is part of the stored format and of the mirror protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Problem {
-    /// Key that does not fit, or the directory if the check refused it.
+    /// The key whose content does not match the settings type. If the program's validation check refused the
+    /// settings as a whole, this is their directory.
     pub key: Key,
-    /// Index of the store at which the problem was found. For a bad file, it is the index of the active value.
+    /// The store index at which the problem was found. If the problem is in a local settings file, this is
+    /// the index of the settings that are in use.
     pub index: Index,
     /// Description of the problem.
     pub reason: String,

@@ -1,4 +1,4 @@
-//! Stamps: what etcd's v3 API knows about a key besides its value.
+//! [`Stamp`]: the metadata that etcd's v3 API keeps for each key.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,16 +8,16 @@ pub type Revision = i64;
 /// Id of a lease of the v3 API. 0 stands for no lease.
 pub type LeaseId = i64;
 
-/// Revisions, version and lease of a key.
+/// The metadata of a key in etcd's v3 API: its revisions, version and lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     /// Revision that created the key.
     pub create_revision: Revision,
     /// Revision of the last put.
     pub mod_revision: Revision,
-    /// Number of revisions with a put since the key was created.
+    /// The number of revisions in which the key was written, including the one that created it.
     pub version: i64,
-    /// Lease whose end deletes the key.
+    /// The lease that the key is attached to, or 0. The key is deleted when the lease expires or is revoked.
     pub lease: LeaseId,
 }
 
@@ -25,7 +25,7 @@ impl Stamp {
     /// Stamp of a file that was written before v3 was enabled.
     pub const INITIAL: Self = Self { create_revision: 1, mod_revision: 1, version: 1, lease: 0 };
 
-    /// Stamp of a missing key, as comparisons see it.
+    /// The values that the comparisons of a transaction use for a key that does not exist.
     pub const MISSING: Self = Self { create_revision: 0, mod_revision: 0, version: 0, lease: 0 };
 
     /// Returns the stamp after a put at `revision`.

@@ -1,8 +1,9 @@
 //! [`TermHistory`]: the first entry of each recent term, which a member remembers after its log was compacted.
 //!
-//! Raft assumes that a term has one leader, so that term and index identify an entry. That no longer holds after a
-//! member has returned from an old copy of its disk: it may vote a second time. But the two leaders then begin the term
-//! at different times. So members compare these times to find out whether their logs have forked.
+//! Raft assumes that each term has one leader, so that a term and an index identify an entry. This breaks if
+//! a member is started from an old copy of its disk, because it may then vote twice in one term. However, the
+//! two resulting leaders begin the term at different times. Members compare these times to find out whether
+//! their logs have diverged.
 
 use std::collections::VecDeque;
 
@@ -11,13 +12,15 @@ use serde::{Deserialize, Serialize};
 use super::entry::{Entry, EntryId};
 use super::ids::{LogIndex, Timestamp};
 
-/// Maximum number of terms that a member remembers. Each takes about 15 bytes in a snapshot and in a greeting.
+/// The maximum number of terms that a member remembers. Each adds about 15 bytes to a snapshot, and to the
+/// message that members exchange when they connect.
 pub const TERMS_MAX: usize = 256;
 
-/// Identifies an entry even if its term had two leaders.
+/// The id of a log entry together with its creation time. The time tells two entries apart even if their term
+/// had two leaders, which can happen after a member was started from an old copy of its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EntryMark {
-    /// Log time at which the leader created the entry.
+    /// When the leader created the entry, according to the cluster's clock.
     pub time: Timestamp,
     /// Term and index.
     pub id: EntryId,
@@ -31,9 +34,11 @@ impl EntryMark {
     }
 }
 
-/// The first entries of the newest terms in a log, oldest first and without gaps.
+/// The first log entry of each recent term, oldest first. No term that occurs in that part of the log is
+/// skipped.
 ///
-/// Members may remember different numbers of terms, because the snapshots of earlier versions contain none.
+/// Members may remember different numbers of terms, because snapshots written by older versions of Spinney do
+/// not contain this list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TermHistory(VecDeque<EntryMark>);
 

@@ -1,13 +1,14 @@
 //! The parts of a URL.
 
-/// Parts of `scheme://user@address/path`, unchecked: each caller has its own rules and messages.
+/// The parts of `scheme://user@address/path`. They are not validated, because each caller applies its own
+/// rules and reports its own errors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct UrlParts<'a> {
-    /// `None` without `://`.
+    /// The text before `://`, or `None` if the URL does not contain `://`.
     pub(crate) scheme: Option<&'a str>,
-    /// The user, with the password.
+    /// The text before the `@`: the user name, and the password if one is given.
     pub(crate) user: Option<&'a str>,
-    /// The host, with the port.
+    /// The host, including the port if one is given.
     pub(crate) address: &'a str,
     /// Everything from the first slash on.
     pub(crate) path: &'a str,
@@ -23,13 +24,15 @@ impl<'a> UrlParts<'a> {
 
     /// Splits the part of a URL after `://`.
     pub(crate) fn after_scheme(rest: &'a str) -> Self {
-        let (before, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (user, address) =
-            before.rsplit_once('@').map_or((None, before), |(user, rest)| (Some(user), rest));
-        Self { scheme: None, user, address, path }
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        match authority.rsplit_once('@') {
+            Some((user, address)) => Self { scheme: None, user: Some(user), address, path },
+            None => Self { scheme: None, user: None, address: authority, path },
+        }
     }
 
-    /// Whether the URL has a user. An `@` in the path counts, because a password may have a slash.
+    /// Returns whether the URL may contain credentials. An `@` in the path counts too, because a slash in a
+    /// password makes the rest of it look like a path.
     pub(crate) fn may_have_user(&self) -> bool {
         self.user.is_some() || self.path.contains('@')
     }
@@ -47,12 +50,15 @@ pub(crate) fn unix_path(url: &str) -> Option<&str> {
 
 /// Splits an address into the host, without brackets, and the port.
 pub(crate) fn split_port(address: &str) -> (&str, Option<&str>) {
-    let split = address.rsplit_once(':').filter(|_| !address.ends_with(']'));
-    let (host, port) = split.map_or((address, None), |(host, port)| (host, Some(port)));
+    let (host, port) = match address.rsplit_once(':') {
+        // In an IPv6 address without a port, such as `[::1]`, the last colon is part of the host.
+        Some((host, port)) if !address.ends_with(']') => (host, Some(port)),
+        _ => (address, None),
+    };
     (host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host), port)
 }
 
-/// Joins a host and a port like Go's `net.JoinHostPort`.
+/// Joins a host and a port, and puts an IPv6 address in brackets, like Go's `net.JoinHostPort`.
 pub(crate) fn join_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
@@ -64,7 +70,8 @@ mod tests {
     #[test]
     fn splits_urls() {
         let parts = UrlParts::of("https://u:p@ss@[::1]:7/a@b?c");
-        let (scheme, user) = (Some("https"), Some("u:p@ss"));
+        let scheme = Some("https");
+        let user = Some("u:p@ss");
         assert_eq!(parts, UrlParts { scheme, user, address: "[::1]:7", path: "/a@b?c" });
         assert_eq!(UrlParts::of("h:1"), UrlParts { address: "h:1", ..UrlParts::default() });
         let split = ["[::1]:7", "[::1]", "h:", "h"].map(split_port);

@@ -4,7 +4,7 @@
 //! - [`MappedFile`]: a file that is written with system calls and read through a memory map
 //! - [`Folder`]: an open directory whose files stay reachable if its path changes
 //! - [`Process`]: distinguishes a process from its forks
-//! - `unix`: signals and descriptors, for the commands of the program that run another one
+//! - `unix`: signals and file descriptors, for the CLI commands that run a child process
 
 #![allow(unsafe_code)]
 
@@ -20,9 +20,10 @@ use memmap2::{MmapOptions, MmapRaw};
 
 /// File of fixed length that only this process writes to.
 ///
-/// Writes use `pwrite`, which returns an error if the disk is full, a quota is reached or the file system has
-/// shut down. A write through the map would kill the process instead: on btrfs, in a hole, and after a
-/// reflink or a snapshot, an overwritten page needs new blocks. So the map is used only for reading.
+/// The memory map is only used for reading. Writes use `pwrite`, which returns an error if the disk is full,
+/// a quota is reached, or the file system has shut down. A write through the map would kill the process in
+/// those cases. Even overwriting can run out of space, because it needs new blocks on btrfs, in a sparse
+/// file, and after a reflink or a file system snapshot.
 pub(crate) struct MappedFile {
     /// `None` if the file system cannot map a file that is open for writing, as with FUSE without a cache. Then
     /// the file is read with system calls.
@@ -59,8 +60,8 @@ impl MappedFile {
     /// If the file is shorter.
     pub(crate) fn read(&self, bytes: usize) -> io::Result<Cow<'_, [u8]>> {
         assert!(bytes <= self.len(), "a read within the file");
-        let Some(map) = self.map.as_ref().filter(|map| load(map, bytes)) else {
-            // An ordinary read returns the exact error, and works on older systems.
+        let Some(map) = self.map.as_ref().filter(|map| populate(map, bytes)) else {
+            // Fall back to an ordinary read, which reports the exact error and also works on older systems.
             let mut copy = vec![0; bytes];
             read_exact_at(&self.file, &mut copy)?;
             return Ok(Cow::Owned(copy));
@@ -83,13 +84,15 @@ impl MappedFile {
         write_all_at(&self.file, bytes, offset as u64)
     }
 
-    /// Whether overwriting a page may need new blocks.
+    /// Returns whether the file system may allocate new blocks when a page is overwritten (copy-on-write). If
+    /// so, even an overwrite can fail on a full disk.
     pub(crate) fn moves_pages(&self) -> bool {
         self.moves_pages
     }
 
-    /// Whether the file has no holes and shares no blocks with a copy. If the file system cannot tell, the
-    /// number of blocks decides.
+    /// Returns whether the file is fully allocated on disk, and shares no blocks with a copy such as a
+    /// reflink. If the file system cannot list the file's extents, this only checks that the allocated blocks
+    /// cover its length.
     pub(crate) fn owns_blocks(&self) -> io::Result<bool> {
         #[cfg(target_os = "linux")]
         return linux::owns_blocks(&self.file);
@@ -101,12 +104,12 @@ impl MappedFile {
 /// Loads the first `bytes` bytes into memory, so that reading them through the map cannot fail. Returns false if
 /// the operating system does not support this.
 #[cfg(target_os = "linux")]
-fn load(map: &MmapRaw, bytes: usize) -> bool {
+fn populate(map: &MmapRaw, bytes: usize) -> bool {
     map.advise_range(memmap2::Advice::PopulateRead, 0, bytes).is_ok()
 }
 
 #[cfg(not(target_os = "linux"))]
-fn load(_: &MmapRaw, bytes: usize) -> bool {
+fn populate(_: &MmapRaw, bytes: usize) -> bool {
     bytes == 0
 }
 
@@ -134,8 +137,9 @@ fn read_exact_at(mut file: &File, bytes: &mut [u8]) -> io::Result<()> {
     file.read_exact(bytes)
 }
 
-/// Makes the names in a directory durable, if its file system can do so. Others, such as folders that VirtualBox
-/// shares, report an invalid argument.
+/// Syncs a directory, so that the creation, renaming and removal of its files survive a crash. Some file
+/// systems, such as VirtualBox shared folders, do not support this and report an invalid argument. That error
+/// is ignored.
 fn sync_directory(directory: &File) -> io::Result<()> {
     match directory.sync_all() {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
@@ -143,7 +147,7 @@ fn sync_directory(directory: &File) -> io::Result<()> {
     }
 }
 
-/// Whether an open file has no name any more. Always false on systems that do not remove open files.
+/// Returns whether an open file has been deleted. Always false on systems other than Unix.
 #[cfg_attr(not(unix), allow(unused_variables, reason = "such a system is not asked"))]
 pub(crate) fn is_unlinked(file: &File) -> io::Result<bool> {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -156,8 +160,10 @@ pub(crate) fn is_unlinked(file: &File) -> io::Result<bool> {
     return Ok(false);
 }
 
-/// Connects to the socket at `path`, and sets its write timeout. On Linux, that timeout also ends the wait for a frozen
-/// listener whose queue is full, if it is set first. Other systems do not wait.
+/// Connects to the Unix socket at `path`, and sets its write timeout.
+///
+/// On Linux, `connect` blocks if the listener is frozen and its backlog is full. The timeout is therefore set
+/// before connecting, so that it also limits this wait. Other systems do not block there.
 #[cfg(all(unix, feature = "connect"))]
 pub(crate) fn connect_unix(
     path: &std::path::Path,
@@ -181,15 +187,16 @@ pub(crate) enum Access {
     Create,
 }
 
-/// Gives a file or directory that root has created to the owner of the directory that it is in. A command that
-/// root runs once, such as a restore, would otherwise leave data that the user of the service cannot open.
+/// If root has created `file`, changes its owner to the owner of the enclosing `directory`. Otherwise a
+/// one-off command that is run as root, such as a restore, would leave files that the service's user cannot
+/// open.
 #[cfg(unix)]
 pub(crate) fn inherit_owner(file: &File, directory: &Metadata) -> io::Result<()> {
     use std::os::unix::fs::{MetadataExt as _, fchown};
 
     const ROOT: u32 = 0;
     if directory.uid() != ROOT && file.metadata()?.uid() == ROOT {
-        // Without the right to do this, the file stays with root.
+        // If changing the owner is not permitted, root remains the owner.
         let _ = fchown(file, Some(directory.uid()), Some(directory.gid()));
     }
     Ok(())
@@ -211,8 +218,9 @@ mod linux {
 
     use super::{Access, inherit_owner};
 
-    /// Open directory. Its files are opened relative to it. So it stays the same directory if the process
-    /// changes its working directory or root, or if the path is renamed or replaced.
+    /// An open directory. Files are opened relative to its descriptor, so it keeps referring to the same
+    /// directory even if its path is renamed or replaced, or the process changes its working directory or
+    /// root.
     #[derive(Debug)]
     pub(crate) struct Folder(File);
 
@@ -228,7 +236,7 @@ mod linux {
                 Access::Write => libc::O_RDWR,
                 Access::Create => libc::O_RDWR | libc::O_CREAT | libc::O_EXCL,
             };
-            // Without `O_LARGEFILE`, a file ends at 2 GiB on 32-bit machines.
+            // Without `O_LARGEFILE`, files are limited to 2 GiB on 32-bit machines.
             let flags = flags | libc::O_CLOEXEC | libc::O_LARGEFILE;
             let name = CString::new(name)?;
             const MODE: libc::mode_t = 0o600;
@@ -244,7 +252,9 @@ mod linux {
         }
 
         pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-            let (from, to, folder) = (CString::new(from)?, CString::new(to)?, self.0.as_raw_fd());
+            let from = CString::new(from)?;
+            let to = CString::new(to)?;
+            let folder = self.0.as_raw_fd();
             // SAFETY: Both names are C strings that outlive the call.
             retry(|| unsafe { libc::renameat(folder, from.as_ptr(), folder, to.as_ptr()) }).map(drop)
         }
@@ -263,9 +273,10 @@ mod linux {
             self.0.metadata()
         }
 
-        /// Free space and size of the file system in bytes.
+        /// Returns the available space and the total size of the file system in bytes, or `None` if the query
+        /// fails.
         pub(crate) fn space(&self) -> Option<(u64, u64)> {
-            let system = system_of(&self.0)?;
+            let system = file_system_of(&self.0)?;
             // The types of the fields differ between architectures.
             let block = u128::try_from(system.f_bsize).ok()?;
             let bytes = |blocks: libc::fsblkcnt_t| u64::try_from(u128::from(blocks) * block).ok();
@@ -280,12 +291,14 @@ mod linux {
         pub(crate) fn names(&self) -> io::Result<Vec<String>> {
             // Use a new descriptor, because reading a directory moves its position.
             let listed = self.open_file(".", Access::Read)?;
-            // SAFETY: The descriptor is that of a directory, which the stream owns from here on.
+            // SAFETY: The descriptor refers to an open directory. If the call succeeds, the stream owns it.
             let stream = unsafe { libc::fdopendir(listed.as_raw_fd()) };
             if stream.is_null() {
                 return Err(io::Error::last_os_error());
             }
+            // `closedir` will close the descriptor, so the `File` must not.
             let _ = listed.into_raw_fd();
+
             let mut names = Vec::new();
             let ended = loop {
                 // SAFETY: The stream is open, and no other thread uses it. Only `errno`, which is local to
@@ -301,32 +314,38 @@ mod linux {
                 let name = unsafe { CStr::from_ptr((*entry).d_name.as_ptr()) };
                 names.push(name.to_string_lossy().into_owned());
             };
+
             // SAFETY: The stream is open and not used again.
             unsafe { libc::closedir(stream) };
             if ended.raw_os_error() != Some(0) {
                 return Err(ended);
             }
+
             names.retain(|name| name != "." && name != "..");
             names.sort_unstable();
             Ok(names)
         }
     }
 
-    /// Returns the number of names that a file has, or `None` if the kernel does not tell.
+    /// Returns the number of hard links to a file, or `None` if the kernel does not report it.
     ///
-    /// Asks for nothing else. After a query of its timestamps, the next write to the file has to store an exact
-    /// one, which makes a sync slower by half.
+    /// Unlike `File::metadata`, this does not query the timestamps. After such a query, the kernel has to
+    /// store a fine-grained timestamp at the next write, which makes the following sync about 50% slower.
     #[cfg(target_env = "gnu")]
     pub(crate) fn links(file: &File) -> Option<u32> {
         let mut found = std::mem::MaybeUninit::<libc::statx>::zeroed();
-        let (path, mask) = (c"".as_ptr(), libc::STATX_NLINK);
+        let path = c"".as_ptr();
+        let mask = libc::STATX_NLINK;
         // SAFETY: The path is a C string, and the structure outlives the call that fills it. It contains only
         // numbers, so all zeros are valid.
         let found = unsafe {
             let result = libc::statx(file.as_raw_fd(), path, libc::AT_EMPTY_PATH, mask, found.as_mut_ptr());
-            (result == 0).then(|| found.assume_init())?
+            if result != 0 {
+                return None;
+            }
+            found.assume_init()
         };
-        (found.stx_mask & mask != 0).then_some(found.stx_nlink)
+        if found.stx_mask & mask != 0 { Some(found.stx_nlink) } else { None }
     }
 
     /// Whether the file system always writes to the existing blocks of a file. True for ext2, ext3, ext4 and
@@ -335,11 +354,11 @@ mod linux {
         const EXT: u32 = 0xef53;
         const TMPFS: u32 = 0x0102_1994;
         // The type of the field differs between architectures.
-        system_of(file).is_some_and(|system| [EXT, TMPFS].contains(&(system.f_type as u32)))
+        file_system_of(file).is_some_and(|system| [EXT, TMPFS].contains(&(system.f_type as u32)))
     }
 
     /// The file system that a file is on.
-    fn system_of(file: &File) -> Option<libc::statfs> {
+    fn file_system_of(file: &File) -> Option<libc::statfs> {
         // SAFETY: The structure contains only numbers, so all zeros are valid.
         let mut system: libc::statfs = unsafe { std::mem::zeroed() };
         // SAFETY: The structure outlives the call that fills it.
@@ -359,6 +378,7 @@ mod linux {
         extents: [Extent; 64],
     }
 
+    /// A contiguous range of a file on disk: `struct fiemap_extent` in `linux/fiemap.h`.
     #[repr(C)]
     #[derive(Clone, Copy, Default)]
     struct Extent {
@@ -377,6 +397,8 @@ mod linux {
     pub(crate) fn owns_blocks(file: &File) -> io::Result<bool> {
         let metadata = file.metadata()?;
         let has_blocks = metadata.blocks() * 512 >= metadata.len();
+
+        // Walk through the extents, 64 at a time, and look for a gap or a shared extent.
         let mut from = 0;
         while from < metadata.len() {
             let mut found = Extents {
@@ -388,6 +410,7 @@ mod linux {
                 reserved: 0,
                 extents: [Extent::default(); 64],
             };
+            // This is `FS_IOC_FIEMAP`.
             let request = libc::_IOWR::<[u8; 32]>(u32::from(b'f'), 11);
             // SAFETY: The request has the layout that the kernel expects, and contains the number of extents
             // that fit.
@@ -418,7 +441,10 @@ mod linux {
         if name.count_bytes() >= address.sun_path.len() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the path is too long for a socket"));
         }
-        address.sun_path.iter_mut().zip(name.as_bytes()).for_each(|(to, &byte)| *to = byte as _);
+        for (slot, &byte) in address.sun_path.iter_mut().zip(name.as_bytes()) {
+            *slot = byte as _;
+        }
+
         // SAFETY: The call has no pointers.
         let socket =
             retry(|| unsafe { libc::socket(libc::AF_UNIX, libc::SOCK_STREAM | libc::SOCK_CLOEXEC, 0) })?;
@@ -495,7 +521,7 @@ mod portable {
             fs::metadata(&self.0)
         }
 
-        /// The standard library cannot report the space of a file system.
+        /// Always returns `None`, because the standard library cannot report the free space of a file system.
         #[allow(clippy::unused_self, reason = "on Linux it is asked")]
         pub(crate) fn space(&self) -> Option<(u64, u64)> {
             None
@@ -517,12 +543,14 @@ mod portable {
     }
 }
 
-/// Number of forks between the first process and this one.
+/// A counter that is incremented in the child after every `fork`, so that a child sees a different value than
+/// its parent.
 static FORKS: AtomicU64 = AtomicU64::new(0);
 
-/// Identifies a process, as opposed to its forks.
+/// Remembers the current process, so that code can later detect that it is running in a forked child.
 ///
-/// A fork copies the memory but not the other threads, and locks that those threads held stay locked.
+/// This matters because a fork copies the memory but not the other threads. Locks that those threads held
+/// stay locked forever in the child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Process(u64);
 
@@ -531,8 +559,7 @@ impl Process {
         #[cfg(unix)]
         {
             static REGISTERED: std::sync::Once = std::sync::Once::new();
-            // SAFETY: The handler only increments an atomic number, which is allowed between a fork and the
-            // code after it.
+            // SAFETY: The handler only increments an atomic, which is safe in the child right after a fork.
             REGISTERED.call_once(|| unsafe {
                 libc::pthread_atfork(None, None, Some(count_fork));
             });
@@ -556,19 +583,25 @@ pub(crate) mod unix {
     use std::os::fd::{FromRawFd as _, OwnedFd, RawFd};
     use std::process::Command;
 
-    /// Takes over a descriptor that the parent has left open, and closes it for later programs. Call this once, at the
-    /// start of the process.
+    /// Takes ownership of a file descriptor that was inherited from the parent process, and marks it
+    /// close-on-exec. Returns `None` if `number` is not such a descriptor. Call this once, at the start of
+    /// the process.
     pub(crate) fn inherited(number: RawFd) -> Option<OwnedFd> {
-        // SAFETY: `fcntl` only succeeds for an open descriptor. Those that this process opens have `FD_CLOEXEC`, so one
-        // without it, other than the standard streams, has no owner.
+        // SAFETY: `fcntl` only succeeds for an open descriptor. Every descriptor that this process opens
+        // itself is marked `FD_CLOEXEC`. So if one is unmarked and is not a standard stream, nothing else
+        // owns it.
         unsafe {
             let is_inherited = number > 2 && libc::fcntl(number, libc::F_GETFD) == 0;
-            (is_inherited && libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC) == 0)
-                .then(|| OwnedFd::from_raw_fd(number))
+            if is_inherited && libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC) == 0 {
+                Some(OwnedFd::from_raw_fd(number))
+            } else {
+                None
+            }
         }
     }
 
-    /// Returns the group and the session of this process. Each is 0 if its leader is outside of the PID namespace.
+    /// Returns the process group id and the session id of this process. Each is 0 if its leader is outside of
+    /// the PID namespace.
     pub(crate) fn group_and_session() -> (i32, i32) {
         // SAFETY: The calls take no pointers.
         unsafe { (libc::getpgrp(), libc::getsid(0)) }
@@ -607,7 +640,7 @@ mod tests {
 
     #[test]
     fn a_file_that_cannot_be_mapped_is_read() {
-        // Files in /sys have a length and content, but no pages.
+        // Files in /sys can be read, but cannot be memory-mapped.
         let Ok(file) = File::open("/sys/devices/system/cpu/online") else { return };
         let file = MappedFile::new(file).unwrap();
         assert!(file.map.is_none());
