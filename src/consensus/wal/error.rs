@@ -6,10 +6,11 @@ use std::path::PathBuf;
 
 use super::segment::Identity;
 
-/// Error of this member's write-ahead log or snapshots. Never replicated.
+/// An error in the write-ahead log or the snapshots on this member's disk. It is local to this member, and is
+/// never replicated to others.
 ///
-/// After [`WalError::NoSpace`] and [`WalError::TooLarge`] the log is still usable. The other errors need an
-/// operator, or at least a reopened store.
+/// After [`WalError::NoSpace`] and [`WalError::TooLarge`] the log is still usable. After any other error the
+/// store must be reopened, and an operator may have to fix the cause first.
 ///
 /// ```
 /// use spinney::{Error, Store, WalError};
@@ -41,11 +42,12 @@ pub enum WalError {
         /// The directory.
         path: PathBuf,
     },
-    /// The directory contains other files and no log. Nothing was written to it.
+    /// The directory contains unrelated files and no log, so it does not look like a data directory. Nothing
+    /// was written to it.
     NotOurs {
         /// The directory.
         path: PathBuf,
-        /// Name of the first such file.
+        /// Name of the first unrelated file in the directory.
         found: String,
     },
     /// The directory contains no log.
@@ -58,7 +60,7 @@ pub enum WalError {
         /// First file of the existing log.
         path: PathBuf,
     },
-    /// A segment is missing between two others.
+    /// One of the log's numbered files (segments) is missing between two others.
     SegmentMissing {
         /// Path that the segment should have.
         path: PathBuf,
@@ -77,13 +79,13 @@ pub enum WalError {
         /// Version that this program reads.
         known: u32,
     },
-    /// The file is from another cluster or another member than the files before it.
+    /// A file of the log belongs to a different cluster or member than the log's earlier files.
     OtherLog {
         /// The file.
         path: PathBuf,
-        /// Identity in the file.
+        /// The cluster and member that the file belongs to.
         found: Identity,
-        /// Identity of the log.
+        /// The cluster and member that the log's earlier files belong to.
         expected: Identity,
     },
     /// The file is shorter or longer than when it was created.
@@ -95,7 +97,7 @@ pub enum WalError {
         /// Original length in bytes.
         expected: u64,
     },
-    /// Durable bytes changed. Nothing was written to the file.
+    /// Data that was already synced to disk is corrupt. The file was left as it is.
     Damaged {
         /// The file.
         path: PathBuf,
@@ -112,9 +114,9 @@ pub enum WalError {
         /// Reason, as the operating system gives it.
         why: String,
     },
-    /// The record is larger than a segment.
+    /// A record is too large to fit into one file (segment) of the log.
     TooLarge {
-        /// Size of its payload in bytes.
+        /// Size of the record's payload in bytes.
         bytes: usize,
         /// Maximum size in bytes.
         limit: usize,
@@ -134,7 +136,8 @@ impl WalError {
         }
     }
 
-    /// Whether stored data is missing or changed. Only another copy of the data helps then.
+    /// Whether the error means that stored data is missing or corrupt. The data can then be recovered only
+    /// from another copy, such as a backup or another member.
     ///
     /// False for a directory that does not exist, and for one that a newer version of the program has written.
     #[must_use]
@@ -151,12 +154,16 @@ impl WalError {
         }
     }
 
-    /// Returns a copy of the error of a failed log, for each caller.
+    /// Duplicates the error that made the log fail, so that every waiting caller can receive it. Variants
+    /// other than `Io`, `Damaged`, `NoSpace` and `TooLarge` become [`WalError::Poisoned`].
     pub(crate) fn copy(&self) -> Self {
         match self {
             Self::Io { action, path, source } => {
-                let copy = |source: &io::Error| io::Error::new(source.kind(), source.to_string());
-                let source = source.raw_os_error().map_or_else(|| copy(source), io::Error::from_raw_os_error);
+                // `io::Error` does not implement `Clone`.
+                let source = match source.raw_os_error() {
+                    Some(code) => io::Error::from_raw_os_error(code),
+                    None => io::Error::new(source.kind(), source.to_string()),
+                };
                 Self::Io { action, path: path.clone(), source }
             }
             Self::Damaged { path, offset, what } => {
@@ -168,7 +175,7 @@ impl WalError {
         }
     }
 
-    /// Returns the reason without the path.
+    /// Returns the cause as text. For errors of the operating system, this leaves out the file's path.
     pub(super) fn reason(&self) -> String {
         match self {
             Self::NoSpace { why, .. } => why.clone(),

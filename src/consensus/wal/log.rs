@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use super::active_segment::{Active, END_MARKER_BYTES};
+use super::active_segment::{ActiveSegment, END_MARKER_BYTES};
 use super::disk::{Disk, Files};
 use super::error::WalError;
-use super::opening::{OPENING_BYTES_MAX, Opening};
+use super::opening::{OPENING_BYTES_MAX, OpeningRecord};
 use super::record;
 use super::recovery::{Recovery, Repair};
 use super::segment::{self, EmptySegment, Identity, Position, RECORDS_START, name_of};
@@ -15,19 +15,20 @@ use super::segment_content::Segment;
 use super::segment_pool::{SegmentAllocator, SegmentPool, SpareJob};
 use super::space::Reserve;
 use super::state::LogState;
-use super::sync::{Durable, Syncer, Unsynced, sync_all};
+use super::sync::{DurablePosition, Syncer, UnsyncedSegment, sync_all};
 use crate::base::model::entry::{EntryId, HardState, LogAppend};
 use crate::base::model::ids::{LogIndex, Term};
 
-/// Reason in the error after a file of the log was removed.
+/// The reason that errors give when a file of the log was deleted while the log was open.
 pub(super) const REMOVED: &str = "it was removed while the store was open";
 
-/// Settings of a log.
+/// Configuration with which a log is created or opened.
 #[derive(Clone, Copy, Debug)]
 pub struct WalConfig {
     /// Length of new segments in bytes. Rounded up to whole pages, and limited to between 16 KiB and 1 GiB.
     pub segment_bytes: u32,
-    /// Seed for the salts of new segments. It should differ each time the log is opened.
+    /// Seed for the random salts that go into the record checksums of new segments. It should differ each
+    /// time the log is opened.
     pub salt_seed: u64,
 }
 
@@ -37,62 +38,75 @@ impl Default for WalConfig {
     }
 }
 
-/// A full segment before the active one.
+/// A segment that is full and no longer appended to.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sealed {
+pub(super) struct SealedSegment {
     pub(super) sequence: u64,
     pub(super) bytes: u32,
-    /// Last entry of the log when this segment was full. Entries in this segment and the ones before it have
-    /// no higher positions, unless they were overwritten.
+    /// Index of the log's last entry at the time this segment became full. Any entry with a higher index in
+    /// this segment or an earlier one had already been truncated from the log.
     pub(super) last: LogIndex,
 }
 
 /// The log of one member, open for writing.
 ///
-/// Dropping it is like a crash of the process: nothing that was appended is lost. [`Wal::close`] also adds an
-/// end marker, which protects the last records against unnoticed damage.
+/// Dropping it has the same effect as a crash of the process: nothing that was appended is lost. Prefer
+/// [`Wal::close`], which also syncs, and lets recovery detect later damage to the last records.
 pub struct Wal {
     files: Files,
     identity: Identity,
     state: LogState,
     /// Sealed segments, oldest first.
-    sealed: VecDeque<Sealed>,
-    pub(super) active: Active,
+    sealed: VecDeque<SealedSegment>,
+    pub(super) active: ActiveSegment,
     /// Sealed segments that may not be durable yet, oldest first.
-    unsynced: Vec<Unsynced>,
-    pub(super) durable: Arc<Durable>,
+    unsynced: Vec<UnsyncedSegment>,
+    pub(super) durable: Arc<DurablePosition>,
     pub(super) pool: SegmentPool,
     pub(super) payload_bytes_max: usize,
-    /// Entries up to this position are no longer needed as soon as the log is durable up to this offset.
-    released: (LogIndex, Position),
-    /// The last record is an end marker.
+    /// The latest request to discard old entries, made by [`Wal::release`].
+    release_request: ReleaseRequest,
+    /// True if the last record is an end marker: an empty record which proves that all earlier ones were
+    /// synced.
     has_end_marker: bool,
     /// The record that is being encoded.
     buffer: Vec<u8>,
-    /// Start of the records of [`Wal::append_commit_hint`] at the end of the log, if it ends with any.
+    /// If the log ends with one or more records written by [`Wal::append_commit_hint`], the position of the
+    /// first of them.
     hints_from: Option<Position>,
-    /// Repairs that recovery could not write to a full disk. They are written before the next record.
-    pub(super) unrepaired: Vec<Repair>,
+    /// Repairs that recovery had to postpone because the disk was full. They are carried out before the next
+    /// record is written.
+    pub(super) pending_repairs: Vec<Repair>,
 }
 
-/// Parts of a log that is created or recovered.
-pub(super) struct Parts {
+/// A request to discard entries that a snapshot covers.
+#[derive(Clone, Copy)]
+struct ReleaseRequest {
+    /// The entries up to and including this index are no longer needed.
+    upto: LogIndex,
+    /// The record that announces the snapshot lies before this position. Nothing may be discarded until the log
+    /// is durable up to here.
+    marked_before: Position,
+}
+
+/// The values from which a [`Wal`] is assembled, after its files were created or recovered.
+pub(super) struct WalParts {
     pub(super) allocator: SegmentAllocator,
     pub(super) state: LogState,
-    pub(super) sealed: VecDeque<Sealed>,
+    pub(super) sealed: VecDeque<SealedSegment>,
     pub(super) active: EmptySegment,
     /// End of the log in the active segment. Everything before it is durable.
     pub(super) end: u32,
     pub(super) spares: VecDeque<EmptySegment>,
     pub(super) has_end_marker: bool,
-    pub(super) unrepaired: Vec<Repair>,
+    pub(super) pending_repairs: Vec<Repair>,
 }
 
 impl Wal {
-    /// Creates a log. Its first entry has position 1, or follows `snapshot`; the member then starts in the
-    /// snapshot's term.
+    /// Creates an empty log whose first entry will get index 1. If `snapshot` gives the last entry that a
+    /// snapshot covers, the log continues after that entry instead, and the member starts in its term.
     ///
-    /// Returns [`WalError::LogExists`] if the disk contains a log, and errors of the disk.
+    /// Fails with [`WalError::LogExists`] if the disk already contains a log, and on disk errors.
     pub fn create(
         disk: Arc<dyn Disk>,
         config: WalConfig,
@@ -101,11 +115,12 @@ impl Wal {
     ) -> Result<Self, WalError> {
         let files = Files(disk);
         Recovery::scan_files(files.clone())?.clear_for_new_log()?;
+
         let allocator = SegmentAllocator::new(files, identity, config);
         let active = allocator.create(1)?;
         let hard_state = snapshot.map(|covered| HardState { term: covered.term, ..HardState::default() });
         let state = LogState::after(snapshot.unwrap_or_default(), hard_state, snapshot);
-        let mut wal = Self::new(Parts {
+        let mut wal = Self::new(WalParts {
             allocator,
             state,
             sealed: VecDeque::new(),
@@ -113,57 +128,70 @@ impl Wal {
             end: RECORDS_START,
             spares: VecDeque::new(),
             has_end_marker: false,
-            unrepaired: Vec::new(),
+            pending_repairs: Vec::new(),
         });
-        record::encode(&mut wal.buffer, &Opening::new(0, &wal.state));
+
+        // Recovery recognizes the log only once its first opening record is durable.
+        record::encode(&mut wal.buffer, &OpeningRecord::new(0, &wal.state));
         let written = wal.active.write(&mut wal.buffer, Position::start_of(1));
         written.map_err(wal.files.io_error("write", &name_of(1)))?;
         wal.sync()?;
         Ok(wal)
     }
 
-    pub(super) fn new(parts: Parts) -> Self {
-        let Parts { allocator, state, sealed, active, end, spares, has_end_marker, unrepaired } = parts;
-        let active = Active { end, ..Active::new(active) };
-        let (files, identity) = (allocator.files.clone(), allocator.identity);
+    pub(super) fn new(parts: WalParts) -> Self {
+        let WalParts { allocator, state, sealed, active, end, spares, has_end_marker, pending_repairs } =
+            parts;
+        let active = ActiveSegment { end, ..ActiveSegment::new(active) };
+        let files = allocator.files.clone();
+        let identity = allocator.identity;
+
+        // The largest record must fit into an empty segment, between the opening record and an end marker.
         let segment_space = allocator.segment_bytes - RECORDS_START;
         let payload_space = segment_space as usize - OPENING_BYTES_MAX - END_MARKER_BYTES;
+
         Self {
             files,
             identity,
             state,
             sealed,
-            durable: Arc::new(Durable::new(active.position())),
+            durable: Arc::new(DurablePosition::new(active.position())),
             pool: SegmentPool::new(allocator, spares, active.sequence + 1),
-            released: (LogIndex::default(), active.position()),
+            release_request: ReleaseRequest { upto: LogIndex::default(), marked_before: active.position() },
             active,
             unsynced: Vec::new(),
             payload_bytes_max: payload_space - record::HEADER_BYTES,
             has_end_marker,
             buffer: Vec::new(),
             hints_from: None,
-            unrepaired,
+            pending_repairs,
         }
     }
 
-    /// Appends `data`. It survives a crash of the process at once, and a loss of power after [`Wal::sync`].
+    /// Appends `data` as one record. When this returns, the record survives a crash of the process. It
+    /// survives a power loss only after [`Wal::sync`].
     ///
-    /// Returns [`WalError::TooLarge`], [`WalError::NoSpace`] and errors of the disk: nothing was appended,
-    /// and the same call may succeed later; [`WalError::Poisoned`] after a failed sync.
+    /// Fails with [`WalError::TooLarge`], [`WalError::NoSpace`] or a disk error. In these cases nothing was
+    /// appended, and the log remains usable. Fails with [`WalError::Poisoned`] if an earlier sync has failed.
     ///
     /// # Panics
     ///
-    /// If `data` does not follow the log. Continuing would lose or fork data.
+    /// If `data` is not a valid continuation of the log, for example because it leaves a gap between entries.
+    /// Writing it would lose data or let members diverge.
     pub fn append(&mut self, data: &LogAppend) -> Result<(), WalError> {
         let watermark = self.durable.watermark()?;
         record::encode(&mut self.buffer, data);
         let payload_bytes = self.buffer.len() - record::HEADER_BYTES;
         self.check_size(payload_bytes)?;
+
         self.reserve_space(payload_bytes, Reserve::Freeing)?;
         if !self.active.fits(payload_bytes) {
             self.activate_spare(watermark)?;
+            // Switching segments has used the buffer for the opening record.
             record::encode(&mut self.buffer, data);
         }
+
+        // Update a copy of the state, so that nothing changes if the write fails.
         let mut state = self.state.clone();
         if let Err(reason) = state.apply(data) {
             panic!("{reason}: {:?} after {:?}", data, self.state.last());
@@ -175,7 +203,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Appends a record that contains only the commit index, and for which the caller starts no sync.
+    /// Appends a record that contains only the commit index. The record is a hint that may safely be lost, so
+    /// the caller does not start a sync for it.
     pub fn append_commit_hint(&mut self, committed: LogIndex) -> Result<(), WalError> {
         let hints_from = self.hints_from.unwrap_or(self.active.position());
         self.append(&LogAppend { committed, ..LogAppend::default() })?;
@@ -191,8 +220,8 @@ impl Wal {
 
     /// Makes everything that was appended durable.
     ///
-    /// Returns the errors of the disk. The log is poisoned then: reopen it to find out which records it
-    /// contains.
+    /// A disk error poisons the log, so that all later appends and syncs fail. Reopen the log to find out
+    /// which records have reached the disk.
     pub fn sync(&mut self) -> Result<(), WalError> {
         let end = self.active.position();
         if self.durable.watermark()? == end {
@@ -222,35 +251,48 @@ impl Wal {
         self.payload_bytes_max
     }
 
-    /// Returns a job for another thread, if there is one: create a spare segment, or recycle or remove a
-    /// released one. Cheap if there is none.
+    /// Returns the next maintenance job to run on another thread, if there is one. A job prepares a spare
+    /// segment, or recycles or removes a segment that is no longer needed. The call is cheap if there is no
+    /// work.
     ///
-    /// After a failure, each call returns another attempt. So the caller sets the pace of the attempts.
+    /// After a job has failed, the next call returns a retry at once, so the caller has to pause between
+    /// attempts.
     pub fn spare_wanted(&mut self) -> Option<SpareJob> {
         self.release_segments();
         self.pool.job()
     }
 
-    /// Releases the entries up to `upto`. A durable snapshot must cover them, and the log must have its mark.
-    /// Segments without other entries are recycled or removed once the mark is durable; [`Wal::spare_wanted`]
-    /// returns the jobs.
+    /// Allows the log to discard the entries up to and including `upto`. A durable snapshot must cover them,
+    /// and the record that announces the snapshot (its mark) must already be appended.
+    ///
+    /// Once that record is durable, segments that contain only such entries are recycled or removed by the
+    /// jobs that [`Wal::spare_wanted`] returns.
     pub fn release(&mut self, upto: LogIndex) {
-        // Hints may stay unsynced until the next write, so the release must not wait for them.
+        // Commit hints at the end of the log may stay unsynced until the next write, so the release must not
+        // wait for them to become durable.
         let marked_before = self.hints_from.unwrap_or(self.active.position());
-        self.released = (upto.min(self.state.covered().index), marked_before);
+        let upto = upto.min(self.state.covered().index);
+        self.release_request = ReleaseRequest { upto, marked_before };
     }
 
+    /// Carries out the last [`Wal::release`] as far as it is safe by now, by queueing the segments that are
+    /// no longer needed for recycling or removal.
     pub(crate) fn release_segments(&mut self) {
-        let (upto, marked_before) = self.released;
+        let ReleaseRequest { upto, marked_before } = self.release_request;
         if self.sealed.front().is_none_or(|oldest| oldest.last > upto) {
             return;
         }
-        let Some(watermark) = self.durable.watermark().ok().filter(|watermark| *watermark >= marked_before)
-        else {
+
+        // Wait until the snapshot mark is durable. Otherwise a power loss could leave a log that lacks its first
+        // entries and does not know that a snapshot covers them.
+        let Ok(watermark) = self.durable.watermark() else { return };
+        if watermark < marked_before {
             return;
-        };
+        }
+
         while let Some(oldest) = self.sealed.front() {
-            // The next opening record repeats the state in this segment, so it must be durable first.
+            // The opening record of the next segment summarizes the state that this segment stores, so that
+            // record must be durable before this segment goes away.
             let opening = Position::start_of(oldest.sequence + 1);
             if oldest.last > upto || watermark <= opening {
                 return;
@@ -261,30 +303,31 @@ impl Wal {
         }
     }
 
-    /// Size of all segments that contain the log, in bytes.
+    /// Total size in bytes of the segment files that contain the log, not counting spare segments.
     pub fn bytes(&self) -> u64 {
         self.sealed_bytes() + u64::from(self.active.bytes)
     }
 
-    /// Size of the sealed segments in bytes: the space that a snapshot can free.
+    /// Total size in bytes of the full (sealed) segments. This is the space that taking a snapshot can free.
     pub fn sealed_bytes(&self) -> u64 {
         self.sealed.iter().map(|segment| u64::from(segment.bytes)).sum()
     }
 
-    /// Size of the sealed segments that have entries after `index`, in bytes.
+    /// Total size in bytes of the full (sealed) segments that contain entries after `index`.
     pub fn sealed_bytes_after(&self, index: LogIndex) -> u64 {
         let after = self.sealed.iter().filter(|segment| segment.last > index);
         after.map(|segment| u64::from(segment.bytes)).sum()
     }
 
-    /// Whether the active segment was removed from its directory. Then the next sync fails.
+    /// Whether someone has deleted the file of the active segment. If so, the next sync fails.
     pub fn is_removed(&self) -> bool {
         self.active.region.is_removed()
     }
 
     /// Checks that the active segment is still in its directory.
     ///
-    /// Returns [`WalError::Io`] if it was removed: its content is lost with the process.
+    /// Fails with [`WalError::Io`] if the file was deleted, because its content will be lost when the process
+    /// exits.
     pub fn check_present(&self) -> Result<(), WalError> {
         if !self.is_removed() {
             return Ok(());
@@ -293,22 +336,23 @@ impl Wal {
         Err(self.files.io_error("write", &name_of(self.active.sequence))(why))
     }
 
-    /// Whether a sync has failed. No record can be appended then.
+    /// Whether a sync has failed. If so, the log refuses all appends until it is reopened.
     pub fn is_poisoned(&self) -> bool {
         self.durable.watermark().is_err()
     }
 
-    /// Position of the first entry in the log, or of the next one if the log is empty.
+    /// Index of the first entry in the log. If the log is empty, the index that the next entry will get.
     pub fn first_index(&self) -> LogIndex {
         self.state.first_index()
     }
 
-    /// The last entry; if the log is empty, the entry before it.
+    /// Id of the last entry. If the log is empty, the id of the entry that the next one will follow, such as
+    /// the last entry that a snapshot covers.
     pub fn last(&self) -> EntryId {
         self.state.last()
     }
 
-    /// Returns the term of the entry at `index`, if the log has this entry.
+    /// Returns the term of the entry at `index`, or `None` if the log does not contain that entry.
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {
         self.state.term_at(index)
     }
@@ -317,8 +361,9 @@ impl Wal {
         &self.files
     }
 
-    /// Sequences of the segments that can contain entries from `index` on, in order. The active one comes
-    /// last, with its end.
+    /// Lists the segments that can contain entries at or after `index`, oldest first, as `(sequence number,
+    /// end)`. The last item is the active segment, whose `end` is the offset at which the log ends. For all
+    /// others, `end` is `None`.
     pub(super) fn segments_from(&self, index: LogIndex) -> impl Iterator<Item = (u64, Option<u32>)> + '_ {
         let sealed = self.sealed.iter().filter(move |segment| segment.last >= index);
         sealed.map(|segment| (segment.sequence, None)).chain([(self.active.sequence, Some(self.active.end))])
@@ -326,11 +371,11 @@ impl Wal {
 
     /// Returns the active segment up to its end, read through its memory map.
     pub(super) fn active_segment(&self) -> Result<Segment<'_>, WalError> {
-        let Active { header, region, end, .. } = &self.active;
+        let ActiveSegment { header, region, end, .. } = &self.active;
         Segment::mapped(&self.files, *header, &**region, *end as usize)
     }
 
-    /// Disk that has the log.
+    /// The disk on which the log is stored.
     pub(crate) fn disk(&self) -> &Arc<dyn Disk> {
         &self.files.0
     }
@@ -340,22 +385,27 @@ impl Wal {
         self.identity
     }
 
-    /// Syncs the log and adds an end marker. If the last records are damaged later, they are not mistaken for
-    /// a torn write.
+    /// Syncs the log and appends an end marker, a record which proves that all earlier records were durable.
+    /// If the last records are damaged later, recovery then reports an error instead of discarding them as an
+    /// incomplete write.
     pub fn close(mut self) -> Result<(), WalError> {
         self.sync()?;
         self.add_end_marker()
     }
 
-    /// Adds an end marker, unless the log has one. Everything before it must be durable.
+    /// Appends and syncs an end marker, an empty record which proves that all earlier records were durable.
+    /// The caller must have synced those records. Does nothing if the log already ends with a marker, or if
+    /// there is no space for one.
     pub(super) fn add_end_marker(&mut self) -> Result<(), WalError> {
         let watermark = self.durable.watermark()?;
-        if self.has_end_marker || !self.unrepaired.is_empty() || self.active.free() < END_MARKER_BYTES {
+        if self.has_end_marker || !self.pending_repairs.is_empty() || self.active.free() < END_MARKER_BYTES {
             return Ok(());
         }
+
         record::encode(&mut self.buffer, &LogAppend::default());
         match self.write(watermark) {
-            // Without the marker, the log is like one after a crash.
+            // The marker is optional. Without it, the log looks as it does after a crash, and can be
+            // recovered.
             Err(WalError::NoSpace { .. }) => return Ok(()),
             written => written?,
         }
@@ -363,14 +413,16 @@ impl Wal {
         self.sync()
     }
 
-    /// Appends a second empty record if the log ends with an end marker and continues in the next segment.
+    /// Cancels an end marker at the end of the active segment, before the log moves on to the next segment.
     ///
-    /// An end marker as a segment's last record says that the log ends there. The second record has a lower
-    /// watermark, so it is no end marker.
+    /// If a segment ends with a marker, recovery assumes that the log was closed there, and would not notice
+    /// that the next segment has lost its content. So this appends another empty record. Its watermark (the
+    /// position that it declares durable) is before its own position, so that it does not count as a marker.
     fn continue_after_end_marker(&mut self) -> Result<(), WalError> {
         if !self.has_end_marker || self.active.free() < END_MARKER_BYTES {
             return Ok(());
         }
+
         let Position { sequence, offset } = self.active.position();
         record::encode(&mut self.buffer, &LogAppend::default());
         let before = offset - record::size_of(self.buffer.len() - record::HEADER_BYTES) as u32;
@@ -379,22 +431,25 @@ impl Wal {
         Ok(())
     }
 
-    /// Makes the next spare the active segment. If this fails, nothing has changed.
+    /// Seals the active segment, and continues the log in the next spare segment. If this fails, the current
+    /// segment stays active.
     fn activate_spare(&mut self, watermark: Position) -> Result<(), WalError> {
         self.continue_after_end_marker()?;
-        let mut next = Active::new(self.pool.take()?);
-        record::encode(&mut self.buffer, &Opening::new(self.active.end, &self.state));
+
+        let mut next = ActiveSegment::new(self.pool.take()?);
+        record::encode(&mut self.buffer, &OpeningRecord::new(self.active.end, &self.state));
         if let Err(source) = next.write(&mut self.buffer, watermark) {
             let error = self.files.io_error("write", &name_of(next.sequence))(source);
             self.pool.put_back(next.header, next.region);
             return Err(error);
         }
         debug_assert!(next.end as usize <= RECORDS_START as usize + OPENING_BYTES_MAX);
+
         let full = std::mem::replace(&mut self.active, next);
         self.drop_synced();
         self.unsynced.push(full.unsynced);
         let last = self.state.last().index;
-        self.sealed.push_back(Sealed { sequence: full.sequence, bytes: full.bytes, last });
+        self.sealed.push_back(SealedSegment { sequence: full.sequence, bytes: full.bytes, last });
         Ok(())
     }
 

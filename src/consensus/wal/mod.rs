@@ -1,5 +1,32 @@
-//! Write-ahead log of one member: checksummed records in preallocated segment files, and snapshots beside
-//! them.
+//! The write-ahead log (WAL), which stores one member's Raft log and snapshots on disk, so that they survive a
+//! crash or a power loss.
+//!
+//! Start reading at [`Wal`] in `log.rs`, which appends and syncs. Continue with [`Recovery`] in `recovery.rs`,
+//! which reads the log back after a restart. All file access goes through the [`Disk`] trait, so that tests
+//! can simulate faults.
+//!
+//! # Terms
+//!
+//! - A *record* is the checksummed unit in which the log is written. It normally contains one
+//!   [`LogAppend`](crate::base::model::entry::LogAppend): a batch of Raft entries and other changes.
+//! - A *segment* is a preallocated file that contains records. Its name is its *sequence number*. New records
+//!   go to the *active* segment. When that is full, it is *sealed*, and the log continues in a *spare*: an
+//!   empty segment that was prepared in advance. A sealed segment is *released* when a snapshot has made it
+//!   unnecessary.
+//! - The *hard state* is what Raft must remember besides the entries, such as its term and vote.
+//! - A *snapshot mark* is a note in a record that a snapshot covers the log up to a certain entry.
+//! - The *opening record* is the first record of a segment. It repeats the state that would otherwise be lost
+//!   when earlier segments are removed: the hard state, snapshot mark, commit index and last entry, and the
+//!   offset at which the previous segment ends.
+//! - The *watermark* is the position up to which the log is known to be durable. Every record stores the
+//!   watermark at the time it was written.
+//! - An *end marker* is an empty record whose watermark is its own position. It proves that all records before
+//!   it were durable.
+//! - A *torn write* is an unsynced write that reached the disk only in part. It was never acknowledged, so
+//!   recovery discards it. *Damage* is a change to data that was already durable, and makes recovery fail.
+//!
+//! # Overview
+//!
 //! ```text
 //!   Recovery::scan ──► into_wal ──► Wal ── append ──► sync ──►         appended: survives the process
 //!        (reads)      (cuts)         │  └─ Syncer, on another thread   synced:   survives a loss of power
@@ -13,36 +40,35 @@
 //!   record     │ tag │ length │ crc │ watermark │ payload │ zeros │                  see `record`
 //!   snapshot   │ header │ chunk │ chunk │ … │ end │                                 see `snapshot`
 //! ```
-//! All integers are little-endian. The payload of a record is one [`LogAppend`](crate::base::model::entry::LogAppend),
-//! which one sync makes durable. Every segment starts with an *opening record*. It repeats the state that
-//! would be lost with the earlier segments: hard state, snapshot mark, last entry, and the end of the
-//! previous segment.
+//! All integers are little-endian.
 //!
 //! # Assumptions
 //!
-//! Data is durable when `sync` has returned. A write that a loss of power tears affects only bytes that were
-//! written since the last sync. Any of these bytes may be old or new, in any order.
+//! Data is durable once `sync` has returned. A power loss affects only the bytes that were written since the
+//! last sync. Afterwards, each of those bytes may hold its old or its new value, regardless of the order in
+//! which they were written.
 //!
 //! # Invariants
 //!
 //! - A file gets a segment's name only after its header and full length are durable, and sequence numbers
 //!   have no gaps. So a bad header, a wrong length or a missing segment is damage, never a torn write.
-//! - When a log is opened, everything after its end is zeroed, in the active segment and in the spares. So no
-//!   old record reappears behind a new one. A segment that is recycled later keeps its old bytes, but a new
-//!   salt makes them invalid.
-//! - The log ends at the first position without a valid record. If a later record says that this position was
-//!   durable, the log is damaged; otherwise the end is a torn write. Damage is reported, and no file is
-//!   changed.
-//! - A log that was closed, or opened for writing, ends with an *end marker*: an empty record that declares
-//!   everything before it durable.
-//! - A segment is released only when a snapshot covers all its entries and the next opening record is
-//!   durable.
-//! - All segments have the same identity, except for the remains of a log that was replaced: see
-//!   `replace_log`.
+//! - When a log is opened, everything after its end is zeroed, and spares that are not blank are removed.
+//!   Otherwise a stale record could reappear after a new one. A segment that is recycled later keeps its old
+//!   bytes, but it gets a new salt for its checksums, which makes the old records invalid.
+//! - The log ends at the first position without a valid record. If the watermark of a later record shows that
+//!   this position was durable, the log is damaged: recovery reports an error and changes no file. Otherwise
+//!   whatever follows the end is a torn write.
+//! - Closing a log, or reopening it for writing, leaves an end marker as its last record.
+//! - A segment is released only when a snapshot covers all its entries, and the opening record of the next
+//!   segment is durable.
+//! - All segments belong to the same cluster and member, except for the leftovers of a log that was replaced
+//!   (see `replace_log.rs`).
 //!
-//! Known limit: bytes that the very last sync made durable look like a torn write if they are corrupted
-//! before another record is written. The end marker closes this gap when the log is closed, or opened after a
-//! crash.
+//! # Known limit
+//!
+//! Only a later record can prove that a record was durable. So if the bytes of the very last sync are
+//! corrupted before another record is written, recovery mistakes the damage for a torn write. The end marker
+//! closes this gap when the log is closed, or reopened after a crash.
 
 mod access;
 mod active_segment;
@@ -83,14 +109,15 @@ pub use snapshot_receiver::{SnapshotReceiver, install_snapshot, read_snapshot_pa
 pub use space::Reserve;
 pub use sync::Syncer;
 
-/// Name of the file that records why the member has stopped for good.
+/// Name of the file in the data directory that records why the member has stopped permanently.
 pub(crate) const STOP_FILE: &str = "stop-reason";
 
-/// Name of the file that records that `--force-new-cluster` has done its work.
+/// Name of the file that records that `--force-new-cluster` was already applied to this data directory.
 pub(crate) const FORCED_FILE: &str = "forced-new-cluster";
 
-/// Suffix of a file's name until the file is complete.
+/// Suffix that a file's name carries while the file is being written. A rename removes it afterwards.
 const UNFINISHED_SUFFIX: &str = ".tmp";
 
-/// Second suffix, before [`UNFINISHED_SUFFIX`], of a snapshot that a peer sends.
+/// Marks the temporary file of a snapshot that is being received from a peer. In the file name, it comes
+/// before [`UNFINISHED_SUFFIX`].
 const RECEIVED_SUFFIX: &str = ".received";

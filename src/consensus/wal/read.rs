@@ -1,19 +1,21 @@
-//! Reads entries from an open log, for members that are behind and for replay after a restart.
+//! Reads entries back from an open log, to send them to members that lag behind or to replay them after a
+//! restart.
 
 use super::error::WalError;
 use super::log::Wal;
-use super::segment::{Header, RECORDS_START, name_of};
+use super::segment::{RECORDS_START, SegmentHeader, name_of};
 use super::segment_content::Segment;
 use crate::base::model::codec;
 use crate::base::model::entry::Entry;
 use crate::base::model::ids::LogIndex;
 
 impl Wal {
-    /// Returns the entries from `first` to `last`, up to about `bytes` bytes. If the log has the first entry,
-    /// the result has at least this one. Segments are read one at a time, from the first that can contain an
-    /// entry.
+    /// Reads the entries from `first` to `last` inclusive, and stops early once their size reaches `bytes`.
     ///
-    /// Returns the errors of the disk, and [`WalError::Damaged`] if it no longer contains the data that was
+    /// If the log contains `first`, that entry is returned however large it is. Otherwise the result is
+    /// empty. Segments are read one at a time, starting with the oldest that can contain `first`.
+    ///
+    /// Fails on disk errors, and with [`WalError::Damaged`] if the files no longer contain the data that was
     /// written.
     pub fn entries(&self, first: LogIndex, last: LogIndex, bytes: u64) -> Result<Vec<Entry>, WalError> {
         let mut reader = EntryReader {
@@ -25,32 +27,39 @@ impl Wal {
         if first < self.first_index() || reader.is_done() {
             return Ok(Vec::new());
         }
+
         let mut damage = None;
         for (sequence, end) in self.segments_from(first) {
             let region;
             let segment = match end {
                 Some(_) => self.active_segment()?,
                 None => {
-                    let (header, _) = Header::read(self.files(), &name_of(sequence))?;
+                    let (header, _) = SegmentHeader::read(self.files(), &name_of(sequence))?;
                     region = self.files().map(&name_of(sequence))?;
                     Segment::mapped(self.files(), header, &*region, region.len())?
                 }
             };
+
             let stopped = self.read_segment(&segment, end, &mut reader)?;
             if reader.is_done() {
                 break;
             }
+
+            // Remember where the search first stopped, in case no later segment contains `first` either.
             let what = "the next entry is missing";
             damage.get_or_insert_with(|| segment.damaged(self.files(), stopped, what));
         }
+
         match damage {
-            // Only later entries were found. So the first segment ended too early: it is damaged.
+            // The log should contain `first`, but it was not found. So the records of its segment ended too
+            // early, which means that the segment is damaged.
             Some(damage) if reader.found.is_empty() => Err(damage),
             _ => Ok(reader.found),
         }
     }
 
-    /// Reads one segment. Returns the offset at which it stopped.
+    /// Adds the entries that `reader` still needs from one segment, and returns the offset at which reading
+    /// stopped. `end` is the end of the log if the segment is still being appended to, and `None` otherwise.
     fn read_segment(
         &self,
         segment: &Segment<'_>,
@@ -61,6 +70,7 @@ impl Wal {
         let mut offset = opening
             .ok_or_else(|| segment.damaged(self.files(), RECORDS_START, "the opening record changed"))?
             .end;
+
         // A sealed segment ends at the first offset without a record. All its records were valid when it was
         // sealed.
         while end.is_none_or(|end| offset < end) {
@@ -72,13 +82,16 @@ impl Wal {
                     }
                 };
             };
-            // A member that is behind gets a segment in many messages, and each of them is read from the start.
+
+            // Skip records without decoding their entries. This has to be cheap, because a lagging member
+            // receives a segment in many messages, and the search for each starts at the first record.
             if !segment.entry_indexes(self.files(), record)?.contains(&reader.next) {
                 offset = record.end;
                 continue;
             }
             for entry in segment.decode_append(self.files(), record)?.entries {
-                // An entry that was overwritten later has another term than the log has at this position.
+                // The files still contain entries that were overwritten later. Skip them: their term differs
+                // from the term that the log now records for their index.
                 if entry.id.index == reader.next && self.term_at(entry.id.index) == Some(entry.id.term) {
                     reader.take(entry);
                     if reader.is_done() {
@@ -92,7 +105,7 @@ impl Wal {
     }
 }
 
-/// Entries read so far.
+/// Progress of one call of [`Wal::entries`]: the entries found so far, and the range that is still needed.
 struct EntryReader {
     next: LogIndex,
     last: LogIndex,
@@ -103,7 +116,7 @@ struct EntryReader {
 
 impl EntryReader {
     fn is_done(&self) -> bool {
-        self.next > self.last || self.bytes_left == 0 && !self.found.is_empty()
+        self.next > self.last || (self.bytes_left == 0 && !self.found.is_empty())
     }
 
     fn take(&mut self, entry: Entry) {

@@ -1,15 +1,17 @@
-//! Records: each frames one [`LogAppend`](crate::base::model::entry::LogAppend) with a tag and a checksum.
+//! The format of records. A record wraps one [`LogAppend`](crate::base::model::entry::LogAppend) in a header
+//! with a tag and a checksum.
 //!
 //! ```text
 //!   │ tag u32 │ length u32 │ crc32 u32 │ synced offset u32 │ synced sequence u64 │ payload │ zeros │
 //!   0         4            8           12                  16                    24        to a multiple of 8
 //! ```
-//! The tag is a hash of the segment's salt and the record's offset. With it, a search for records at any
-//! offset is cheap. The checksum covers salt, offset, length, watermark and payload. So bytes from the file's
-//! earlier use, or bytes at the wrong offset, are no valid record. A length of 0 ends the log.
+//! The tag is a hash of the record's offset and the segment's salt, a random number in the segment header. It
+//! lets recovery test cheaply whether a record starts at a given offset. The checksum covers the salt,
+//! offset, length, watermark and payload, so that neither stale bytes in a recycled file nor a record at the
+//! wrong offset are valid. A length of 0 ends the log.
 //!
 //! The two *synced* fields are the watermark: the position up to which the log was durable when the record
-//! was written. A valid record is thus proof that everything before its watermark was written.
+//! was written. A valid record therefore proves that everything before its watermark had reached the disk.
 
 use std::ops::Range;
 
@@ -24,7 +26,7 @@ pub(super) const HEADER_BYTES: usize = 24;
 /// Records start at multiples of this.
 const ALIGNMENT: usize = 8;
 
-/// Returns the size of a record with this payload.
+/// Returns the size on disk of a record with `payload_bytes` of payload, including its header and padding.
 pub(super) const fn size_of(payload_bytes: usize) -> usize {
     (HEADER_BYTES + payload_bytes).next_multiple_of(ALIGNMENT)
 }
@@ -50,7 +52,8 @@ pub(super) struct Record<'a> {
     pub(super) payload: &'a [u8],
 }
 
-/// Encoding of the records in one segment. It depends on the segment's salt.
+/// Writes and validates the records of one segment. Their checksums include the segment's random salt, so
+/// that a record is valid only in the segment for which it was written.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RecordFormat {
     salt: u64,
@@ -63,7 +66,8 @@ impl RecordFormat {
         Self { salt, salt_crc: crc32fast::hash(&salt.to_le_bytes()) }
     }
 
-    /// Returns the tag of a record. The salt is random, so one multiplication spreads the offset well enough.
+    /// Returns the tag, the first four bytes by which a record at `offset` is recognized. It is a hash of the
+    /// salt and the offset. One multiplication mixes them well enough, because the salt is already random.
     const fn tag(self, offset: u32) -> u32 {
         ((self.salt ^ offset as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as u32
     }
@@ -87,22 +91,25 @@ impl RecordFormat {
         record[4..8].copy_from_slice(&length.to_le_bytes());
         record[12..16].copy_from_slice(&watermark.offset.to_le_bytes());
         record[16..24].copy_from_slice(&watermark.sequence.to_le_bytes());
+
         let crc = self.crc(offset, length, &record[12..]);
         record[8..12].copy_from_slice(&crc.to_le_bytes());
         record.resize(record.len().next_multiple_of(ALIGNMENT), 0);
     }
 
-    /// Returns the record at `offset`, or `None` if there is no valid record of this segment.
+    /// Returns the record at `offset`, or `None` if the bytes there are not a valid record of this segment.
     pub(super) fn read(self, segment: &[u8], offset: u32) -> Option<Record<'_>> {
         let record = segment.get(offset as usize..)?;
         if record.len() < HEADER_BYTES || u32::from_le_bytes(field(record, 0)) != self.tag(offset) {
             return None;
         }
+
         let length = u32::from_le_bytes(field(record, 4));
         let end = HEADER_BYTES.checked_add(length as usize).filter(|end| *end <= record.len())?;
         if length == 0 || u32::from_le_bytes(field(record, 8)) != self.crc(offset, length, &record[12..end]) {
             return None;
         }
+
         Some(Record {
             offset,
             end: offset + u32::try_from(size_of(length as usize)).ok()?,
@@ -114,19 +121,23 @@ impl RecordFormat {
         })
     }
 
-    /// Finds all offsets in `range` where a record of this segment starts. Yields the watermark of each valid
-    /// record, and `None` for a damaged one.
+    /// Searches `range` for offsets at which a record of this segment starts, and yields one item for each.
+    /// For a valid record, the item is its watermark: the position up to which the log was durable when it
+    /// was written. For an incomplete or damaged record, it is `None`.
     pub(super) fn record_starts(
         self,
         segment: &[u8],
         range: Range<u32>,
     ) -> impl Iterator<Item = Option<Position>> + '_ {
-        let places = segment.get(range.start as usize..range.end as usize).unwrap_or_default();
-        let places = places.chunks_exact(ALIGNMENT).zip((range.start..).step_by(ALIGNMENT));
-        places.filter_map(move |(place, offset)| {
-            let began = u32::from_le_bytes(field(place, 0)) == self.tag(offset) && place[4..8] != [0; 4];
-            began.then(|| self.read(segment, offset).map(|record| record.watermark))
-        })
+        let searched = segment.get(range.start as usize..range.end as usize).unwrap_or_default();
+        let offsets = (range.start..).step_by(ALIGNMENT);
+        let candidates = searched.chunks_exact(ALIGNMENT).zip(offsets);
+
+        // A record starts with the tag for its offset, followed by a length other than 0.
+        let starts = candidates.filter(move |(prefix, offset)| {
+            u32::from_le_bytes(field(prefix, 0)) == self.tag(*offset) && prefix[4..8] != [0; 4]
+        });
+        starts.map(move |(_, offset)| self.read(segment, offset).map(|record| record.watermark))
     }
 }
 

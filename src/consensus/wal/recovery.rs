@@ -1,4 +1,5 @@
-//! [`Recovery`]: an existing log, before it is opened for writing.
+//! Opens an existing log after a restart. [`Recovery`] validates the files, lets the caller replay the
+//! entries, and then cleans up after a possible crash and opens the log for writing.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -8,23 +9,26 @@ use std::sync::Arc;
 use super::disk::file::is_unfinished;
 use super::disk::{Disk, Files};
 use super::error::WalError;
-use super::log::{Parts, Sealed, Wal, WalConfig};
-use super::scan::{Found, Segments, scan};
-use super::segment::{EmptySegment, Header, Identity, Position, RECORDS_START, name_of};
+use super::log::{SealedSegment, Wal, WalConfig, WalParts};
+use super::scan::{ScannedLog, SegmentListing, scan};
+use super::segment::{EmptySegment, Identity, Position, RECORDS_START, SegmentHeader, name_of};
 use super::segment_content::{Segment, SegmentMemory};
 use super::segment_pool::{SegmentAllocator, write_zeros};
 use crate::base::model::entry::{Entry, EntryId, HardState};
 use crate::base::model::ids::{LogIndex, Term};
 
-/// Result of reading a log from start to end. Nothing is written before [`Recovery::into_wal`].
+/// A log that was read and validated, but is not open for writing yet. Scanning and replaying change no file.
+/// [`Recovery::into_wal`] opens the log for writing.
 #[derive(Debug)]
 pub struct Recovery {
     pub(super) files: Files,
-    pub(super) segments: Segments,
-    pub(super) found: Option<Found>,
+    pub(super) segments: SegmentListing,
+    /// What the scan found, or `None` if the directory contains no log.
+    pub(super) found: Option<ScannedLog>,
 }
 
-/// Range of a segment that is written again, followed by a range of zeros.
+/// The clean-up of one segment after a crash. The bytes `from..end` are written again to make sure that they
+/// are durable, and the bytes `end..zeros_to` are zeroed to erase incomplete records.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Repair {
     sequence: u64,
@@ -51,7 +55,7 @@ impl Repair {
 pub enum ReplayError<E> {
     /// The log could not be read.
     Log(WalError),
-    /// The receiver refused an entry.
+    /// The callback that receives the entries returned this error.
     Receiver(E),
 }
 
@@ -82,14 +86,15 @@ impl<E: std::error::Error + 'static> std::error::Error for ReplayError<E> {
 impl Recovery {
     /// Reads the log on `disk`.
     ///
-    /// Returns the errors of the disk, and [`WalError`] if it contains anything but one complete log with, at
-    /// most, a torn write at its end. The error names the file and the offset.
+    /// An incomplete write at the end of the log is expected after a crash, and is not an error. Neither is a
+    /// disk without a log. Fails on disk errors, and if a file is damaged, missing, or part of another log.
+    /// The error names the file and the offset.
     pub fn scan(disk: Arc<dyn Disk>) -> Result<Self, WalError> {
         Self::scan_files(Files(disk))
     }
 
     pub(super) fn scan_files(files: Files) -> Result<Self, WalError> {
-        let segments = Segments::read(&files)?;
+        let segments = SegmentListing::read(&files)?;
         let found = scan(&files, &segments.headers)?;
         segments.check_truncated(&files, found.as_ref())?;
         Ok(Self { files, segments, found })
@@ -100,7 +105,7 @@ impl Recovery {
         self.found.as_ref().map(|found| found.active.identity)
     }
 
-    /// The last hard state in the log, if it has one.
+    /// The most recent hard state (Raft's term and vote) in the log, or `None` if none was ever written.
     pub fn hard_state(&self) -> Option<HardState> {
         self.found.as_ref().and_then(|found| found.state.hard_state)
     }
@@ -110,31 +115,38 @@ impl Recovery {
         self.found.as_ref().and_then(|found| found.state.snapshot)
     }
 
-    /// Minimum position up to which the log is committed.
+    /// The highest commit index that was written to the log. The actual commit index may be higher.
     pub fn committed(&self) -> LogIndex {
         self.found.as_ref().map(|found| found.state.committed).unwrap_or_default()
     }
 
-    /// Position of the first entry in the log, or of the next one if the log is empty.
+    /// Index of the first entry in the log. If the log is empty, the index that the next entry will get.
     pub fn first_index(&self) -> LogIndex {
         self.found.as_ref().map_or(LogIndex::new(1), |found| found.state.first_index())
     }
 
-    /// The last entry; if the log is empty, the entry before it.
+    /// Id of the last entry. If the log is empty, the id of the entry that the next one will follow, such as
+    /// the last entry that a snapshot covers.
     pub fn last(&self) -> EntryId {
         self.found.as_ref().map(|found| found.state.last()).unwrap_or_default()
     }
 
-    /// File and offset of a torn write, which [`Recovery::into_wal`] will remove.
+    /// If the log ends with an incomplete (torn) write, returns its file and offset. [`Recovery::into_wal`]
+    /// will erase that write.
     pub fn torn(&self) -> Option<(PathBuf, u64)> {
         let found = self.found.as_ref()?;
-        found.tail.torn.then(|| (self.files.path(&name_of(found.end.sequence)), u64::from(found.end.offset)))
+        if !found.tail.torn {
+            return None;
+        }
+        let path = self.files.path(&name_of(found.end.sequence));
+        Some((path, u64::from(found.end.offset)))
     }
 
-    /// Passes the entries from `from` on to `receiver`, in order and without overwritten ones. Only one
-    /// segment is in memory at a time.
+    /// Calls `receiver` with each entry at or after the index `from`, in order. Entries that were later
+    /// overwritten are skipped. Only one segment is in memory at a time.
     ///
-    /// Returns [`ReplayError::Log`] if the log has changed since the scan, and errors of `receiver`.
+    /// Fails with [`ReplayError::Log`] if the files have changed since the scan, and stops at the first error
+    /// that `receiver` returns.
     pub fn replay<E>(
         &self,
         from: LogIndex,
@@ -143,6 +155,7 @@ impl Recovery {
         let Some(found) = &self.found else { return Ok(()) };
         let sealed = found.sealed.iter().filter(|(sealed, _)| sealed.last >= from);
         let ends = sealed.map(|(sealed, end)| Position { sequence: sealed.sequence, offset: *end });
+
         let mut memory = SegmentMemory::default();
         for end in ends.chain([found.end]) {
             let segment = Segment::load(&self.files, self.header(end.sequence), end.offset, memory)?;
@@ -154,7 +167,7 @@ impl Recovery {
 
     fn replay_segment<E>(
         &self,
-        found: &Found,
+        found: &ScannedLog,
         segment: &Segment,
         end: Position,
         from: LogIndex,
@@ -162,6 +175,8 @@ impl Recovery {
     ) -> Result<(), ReplayError<E>> {
         let changed =
             |offset| segment.damaged(&self.files, offset, "the record changed since it was scanned");
+
+        // Skip the opening record, which contains no entries.
         let mut offset = segment.record(RECORDS_START).ok_or_else(|| changed(RECORDS_START))?.end;
         while offset < end.offset {
             let record = segment.record(offset).ok_or_else(|| changed(offset))?;
@@ -176,38 +191,47 @@ impl Recovery {
         Ok(())
     }
 
-    fn header(&self, sequence: u64) -> Header {
+    fn header(&self, sequence: u64) -> SegmentHeader {
         let first = self.segments.headers[0].sequence;
         self.segments.headers[(sequence - first) as usize]
     }
 
-    /// Removes temporary files of an interrupted run. Call this only if the log is usable.
+    /// Removes the temporary files that a crashed process has left. Call this only once the log is known to
+    /// be usable.
     pub fn remove_unfinished(&self) -> Result<(), WalError> {
-        let names = self.files.names()?;
-        names.iter().filter(|name| is_unfinished(name)).try_for_each(|name| self.files.remove(name))
+        for name in self.files.names()? {
+            if is_unfinished(&name) {
+                self.files.remove(&name)?;
+            }
+        }
+        Ok(())
     }
 
-    /// Removes a torn write, makes the recovered records durable, and opens the log for writing.
+    /// Erases any incomplete write at the end, makes the recovered records durable, and opens the log for
+    /// writing.
     ///
     /// If this is interrupted at any point, the next recovery has the same result.
     ///
-    /// Returns [`WalError::NoLog`] if there is no log, and errors of the disk.
+    /// Fails with [`WalError::NoLog`] if there is no log, and on disk errors.
     pub fn into_wal(self, config: WalConfig) -> Result<Wal, WalError> {
         let Some(found) = &self.found else {
             return Err(WalError::NoLog { path: self.files.path("") });
         };
         let allocator = SegmentAllocator::new(self.files.clone(), found.active.identity, config);
-        // An interrupted run may have renamed a file without syncing the directory.
+
+        // The previous process may have crashed between renaming a file and syncing the directory.
         self.files.sync_directory()?;
         self.remove_unfinished()?;
         self.remove_replaced()?;
         self.repair_headers()?;
         let spares = self.keep_spares(found, allocator.segment_bytes)?;
+
         let name = name_of(found.active.sequence);
         let region = self.files.map(&name)?;
         let owns_blocks = region.owns_blocks().map_err(self.files.io_error("examine", &name))?;
-        let unrepaired = self.cut_and_sync(found, owns_blocks)?;
-        let mut wal = Wal::new(Parts {
+        let pending_repairs = self.cut_and_sync(found, owns_blocks)?;
+
+        let mut wal = Wal::new(WalParts {
             allocator,
             state: found.state.clone(),
             sealed: found.sealed.iter().map(|(sealed, _)| *sealed).collect(),
@@ -215,16 +239,21 @@ impl Recovery {
             end: found.end.offset,
             spares,
             has_end_marker: found.has_end_marker,
-            unrepaired,
+            pending_repairs,
         });
         wal.add_end_marker()?;
         Ok(wal)
     }
 
-    /// Opens the spares that can be used. Removes those that are not blank, have another length than new
-    /// segments, or do not own their disk blocks, as after a copy that leaves out zeros. It starts with the
-    /// last one, so that no gap appears.
-    fn keep_spares(&self, found: &Found, segment_bytes: u32) -> Result<VecDeque<EmptySegment>, WalError> {
+    /// Opens and returns the spare segments up to the first unusable one, and removes the rest.
+    ///
+    /// A spare is unusable if it is not blank, if its length differs from `segment_bytes`, or if its disk
+    /// blocks are unallocated or shared with another file, for example after a sparse copy of the directory.
+    fn keep_spares(
+        &self,
+        found: &ScannedLog,
+        segment_bytes: u32,
+    ) -> Result<VecDeque<EmptySegment>, WalError> {
         let mut kept = VecDeque::new();
         for header in found.spares.iter().take_while(|spare| spare.bytes == segment_bytes) {
             let name = name_of(header.sequence);
@@ -234,15 +263,17 @@ impl Recovery {
             }
             kept.push_back(EmptySegment { header: *header, region });
         }
-        let unfit = found.spares[kept.len()..].iter().chain(&found.unfit).map(|header| header.sequence);
-        for sequence in unfit.chain(self.segments.truncated.iter().copied()).rev() {
+
+        // Remove the newest segment first, so that a crash leaves no gap in the sequence numbers.
+        let unusable = found.spares[kept.len()..].iter().chain(&found.unusable).map(|header| header.sequence);
+        for sequence in unusable.chain(self.segments.truncated.iter().copied()).rev() {
             self.files.remove(&name_of(sequence))?;
         }
         Ok(kept)
     }
 
-    /// Repairs headers of which one copy is bad. On a full disk they stay as they are: one good copy is
-    /// enough.
+    /// Rewrites each damaged copy of a segment header from the intact copy. If the disk is full, the repair
+    /// is skipped, because one intact copy is enough.
     fn repair_headers(&self) -> Result<(), WalError> {
         for (header, copy) in &self.segments.bad_copies {
             let name = name_of(header.sequence);
@@ -256,25 +287,27 @@ impl Recovery {
         Ok(())
     }
 
-    /// Makes the end of the log durable, and zeroes everything after it. Returns the repairs that a full disk
-    /// has no space for.
+    /// Makes the last records of the log durable, and zeroes everything after them. Returns the repairs that
+    /// have to be postponed because the disk is full.
     ///
-    /// Records beyond the watermark may be in the page cache only. After a failed sync, the operating system
-    /// may treat them as written. So they are written again before the sync.
-    fn cut_and_sync(&self, found: &Found, owns_blocks: bool) -> Result<Vec<Repair>, WalError> {
-        let from = |sequence| found.watermark.max(Position::start_of(sequence)).offset;
-        let unsynced = found.sealed.iter().filter(|(sealed, _)| sealed.sequence >= found.watermark.sequence);
-        let sealed = unsynced.map(|&(Sealed { sequence, .. }, end)| Repair {
-            sequence,
-            from: from(sequence),
-            end,
-            zeros_to: end,
-        });
+    /// Records that are not known to be synced may exist only in the page cache. If a sync failed before the
+    /// restart, the operating system may consider their pages clean, so that another sync would skip them.
+    /// They are therefore written again first.
+    fn cut_and_sync(&self, found: &ScannedLog, owns_blocks: bool) -> Result<Vec<Repair>, WalError> {
+        let unsynced_from = |sequence| found.watermark.max(Position::start_of(sequence)).offset;
+        let mut repairs = Vec::new();
+        for &(SealedSegment { sequence, .. }, end) in &found.sealed {
+            if sequence >= found.watermark.sequence {
+                repairs.push(Repair { sequence, from: unsynced_from(sequence), end, zeros_to: end });
+            }
+        }
+
         let Position { sequence, offset: end } = found.end;
-        // Missing or shared disk blocks are allocated now, not when the disk is full.
+        // If the file is sparse or shares blocks with a copy, write zeros up to its very end. That allocates
+        // the blocks now, so that appends do not fail later when the disk is full.
         let zeros_to = if owns_blocks { found.tail.zeros_from } else { found.active.bytes };
-        let active = Repair { sequence, from: from(sequence), end, zeros_to };
-        let mut repairs: Vec<_> = sealed.chain([active]).collect();
+        repairs.push(Repair { sequence, from: unsynced_from(sequence), end, zeros_to });
+
         while let Some(next) = repairs.first() {
             match next.run(&self.files) {
                 Err(WalError::NoSpace { .. }) => break,
@@ -285,8 +318,8 @@ impl Recovery {
         Ok(repairs)
     }
 
-    /// Whether the log never had an entry. During bootstrap, its member may have voted, but it has not heard
-    /// of any entry or of a term after the first.
+    /// Whether the log never contained an entry, and its member has not learned from peers of any entry or of
+    /// a term after the first. The member may still have voted while the cluster was being formed.
     pub fn is_empty(&self) -> bool {
         let floor = self.hard_state().unwrap_or_default().min_log_position;
         let last = self.last().max(self.snapshot_mark().unwrap_or_default()).max(floor.last);
@@ -295,24 +328,26 @@ impl Recovery {
 
     /// Removes an empty log, so that a new one can be created.
     ///
-    /// Returns [`WalError::LogExists`] if the log is not empty, and errors of the disk.
+    /// Fails with [`WalError::LogExists`] if the log is not empty, and on disk errors.
     pub fn discard_empty(self) -> Result<(), WalError> {
         if self.is_empty() { self.remove_segments() } else { Err(self.log_exists()) }
     }
 
-    /// Whether the log has neither an entry nor a snapshot. Its member may have heard of entries.
+    /// Whether the log contains neither an entry nor a snapshot. Unlike [`Recovery::is_empty`], this is true
+    /// even if the member has learned that its peers store entries.
     pub fn has_no_entries(&self) -> bool {
         self.last().max(self.snapshot_mark().unwrap_or_default()) == EntryId::default()
     }
 
     /// Removes a log without entries, whose member has been replaced by a new one.
     ///
-    /// Returns [`WalError::LogExists`] if the log has entries, and errors of the disk.
+    /// Fails with [`WalError::LogExists`] if the log contains entries, and on disk errors.
     pub fn discard_replaced(self) -> Result<(), WalError> {
         if self.has_no_entries() { self.remove_segments() } else { Err(self.log_exists()) }
     }
 
-    /// Removes the segments of a log whose creation was interrupted.
+    /// Removes any segments left by an interrupted attempt to create a log. Fails with
+    /// [`WalError::LogExists`] if the directory contains a valid log.
     pub(super) fn clear_for_new_log(self) -> Result<(), WalError> {
         if self.found.is_none() { self.remove_segments() } else { Err(self.log_exists()) }
     }
@@ -322,8 +357,8 @@ impl Recovery {
         WalError::LogExists { path: self.files.path(&name_of(first)) }
     }
 
-    /// Removes all segments, starting with the last one. If this is interrupted, the remaining log is still
-    /// empty.
+    /// Removes all segments of a log without entries. It removes the newest first, so that a crash in between
+    /// leaves a valid log that is still empty.
     fn remove_segments(&self) -> Result<(), WalError> {
         self.remove_unfinished()?;
         let headers = self.segments.headers.iter().map(|header| header.sequence);

@@ -1,9 +1,10 @@
-//! Replaces a log by a new one with another identity, in the same directory.
-//! [`ClusterRecovery`](crate::ClusterRecovery) uses this, and so does a removed member that joins anew.
+//! Atomically replaces a log by a new one with a different cluster id or member id, in the same directory.
+//! [`ClusterRecovery`](crate::ClusterRecovery) needs this, and so does a removed member that joins again.
 //!
 //! ```text
-//!   0…03.wal   0…04.wal                        0…05.wal
-//!   │ sealed │ │ active ┊ …      the other's   │ header │ opening record: begins a log │      of the new identity
+//!   old log                          new log
+//!   0…03.wal   0…04.wal              0…05.wal
+//!   │ sealed │ │ active ┊ free │     │ header with the new ids │ opening record that starts a log │
 //! ```
 //! The first segment of the new log is complete and durable before it gets a segment's name. So one rename
 //! replaces the log: after a crash, either the old log or the new one is valid. The next start removes old
@@ -12,17 +13,18 @@
 use std::collections::VecDeque;
 
 use super::error::WalError;
-use super::log::{Parts, Wal, WalConfig};
-use super::opening::Opening;
+use super::log::{Wal, WalConfig, WalParts};
+use super::opening::OpeningRecord;
 use super::recovery::Recovery;
-use super::scan::Found;
+use super::scan::ScannedLog;
 use super::segment::{Identity, name_of};
 use super::segment_pool::SegmentAllocator;
 use super::state::LogState;
 use crate::base::model::entry::{EntryId, HardState};
 
 impl Identity {
-    /// Whether this is the same member in another cluster, or a later member of the same cluster.
+    /// Whether a log with this identity may replace a log with the identity `before`. That is allowed for the
+    /// same member in a different cluster, and for a member with a higher id in the same cluster.
     pub(super) fn may_replace(self, before: Self) -> bool {
         if self.cluster == before.cluster {
             self.member > before.member
@@ -33,17 +35,18 @@ impl Identity {
 }
 
 impl Recovery {
-    /// Replaces this log by a log of `identity` with this hard state. The new log follows `snapshot`, which
-    /// must be durable. Its segments have the size of the old log's last segment.
+    /// Replaces this log by an empty log with the given `identity` and `hard_state`. The new log continues
+    /// after `snapshot`, the last entry of a snapshot that must already be durable. Its segments are as large
+    /// as the old log's last segment.
     ///
     /// If this is interrupted at any point, either the old log or the new one is complete.
     ///
-    /// Returns [`WalError::NoLog`] if there is no log to replace, and errors of the disk.
+    /// Fails with [`WalError::NoLog`] if there is no log to replace, and on disk errors.
     ///
     /// # Panics
     ///
-    /// If `identity` is another member of another cluster, or an earlier one of the same. If it is of another cluster,
-    /// and the snapshot does not cover the log.
+    /// If the cluster id stays the same and the member id does not increase. If the cluster id changes, and
+    /// either the member id changes too or `snapshot` is not beyond the last entry of the old log.
     pub fn replace_log(
         self,
         salt_seed: u64,
@@ -56,46 +59,58 @@ impl Recovery {
         };
         let before = found.active.identity;
         assert!(identity.may_replace(before), "the log belongs to another member of another cluster");
-        // Within a cluster, the other members have the entries that are lost here.
+        // Dropping entries is safe only if the member stays in its cluster, where the other members store
+        // them.
         assert!(identity.cluster == before.cluster || snapshot > found.state.last(), "entries would be lost");
+
+        // Remove the old log's spares, because the new log needs the next sequence number.
         self.files.sync_directory()?;
         self.remove_later(found)?;
+
+        // Create the first segment of the new log. As soon as it gets its name, the old log is replaced.
         let config = WalConfig { segment_bytes: found.active.bytes, salt_seed };
         let allocator = SegmentAllocator::new(self.files.clone(), identity, config);
-        let mark = Some(snapshot).filter(|snapshot| *snapshot != EntryId::default());
+        let mark = if snapshot == EntryId::default() { None } else { Some(snapshot) };
         let state = LogState::after(snapshot, Some(hard_state), mark);
         let sequence = found.end.sequence + 1;
-        let (active, end) = allocator.create_first(sequence, &Opening::new(0, &state))?;
+        let (active, end) = allocator.create_first(sequence, &OpeningRecord::new(0, &state))?;
+
+        // Remove the old segments, oldest first, so that a crash leaves no gap in the sequence numbers.
         self.remove_replaced()?;
         let sealed = found.sealed.iter().map(|(sealed, _)| sealed.sequence);
         for old in sealed.chain([found.end.sequence]) {
             self.files.remove(&name_of(old))?;
         }
-        let (sealed, spares) = (VecDeque::new(), VecDeque::new());
-        let mut wal = Wal::new(Parts {
+
+        let mut wal = Wal::new(WalParts {
             allocator,
             state,
-            sealed,
+            sealed: VecDeque::new(),
             active,
             end,
-            spares,
+            spares: VecDeque::new(),
             has_end_marker: false,
-            unrepaired: Vec::new(),
+            pending_repairs: Vec::new(),
         });
         wal.add_end_marker()?;
         Ok(wal)
     }
 
-    /// Removes all segments after the active one. It starts with the last one, so that no gap appears.
-    fn remove_later(&self, found: &Found) -> Result<(), WalError> {
-        let later = found.spares.iter().chain(&found.unfit).map(|header| header.sequence);
-        let mut later = later.chain(self.segments.truncated.iter().copied()).rev();
-        later.try_for_each(|sequence| self.files.remove(&name_of(sequence)))
+    /// Removes all segments after the active one, newest first, so that a crash leaves no gap in the sequence
+    /// numbers.
+    fn remove_later(&self, found: &ScannedLog) -> Result<(), WalError> {
+        let later = found.spares.iter().chain(&found.unusable).map(|header| header.sequence);
+        for sequence in later.chain(self.segments.truncated.iter().copied()).rev() {
+            self.files.remove(&name_of(sequence))?;
+        }
+        Ok(())
     }
 
     /// Removes what is left of a log that this one replaced, oldest segment first.
     pub(super) fn remove_replaced(&self) -> Result<(), WalError> {
-        let mut replaced = self.segments.replaced.iter().map(|header| name_of(header.sequence));
-        replaced.try_for_each(|name| self.files.remove(&name))
+        for header in &self.segments.replaced {
+            self.files.remove(&name_of(header.sequence))?;
+        }
+        Ok(())
     }
 }

@@ -1,14 +1,18 @@
-//! Reads a log from start to end, and decides whether its end is a torn write or damage.
+//! Reads and validates a log from start to end.
+//!
+//! The log ends at the first position without a valid record. That is harmless if a crash interrupted a write
+//! that was never synced (a torn write), but it is an error if synced data was damaged. To tell the two
+//! apart, [`scan_tail`] looks for a later record which proves that the position had been synced.
 
 use std::collections::VecDeque;
 
 use super::active_segment::END_MARKER_BYTES;
 use super::disk::Files;
 use super::error::WalError;
-use super::log::Sealed;
-use super::opening::Opening;
+use super::log::SealedSegment;
+use super::opening::OpeningRecord;
 use super::record::Record;
-use super::segment::{Header, HeaderCopy, Identity, Position, RECORDS_START, name_of, sequence_of};
+use super::segment::{HeaderCopy, Identity, Position, RECORDS_START, SegmentHeader, name_of, sequence_of};
 use super::segment_content::{Segment, SegmentMemory};
 use super::state::LogState;
 use crate::base::model::entry::LogAppend;
@@ -19,42 +23,48 @@ const OPENING_CHECKSUM: &str = "wrong checksum of the opening record";
 
 /// Result of the scan of a log.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct ScannedLog {
     pub(super) state: LogState,
-    /// Sealed segments with their ends, oldest first.
-    pub(super) sealed: VecDeque<(Sealed, u32)>,
+    /// The full segments, oldest first, each with the offset at which its records end.
+    pub(super) sealed: VecDeque<(SealedSegment, u32)>,
     /// The segment that contains the end of the log.
-    pub(super) active: Header,
+    pub(super) active: SegmentHeader,
     /// End of the log.
     pub(super) end: Position,
-    /// Watermark of the last record.
+    /// The position up to which the log was durable when its last record was written.
     pub(super) watermark: Position,
-    /// The last record is an end marker.
+    /// True if the last record is an end marker: an empty record which proves that all earlier ones were
+    /// synced.
     pub(super) has_end_marker: bool,
     /// Entries that later records have overwritten.
     pub(super) overwritten: Overwritten,
-    /// Segments after the active one that contain only zeros.
-    pub(super) spares: Vec<Header>,
-    /// Other segments after the active one.
-    pub(super) unfit: Vec<Header>,
-    /// State of the bytes after the end.
-    pub(super) tail: Tail,
+    /// The blank segments that directly follow the active one. The log can continue in them.
+    pub(super) spares: Vec<SegmentHeader>,
+    /// The segments after the active one that cannot serve as spares: the first that is not blank, and all
+    /// later ones. They are removed when the log is opened for writing.
+    pub(super) unusable: Vec<SegmentHeader>,
+    /// What the files contain after the last valid record of the log.
+    pub(super) tail: LogTail,
 }
 
 /// The segments in the directory.
 #[derive(Debug, Default)]
-pub(super) struct Segments {
-    /// Headers with consecutive sequences and one identity, in order.
-    pub(super) headers: Vec<Header>,
-    /// Bad copies of headers whose other copy is good.
-    pub(super) bad_copies: Vec<(Header, HeaderCopy)>,
+pub(super) struct SegmentListing {
+    /// The headers of the current log's segments, oldest first. Their sequence numbers are consecutive, and
+    /// they all belong to the same cluster and member.
+    pub(super) headers: Vec<SegmentHeader>,
+    /// The segments in which one of the two header copies is damaged: the intact header, and the copy to
+    /// repair.
+    pub(super) bad_copies: Vec<(SegmentHeader, HeaderCopy)>,
     /// Segments of a log that this one replaced, in order. They are no longer needed.
-    pub(super) replaced: Vec<Header>,
-    /// Empty files after all other segments, in order: another tool truncated them.
+    pub(super) replaced: Vec<SegmentHeader>,
+    /// Sequence numbers of the zero-length files after all other segments, in order. The log never creates
+    /// such files, so another program must have truncated them.
     pub(super) truncated: Vec<u64>,
 }
 
-impl Segments {
+impl SegmentListing {
+    /// Reads the headers of all segment files, and checks that they form one log without gaps.
     pub(super) fn read(files: &Files) -> Result<Self, WalError> {
         let mut segments = Self::default();
         for name in files.names()? {
@@ -66,6 +76,8 @@ impl Segments {
             {
                 return Err(WalError::SegmentMissing { path: files.path(&name_of(before + 1)) });
             }
+
+            // Zero-length files are tolerated only at the end, where they may have been unused spares.
             if files.length(&name)? == 0 && !segments.headers.is_empty() {
                 segments.truncated.push(sequence);
                 continue;
@@ -73,7 +85,9 @@ impl Segments {
             if let Some(truncated) = segments.truncated.first() {
                 return Err(truncated_segment(files, *truncated, segments.headers[0]));
             }
-            let (header, bad) = Header::read(files, &name)?;
+
+            // The cluster or member may change only where a new log has replaced an old one.
+            let (header, bad) = SegmentHeader::read(files, &name)?;
             let expected = segments.headers.first().map_or(header.identity, |first| first.identity);
             if header.identity != expected {
                 if !replaces_log(files, header, expected)? {
@@ -84,56 +98,65 @@ impl Segments {
                 segments.bad_copies.clear();
             }
             segments.headers.push(header);
-            segments.bad_copies.extend(bad.map(|copy| (header, copy)));
+            if let Some(copy) = bad {
+                segments.bad_copies.push((header, copy));
+            }
         }
         Ok(segments)
     }
 
-    /// Returns an error if a truncated file was part of the log. Truncated spares are accepted.
-    ///
-    /// The file was a spare if another spare or an end marker is before it. It was a spare, too, if the log
-    /// could have continued in it only with a record that nearly fills a segment: with default settings, no
-    /// write is that large.
-    pub(super) fn check_truncated(&self, files: &Files, found: Option<&Found>) -> Result<(), WalError> {
+    /// Fails if a segment file that was truncated to zero length may have contained records. If the file was
+    /// only an unused spare, nothing is lost and the log is accepted.
+    pub(super) fn check_truncated(&self, files: &Files, found: Option<&ScannedLog>) -> Result<(), WalError> {
         let (Some(first), Some(truncated)) = (self.headers.first(), self.truncated.first()) else {
             return Ok(());
         };
         let was_spare = found.is_some_and(|found| {
             let free = found.active.bytes - found.end.offset;
-            let is_closed = found.has_end_marker && free as usize >= END_MARKER_BYTES;
             let space = found.active.bytes - RECORDS_START;
-            is_closed || free > space - space / 8 || found.active.sequence + 1 < *truncated
+
+            // If the log had continued in the next segment, it would have cancelled its end marker first,
+            // provided that there was room to do so.
+            let is_closed = found.has_end_marker && free as usize >= END_MARKER_BYTES;
+            // The log leaves a nearly empty segment only for a record that nearly fills one. With the default
+            // configuration, no write is that large.
+            let is_nearly_empty = free > space - space / 8;
+            let follows_another_spare = found.active.sequence + 1 < *truncated;
+            is_closed || is_nearly_empty || follows_another_spare
         });
         if was_spare { Ok(()) } else { Err(truncated_segment(files, *truncated, *first)) }
     }
 }
 
-fn truncated_segment(files: &Files, sequence: u64, other: Header) -> WalError {
+fn truncated_segment(files: &Files, sequence: u64, other: SegmentHeader) -> WalError {
     WalError::WrongLength { path: files.path(&name_of(sequence)), found: 0, expected: u64::from(other.bytes) }
 }
 
-/// Whether this segment starts a log that replaced the log of `before`: see [`Opening::starts_log`].
-fn replaces_log(files: &Files, header: Header, before: Identity) -> Result<bool, WalError> {
+/// Whether the segment with this `header` is the start of a new log that has replaced the log with the
+/// identity `before`. If not, the segment does not belong in this directory.
+fn replaces_log(files: &Files, header: SegmentHeader, before: Identity) -> Result<bool, WalError> {
     if !header.identity.may_replace(before) {
         return Ok(false);
     }
     let segment = Segment::load_beginning(files, header)?;
-    // The opening record was durable before the segment got its name.
+    // A replacement log syncs its opening record before the segment gets its name. So an invalid record here
+    // is damage, and cannot be an interrupted write.
     let Some((_, opening)) = segment.opening(files)? else {
         return Err(segment.damaged(files, RECORDS_START, OPENING_CHECKSUM));
     };
     Ok(opening.starts_log())
 }
 
-/// Reads the log with these segments. Returns `None` if it was never begun: its first opening record is
-/// missing.
-pub(super) fn scan(files: &Files, headers: &[Header]) -> Result<Option<Found>, WalError> {
+/// Reads and validates the log that consists of the segments in `headers`. Returns `None` if there are no
+/// segments, or if creating the log was interrupted before its first record was written.
+pub(super) fn scan(files: &Files, headers: &[SegmentHeader]) -> Result<Option<ScannedLog>, WalError> {
     let Some((first, later)) = headers.split_first() else { return Ok(None) };
     let segment = Segment::load(files, *first, first.bytes, SegmentMemory::default())?;
     let Some((record, opening)) = segment.opening(files)? else {
         return check_never_begun(files, segment, later).map(|()| None);
     };
-    let scan = Scan {
+
+    let scan = LogScanner {
         files,
         state: opening.state(),
         sealed: VecDeque::new(),
@@ -143,6 +166,8 @@ pub(super) fn scan(files: &Files, headers: &[Header]) -> Result<Option<Found>, W
         overwritten: Overwritten::default(),
     };
     let found = scan.walk(segment, later)?;
+
+    // Entries may be missing from the front of the log only if the snapshot covers them.
     if found.state.first_index() > found.state.covered().index.next() {
         let what = "the log does not begin where its snapshot ends";
         return Err(WalError::damaged(files.path(&name_of(first.sequence)), RECORDS_START, what));
@@ -150,8 +175,10 @@ pub(super) fn scan(files: &Files, headers: &[Header]) -> Result<Option<Found>, W
     Ok(Some(found))
 }
 
-/// Checks that a log without a valid first opening record was never begun.
-fn check_never_begun(files: &Files, segment: Segment<'_>, later: &[Header]) -> Result<(), WalError> {
+/// Handles an oldest `segment` whose first record is invalid. Succeeds if creating the log was merely
+/// interrupted. Reports damage if the log was in use: the segment is not number 1, or a later record proves
+/// that data was synced.
+fn check_never_begun(files: &Files, segment: Segment<'_>, later: &[SegmentHeader]) -> Result<(), WalError> {
     let start = Position::start_of(segment.header.sequence);
     if start.sequence > 1 {
         return Err(segment.damaged(files, start.offset, OPENING_CHECKSUM));
@@ -159,39 +186,45 @@ fn check_never_begun(files: &Files, segment: Segment<'_>, later: &[Header]) -> R
     scan_tail(files, segment, start, later).map(|_| ())
 }
 
-/// State of a scan.
-struct Scan<'a> {
+/// A scan in progress. The fields describe the log up to the last record that was read, and have the same
+/// meaning as in [`ScannedLog`].
+struct LogScanner<'a> {
     files: &'a Files,
     state: LogState,
-    sealed: VecDeque<(Sealed, u32)>,
+    sealed: VecDeque<(SealedSegment, u32)>,
     end: Position,
     watermark: Position,
     has_end_marker: bool,
     overwritten: Overwritten,
 }
 
-impl Scan<'_> {
-    /// Reads the log from the end of the first opening record to the end of the log.
-    fn walk(mut self, mut segment: Segment<'_>, mut later: &[Header]) -> Result<Found, WalError> {
+impl LogScanner<'_> {
+    /// Reads all records after the opening record of `segment`, and continues through the `later` segments
+    /// until the log ends.
+    fn walk(mut self, mut segment: Segment<'_>, mut later: &[SegmentHeader]) -> Result<ScannedLog, WalError> {
         loop {
             while let Some(record) = segment.record(self.end.offset) {
                 self.apply(&segment, record)?;
                 self.end.offset = record.end;
             }
+
+            // This segment contains no further valid record. If the log continues in the next, this one is
+            // sealed.
             let Some((next, rest)) = later.split_first() else { break };
             let Some(opened) = self.open_next(*next)? else { break };
             let Position { sequence, offset } = self.end;
             let last = self.state.last().index;
-            self.sealed.push_back((Sealed { sequence, bytes: segment.header.bytes, last }, offset));
+            self.sealed.push_back((SealedSegment { sequence, bytes: segment.header.bytes, last }, offset));
             self.end = opened;
             segment = Segment::load(self.files, *next, next.bytes, segment.into_memory())?;
             later = rest;
         }
+
         let active = segment.header;
         let tail = scan_tail(self.files, segment, self.end, later)?;
-        let (spares, unfit) = later.split_at(tail.blank);
+        let (spares, unusable) = later.split_at(tail.blank);
         self.overwritten.complete();
-        Ok(Found {
+        Ok(ScannedLog {
             state: self.state,
             sealed: self.sealed,
             active,
@@ -200,7 +233,7 @@ impl Scan<'_> {
             has_end_marker: self.has_end_marker,
             overwritten: self.overwritten,
             spares: spares.to_vec(),
-            unfit: unfit.to_vec(),
+            unusable: unusable.to_vec(),
             tail,
         })
     }
@@ -212,8 +245,11 @@ impl Scan<'_> {
             return Err(damaged("the record's watermark is out of order"));
         }
         self.watermark = record.watermark;
+
         let append = segment.decode_append(self.files, record)?;
         let replaced = self.state.apply(&append).map_err(damaged)?;
+
+        // Note which of the entries read so far are now obsolete, so that a replay skips them.
         if let Some(from) = append.truncate_from {
             self.overwritten.add(here, from);
         }
@@ -224,16 +260,19 @@ impl Scan<'_> {
         Ok(())
     }
 
-    /// Returns the offset at which the log continues in the segment `next`, or `None` if it does not.
-    fn open_next(&mut self, next: Header) -> Result<Option<Position>, WalError> {
+    /// Checks whether the log continues in the segment `next`. If so, returns the position after that
+    /// segment's opening record. Returns `None` if the log ends in the current segment.
+    fn open_next(&mut self, next: SegmentHeader) -> Result<Option<Position>, WalError> {
         let segment = Segment::load_beginning(self.files, next)?;
         let Some((record, opening)) = segment.opening(self.files)? else { return Ok(None) };
         if opening.previous_end > self.end.offset {
-            // Records before this segment are missing. `scan_tail` finds out whether they were durable.
+            // The current segment once contained more records than were found, so the log ends here.
+            // `scan_tail` finds out whether the missing records were durable.
             return Ok(None);
         }
-        let follows =
-            self.state.matches_last(opening.last) && opening == Opening::new(self.end.offset, &self.state);
+
+        let follows = self.state.matches_last(opening.last)
+            && opening == OpeningRecord::new(self.end.offset, &self.state);
         if !follows || record.watermark < self.watermark || record.watermark > self.end {
             return Err(segment.damaged(
                 self.files,
@@ -241,31 +280,39 @@ impl Scan<'_> {
                 "the segment does not follow the previous one",
             ));
         }
+
         self.watermark = record.watermark;
         self.has_end_marker = false;
         Ok(Some(segment.position(record.end)))
     }
 }
 
-/// State of the bytes after the end of the log.
+/// Describes what the files contain after the last valid record of the log.
 ///
-/// Remains that are not a valid record are dangerous, too. A torn write may leave a whole record except for
-/// its tag. A later record at the same offset has the same tag, and if it is torn in turn, its tag may
-/// complete the old record.
+/// Recovery must erase these bytes even if they are not a valid record. An interrupted write may leave a
+/// whole record except for its tag, the first four bytes. A later record at the same offset gets the same
+/// tag. If that write is interrupted too, its tag could complete the old record and make it valid.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Tail {
-    /// A write was torn: at least one record starts there.
+pub(super) struct LogTail {
+    /// True if at least one record starts after the end of the log, which means that a write was interrupted.
     pub(super) torn: bool,
     /// The active segment contains only zeros from this offset on.
     pub(super) zeros_from: u32,
-    /// Number of segments after the active one that contain only zeros, up to the first that does not.
+    /// Number of consecutive segments directly after the active one that contain only zeros after their
+    /// header.
     blank: usize,
 }
 
 /// Searches for records after the `end` of the log, which lies in `segment`.
 ///
-/// Returns [`WalError::Damaged`] if a record's watermark is beyond the end: more of the log was durable.
-fn scan_tail(files: &Files, segment: Segment<'_>, end: Position, later: &[Header]) -> Result<Tail, WalError> {
+/// Each record stores how far the log was durable when it was written. If one shows that the log was durable
+/// beyond `end`, synced data is lost, and this fails with [`WalError::Damaged`].
+fn scan_tail(
+    files: &Files,
+    segment: Segment<'_>,
+    end: Position,
+    later: &[SegmentHeader],
+) -> Result<LogTail, WalError> {
     let mut torn = false;
     for watermark in segment.record_starts(end.offset) {
         if watermark.is_some_and(|watermark| watermark > end) {
@@ -274,28 +321,30 @@ fn scan_tail(files: &Files, segment: Segment<'_>, end: Position, later: &[Header
         torn = true;
     }
     let zeros_from = segment.zeros_from(end.offset);
+
+    // Search the later segments in the same way, and count how many of them are blank.
     let mut blank = later.len();
     let mut memory = segment.into_memory();
     for (index, header) in later.iter().enumerate() {
         let segment = Segment::load(files, *header, header.bytes, memory)?;
         for watermark in segment.record_starts(RECORDS_START) {
-            let Some(watermark) = watermark.filter(|watermark| *watermark > end) else {
-                torn = true;
-                continue;
-            };
-            return Err(damaged_end(files, end, watermark, later));
+            match watermark {
+                Some(watermark) if watermark > end => return Err(damaged_end(files, end, watermark, later)),
+                _ => torn = true,
+            }
         }
         if segment.zeros_from(RECORDS_START) > RECORDS_START {
             blank = blank.min(index);
         }
         memory = segment.into_memory();
     }
-    Ok(Tail { torn, zeros_from, blank })
+    Ok(LogTail { torn, zeros_from, blank })
 }
 
-/// Returns the error for a log that was durable beyond its `end`. If the log continued in the next segment
-/// and that segment's opening record is bad, the error names that record.
-fn damaged_end(files: &Files, end: Position, watermark: Position, later: &[Header]) -> WalError {
+/// Builds the error for a log whose valid records stop at `end`, although it was durable up to `watermark`.
+/// The error points to `end`, unless the log continued in the next segment and that segment's opening record
+/// is invalid. Then it points to that record.
+fn damaged_end(files: &Files, end: Position, watermark: Position, later: &[SegmentHeader]) -> WalError {
     let what = "no valid record where one was durable";
     if watermark.sequence > end.sequence
         && let Some(next) = later.first()
@@ -310,9 +359,9 @@ fn damaged_end(files: &Files, end: Position, watermark: Position, later: &[Heade
 /// Entries in the log that are no longer valid, because later records overwrote them.
 #[derive(Debug, Default)]
 pub(super) struct Overwritten {
-    /// Each element invalidates the entries that are recorded before its position and whose index is at least
-    /// its log index. Ordered by position; after [`Overwritten::complete`], the log indexes do not decrease
-    /// either.
+    /// The truncations of the log, ordered by position. `(position, index)` means that entries stored before
+    /// `position` are obsolete if their index is `index` or higher. After [`Overwritten::complete`], the
+    /// indexes are sorted too.
     cuts: Vec<(Position, LogIndex)>,
 }
 
@@ -321,7 +370,9 @@ impl Overwritten {
         self.cuts.push((place, from));
     }
 
-    /// Lowers each cut to the minimum of the cuts that follow.
+    /// Call this after the last truncation was added. It lowers the index of each truncation to the lowest
+    /// index of any later one, so that [`Overwritten::limit`] only has to look at the first truncation after
+    /// a record.
     fn complete(&mut self) {
         let mut lowest = LogIndex::new(u64::MAX);
         for (_, from) in self.cuts.iter_mut().rev() {
@@ -330,7 +381,8 @@ impl Overwritten {
         }
     }
 
-    /// Returns the limit for the record at `place`: entries below it are valid.
+    /// Returns the lowest index that was overwritten after the record at `place` was written. Only the
+    /// record's entries below that index are still valid.
     pub(super) fn limit(&self, place: Position) -> LogIndex {
         let next = self.cuts.partition_point(|(cut, _)| *cut <= place);
         self.cuts.get(next).map_or(LogIndex::new(u64::MAX), |(_, from)| *from)

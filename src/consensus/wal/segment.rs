@@ -7,9 +7,9 @@
 //!   header copy, 64 bytes:
 //!   │ magic 8 │ version u32 │ crc32 u32 │ cluster u128 │ member u64 │ salt u64 │ sequence u64 │ length u64 │
 //! ```
-//! The checksum covers the fields after it. The copies are in separate disk sectors, and one good copy is
-//! enough. The header is durable before the file gets a segment's name. It is written again only to repair a
-//! copy.
+//! The checksum covers the fields after it. The header is stored twice, in separate disk sectors, and one
+//! intact copy is enough to read the segment. The header is synced before the file gets its final name, and
+//! is rewritten only to repair a damaged copy.
 
 use std::fmt;
 use std::io;
@@ -27,19 +27,19 @@ pub(super) const VERSION: u32 = 4;
 /// Offset of the first record.
 pub(super) const RECORDS_START: u32 = 4096;
 
-/// Size of a header copy.
+/// Size of an encoded segment header. Each segment stores two copies of its header.
 const HEADER_BYTES: usize = 64;
 
-/// Offset of the first field that the checksum covers.
+/// Offset in the header of the first field that the header's checksum covers.
 const CHECKED_FROM: usize = 16;
 
 /// Minimum size of a segment: a header and a few records.
 const SEGMENT_BYTES_MIN: u32 = 16 << 10;
 
-/// Maximum size of a segment. A scan loads a whole segment into memory.
+/// Maximum size of a segment. It is limited because recovery loads a whole segment into memory.
 const SEGMENT_BYTES_MAX: u32 = 1 << 30;
 
-/// Cluster and member that a log, and so a data directory, belongs to.
+/// Identifies the cluster and the member that own a log and its data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// Id of the cluster.
@@ -54,8 +54,8 @@ impl fmt::Display for Identity {
     }
 }
 
-/// Position in the log, ordered as the log is. It is the boundary between two records, unless stated
-/// otherwise.
+/// A byte position in the log's files, normally the boundary between two records. Positions that are later in
+/// the log compare as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     /// Sequence number of the segment.
@@ -73,20 +73,21 @@ impl Position {
 
 /// Header of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Header {
+pub(super) struct SegmentHeader {
     pub(super) identity: Identity,
-    /// Random number that makes records of other segments invalid here, including those that the file held
-    /// before.
+    /// A random number that goes into the checksum of every record in this segment. It makes the records of
+    /// any other segment invalid here, including stale ones in a recycled file.
     pub(super) salt: u64,
     pub(super) sequence: u64,
     /// Length of the file in bytes.
     pub(super) bytes: u32,
 }
 
-impl Header {
+impl SegmentHeader {
     /// Creates the header of a new segment.
     ///
-    /// The salt is unique: a recycled file gets a higher sequence, and the salt depends on it.
+    /// The salt is derived from both `seed` and `sequence`. A recycled file always gets a higher sequence
+    /// number, so its salt changes even if the seed does not.
     pub(super) fn new(identity: Identity, sequence: u64, bytes: u32, seed: u64) -> Self {
         Self { identity, salt: mix(seed ^ mix(sequence)), sequence, bytes }
     }
@@ -101,12 +102,14 @@ impl Header {
         bytes[40..48].copy_from_slice(&self.salt.to_le_bytes());
         bytes[48..56].copy_from_slice(&self.sequence.to_le_bytes());
         bytes[56..64].copy_from_slice(&u64::from(self.bytes).to_le_bytes());
+
         let crc = crc32fast::hash(&bytes[CHECKED_FROM..]);
         bytes[12..16].copy_from_slice(&crc.to_le_bytes());
         bytes
     }
 
-    /// Encodes everything before the first record.
+    /// Encodes the block at the start of a segment file: both copies of the header, padded with zeros up to
+    /// the first record.
     pub(super) fn encode_block(&self) -> [u8; RECORDS_START as usize] {
         let mut block = [0; RECORDS_START as usize];
         for copy in HeaderCopy::BOTH {
@@ -126,6 +129,7 @@ impl Header {
         if u32::from_le_bytes(field(copy, 12)) != crc32fast::hash(&copy[CHECKED_FROM..]) {
             return Err(BadCopy::Checksum);
         }
+
         let bytes = u64::from_le_bytes(field(copy, 56));
         Ok(Self {
             identity: Identity {
@@ -138,14 +142,17 @@ impl Header {
         })
     }
 
-    /// Reads and checks the header of the segment `name`. Also returns the bad copy, if one of the two is
-    /// bad.
+    /// Reads and validates the header of the segment file `name`.
+    ///
+    /// The file stores two copies of the header. If one is damaged, the second value says which, so that the
+    /// caller can repair it.
     pub(super) fn read(files: &Files, name: &str) -> Result<(Self, Option<HeaderCopy>), WalError> {
         let found = files.length(name)?;
         let wrong_length = |expected| WalError::WrongLength { path: files.path(name), found, expected };
         if found < u64::from(SEGMENT_BYTES_MIN) {
             return Err(wrong_length(u64::from(SEGMENT_BYTES_MIN)));
         }
+
         let mut block = [0; RECORDS_START as usize];
         files.read(name, 0, &mut block)?;
         let (header, bad) = Self::from_block(&block).map_err(|bad| match bad {
@@ -155,6 +162,7 @@ impl Header {
             }
             BadCopy::Checksum => WalError::damaged(files.path(name), 0_u64, "wrong checksum of the header"),
         })?;
+
         if found != u64::from(header.bytes) {
             return Err(wrong_length(u64::from(header.bytes)));
         }
@@ -178,7 +186,7 @@ impl Header {
         }
     }
 
-    /// Writes one copy again.
+    /// Overwrites the damaged `copy` of the header in the segment file `region`. Does not sync.
     pub(super) fn repair(&self, region: &mut dyn Region, copy: HeaderCopy) -> io::Result<()> {
         region.write(copy.offset(), &self.encode())
     }
@@ -202,7 +210,8 @@ impl HeaderCopy {
     }
 }
 
-/// Defect of a header copy. If both copies are bad, the greater defect is reported.
+/// The reason why a copy of a segment header is invalid. If both copies are invalid, the variant that is
+/// declared later is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum BadCopy {
     NoMagic,
@@ -228,7 +237,7 @@ pub(super) fn name_of(sequence: u64) -> String {
     format!("{sequence:016x}.wal")
 }
 
-/// Returns the sequence of the segment with this file name, or `None` for other names.
+/// Returns the sequence number in a segment's file name, or `None` if `name` is not the name of a segment.
 pub(super) fn sequence_of(name: &str) -> Option<u64> {
     number_of(name, ".wal").filter(|sequence| *sequence > 0)
 }
@@ -237,18 +246,18 @@ pub(super) fn sequence_of(name: &str) -> Option<u64> {
 pub(super) fn number_of(name: &str, ending: &str) -> Option<u64> {
     let digits = name.strip_suffix(ending)?;
     let number = u64::from_str_radix(digits, 16).ok()?;
-    (format!("{number:016x}") == digits).then_some(number)
+    if format!("{number:016x}") == digits { Some(number) } else { None }
 }
 
-/// Rounds the size of a segment up to whole pages, within the limits.
+/// Clamps a requested segment size to the allowed range, and rounds it up to whole pages.
 pub(super) const fn rounded(bytes: u32) -> u32 {
     let bytes = if bytes < SEGMENT_BYTES_MIN { SEGMENT_BYTES_MIN } else { bytes };
     let bytes = if bytes > SEGMENT_BYTES_MAX { SEGMENT_BYTES_MAX } else { bytes };
     bytes.next_multiple_of(RECORDS_START)
 }
 
-/// Segment with a durable header and no record.
+/// An open segment file whose header is durable, and which is ready to receive records.
 pub(super) struct EmptySegment {
-    pub(super) header: Header,
+    pub(super) header: SegmentHeader,
     pub(super) region: Box<dyn Region>,
 }

@@ -1,48 +1,48 @@
-//! Content of a segment in memory, with its records.
+//! Loads or maps a segment into memory, and decodes its records.
 
 use std::borrow::Cow;
 use std::ops::Range;
 
 use super::disk::{Files, Region};
 use super::error::WalError;
-use super::opening::Opening;
+use super::opening::OpeningRecord;
 use super::record::{Record, RecordFormat};
-use super::segment::{Header, Position, RECORDS_START, name_of};
+use super::segment::{Position, RECORDS_START, SegmentHeader, name_of};
 use super::segment_pool::ZEROS;
 use crate::base::model::codec;
 use crate::base::model::entry::LogAppend;
 use crate::base::model::ids::LogIndex;
 
-/// Size of one read. It fits the processor's cache.
+/// Segments are read in blocks of this size, which is small enough to fit into the processor's cache.
 const READ_BYTES: usize = 64 << 10;
 
-/// Memory for the content of a segment.
+/// A buffer for the content of a segment, which is reused when several segments are loaded in turn.
 #[derive(Default)]
 pub(super) struct SegmentMemory {
     bytes: Vec<u8>,
-    /// All bytes from here on are zeros.
+    /// All bytes of the buffer from this offset on are zeros.
     used: usize,
 }
 
 /// A segment in memory.
 pub(super) struct Segment<'a> {
-    pub(super) header: Header,
+    pub(super) header: SegmentHeader,
     format: RecordFormat,
     bytes: Cow<'a, [u8]>,
-    /// All bytes from here on are zeros.
+    /// All bytes of the segment from this offset on are zeros, so searches can stop there.
     used: usize,
 }
 
 impl<'a> Segment<'a> {
-    /// Wraps the first bytes of a segment.
-    fn new(header: Header, bytes: Cow<'a, [u8]>) -> Self {
+    /// Wraps `bytes`, which were read from the start of the segment's file and need not reach its end.
+    fn new(header: SegmentHeader, bytes: Cow<'a, [u8]>) -> Self {
         Self { header, format: RecordFormat::new(header.salt), used: bytes.len(), bytes }
     }
 
     /// Reads the first `end` bytes of a segment through its memory map.
     pub(super) fn mapped(
         files: &Files,
-        header: Header,
+        header: SegmentHeader,
         region: &'a dyn Region,
         end: usize,
     ) -> Result<Self, WalError> {
@@ -50,13 +50,14 @@ impl<'a> Segment<'a> {
         Ok(Self::new(header, bytes))
     }
 
-    /// Reads the first `end` bytes of a segment into `memory`. The others are zeros there.
+    /// Reads the first `end` bytes of a segment into `memory`, and leaves the rest of that buffer zeroed.
     ///
-    /// Until a segment is full, most of it is zeros. They are not copied to new memory, which has zeros already:
-    /// the system provides a page only when it is written.
+    /// A segment that is not full consists largely of zeros. Blocks of zeros are not copied where the buffer
+    /// is still zeroed. This saves memory, because the operating system allocates a page only when it is
+    /// written.
     pub(super) fn load(
         files: &Files,
-        header: Header,
+        header: SegmentHeader,
         end: u32,
         mut memory: SegmentMemory,
     ) -> Result<Self, WalError> {
@@ -65,11 +66,13 @@ impl<'a> Segment<'a> {
         }
         let SegmentMemory { mut bytes, used: used_before } = memory;
         let end = end as usize;
+
         let name = name_of(header.sequence);
         let mut source = files.open(&name)?;
         let mut block = vec![0; READ_BYTES];
         let mut used = 0;
-        for (place, start) in bytes[..end].chunks_mut(READ_BYTES).zip((0..).step_by(READ_BYTES)) {
+        for (number, place) in bytes[..end].chunks_mut(READ_BYTES).enumerate() {
+            let start = number * READ_BYTES;
             let block = &mut block[..place.len()];
             source.read_exact(block).map_err(files.io_error("read", &name))?;
             let used_here = used_bytes(block);
@@ -80,20 +83,22 @@ impl<'a> Segment<'a> {
                 place.copy_from_slice(block);
             }
         }
+
+        // Erase what the previous segment has left in the rest of the buffer.
         if end < used_before {
             bytes[end..used_before].fill(0);
         }
         Ok(Self { header, format: RecordFormat::new(header.salt), bytes: bytes.into(), used })
     }
 
-    /// Reads the start of a segment, up to the end of the opening record.
-    pub(super) fn load_beginning(files: &Files, header: Header) -> Result<Self, WalError> {
+    /// Reads just enough of a segment to decode its first (opening) record.
+    pub(super) fn load_beginning(files: &Files, header: SegmentHeader) -> Result<Self, WalError> {
         let mut bytes = vec![0; 2 * RECORDS_START as usize];
         files.read(&name_of(header.sequence), 0, &mut bytes)?;
         Ok(Self::new(header, bytes.into()))
     }
 
-    /// Returns the memory, to reuse it.
+    /// Gives up the segment's buffer, so that it can be reused to load another segment.
     pub(super) fn into_memory(self) -> SegmentMemory {
         match self.bytes {
             Cow::Borrowed(_) => SegmentMemory::default(),
@@ -106,7 +111,7 @@ impl<'a> Segment<'a> {
     }
 
     /// Returns the opening record and its content, or `None` if there is no valid one.
-    pub(super) fn opening(&self, files: &Files) -> Result<Option<(Record<'_>, Opening)>, WalError> {
+    pub(super) fn opening(&self, files: &Files) -> Result<Option<(Record<'_>, OpeningRecord)>, WalError> {
         let Some(record) = self.record(RECORDS_START) else { return Ok(None) };
         let opening = codec::decode(record.payload)
             .map_err(|_| self.damaged(files, record.offset, "the opening record cannot be decoded"))?;
@@ -138,7 +143,7 @@ impl<'a> Segment<'a> {
             .map_err(|_| self.damaged(files, record.offset, "the record cannot be decoded"))
     }
 
-    /// Returns the offset after which the segment contains only zeros; at least `from`.
+    /// Returns an offset, not less than `from`, after which the segment contains only zeros.
     pub(super) fn zeros_from(&self, from: u32) -> u32 {
         let rest = self.bytes[..self.used].get(from as usize..).unwrap_or_default();
         from + used_bytes(rest) as u32
@@ -167,12 +172,14 @@ mod tests {
     const LENGTH: usize = 4 * READ_BYTES;
 
     /// Writes a segment with `value` at each of the `offsets`.
-    fn write(files: &Files, sequence: u64, offsets: &[usize], value: u8) -> Header {
+    fn write(files: &Files, sequence: u64, offsets: &[usize], value: u8) -> SegmentHeader {
         let mut bytes = vec![0; LENGTH];
-        offsets.iter().for_each(|&offset| bytes[offset] = value);
+        for &offset in offsets {
+            bytes[offset] = value;
+        }
         files.create(&name_of(sequence)).unwrap().write_all(&bytes).unwrap();
         let identity = Identity { cluster: ClusterId::new(1), member: MemberId::new(1) };
-        Header::new(identity, sequence, LENGTH as u32, 1)
+        SegmentHeader::new(identity, sequence, LENGTH as u32, 1)
     }
 
     #[test]

@@ -1,12 +1,14 @@
-//! Spare segments: created ahead of time, or recycled from released segments.
+//! Prepares empty segments (spares) ahead of time, so that an append rarely has to wait for a new file. A
+//! spare is either a new file, or is recycled from a segment that the log has released because it no longer
+//! needs it.
 //!
 //! ```text
 //!   nothing ── zeros, header ──► .wal.tmp ── rename ──► spare      each arrow is durable before the next one
 //!   released segment ── rename ──► .wal.tmp ── header ── rename ──► spare
 //! ```
-//! So a file with a segment's name always has its full length and a durable header. The sequences of all
-//! segments are always consecutive: old segments are removed from the front, and new ones are added at the
-//! end.
+//! Because the rename comes last, a file with a segment's name always has its full length and a durable
+//! header. Sequence numbers never have gaps, because old segments are removed from the front and new ones are
+//! added at the end.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,26 +20,29 @@ use parking_lot::Mutex;
 use super::UNFINISHED_SUFFIX;
 use super::disk::{Files, Region};
 use super::error::WalError;
-use super::opening::Opening;
+use super::opening::OpeningRecord;
 use super::record::{self, RecordFormat};
-use super::segment::{EmptySegment, Header, Identity, Position, RECORDS_START, name_of};
+use super::segment::{EmptySegment, Identity, Position, RECORDS_START, SegmentHeader, name_of};
 
-/// Maximum number of spares that are made from released segments. Further released segments are removed.
+/// Segments that the log no longer needs are recycled until this many spares are ready. Any others are
+/// deleted.
 const SPARES_MAX: usize = 2;
 
-/// Number of requests for a job that do not create a spare, after one was removed to free its space.
+/// After a spare segment was deleted to make room on a full disk, this many calls of [`SegmentPool::job`]
+/// skip creating a new one, which would take the freed space again.
 const REQUESTS_TO_SKIP: u32 = 16;
 
-/// Size of one write of zeros. Larger writes create large folios in the page cache, and each sync of a record
-/// would write a whole folio.
+/// Zeros are written one page at a time. Larger writes make Linux cache the file in groups of pages (large
+/// folios), and each sync of a small record would then write a whole group.
 pub(super) const ZEROS: [u8; 4096] = [0; 4096];
 
 /// Writes zeros from `start` to `end`.
 pub(super) fn write_zeros(region: &mut dyn Region, start: u32, end: u32) -> io::Result<()> {
-    let offsets = (start..end).step_by(ZEROS.len());
-    offsets
-        .map(|from| (from, ZEROS.len().min((end - from) as usize)))
-        .try_for_each(|(from, length)| region.write(from as usize, &ZEROS[..length]))
+    for offset in (start..end).step_by(ZEROS.len()) {
+        let length = ZEROS.len().min((end - offset) as usize);
+        region.write(offset as usize, &ZEROS[..length])?;
+    }
+    Ok(())
 }
 
 /// Creates segment files.
@@ -60,12 +65,13 @@ impl SegmentAllocator {
         made
     }
 
-    /// Creates a segment that has its opening record before it gets its name. Returns the segment and the end
-    /// of that record.
+    /// Creates the first segment of a log that replaces another log. The record `opening` is made durable
+    /// before the file gets its final name, so that the new log appears atomically. Returns the segment and
+    /// the offset at which that record ends.
     pub(super) fn create_first(
         &self,
         sequence: u64,
-        opening: &Opening,
+        opening: &OpeningRecord,
     ) -> Result<(EmptySegment, u32), WalError> {
         let unfinished = name_of(sequence) + UNFINISHED_SUFFIX;
         let start = Position::start_of(sequence);
@@ -85,8 +91,11 @@ impl SegmentAllocator {
         made.map(|segment| (segment, end))
     }
 
-    /// Creates a file of zeros. Every byte is written: a full disk could refuse a record in a hole, and in
-    /// blocks that are allocated but unwritten, each sync would commit the file system's journal.
+    /// Creates a file of a segment's size and fills it with zeros.
+    ///
+    /// Every byte is really written. In a sparse file, writing a record could fail on a full disk. With
+    /// blocks that are allocated but unwritten, each sync would also have to commit the file system's
+    /// journal.
     fn fill(&self, name: &str) -> Result<(), WalError> {
         let mut file = self.files.create(name)?;
         for _ in 0..self.segment_bytes as usize / ZEROS.len() {
@@ -95,8 +104,8 @@ impl SegmentAllocator {
         file.sync().map_err(self.files.io_error("sync", name))
     }
 
-    /// Creates a segment in the file of the released segment `from`. Its old bytes stay, and are invalid
-    /// under the new salt.
+    /// Turns the file of the segment `from`, which is no longer needed, into the empty segment `sequence`.
+    /// The old records are not erased, because the new salt in the header makes their checksums invalid.
     fn recycle(&self, from: u64, sequence: u64) -> Result<EmptySegment, WalError> {
         let unfinished = name_of(sequence) + UNFINISHED_SUFFIX;
         let moved = self.files.rename(&name_of(from), &unfinished);
@@ -112,14 +121,14 @@ impl SegmentAllocator {
         self.finish_with(unfinished, sequence, |_, _| Ok(()))
     }
 
-    /// Does the same as [`Self::finish`]. `write` adds data after the header.
+    /// Like [`Self::finish`], but calls `write` to add more data before the file is synced and renamed.
     fn finish_with(
         &self,
         unfinished: &str,
         sequence: u64,
-        write: impl FnOnce(&Header, &mut dyn Region) -> io::Result<()>,
+        write: impl FnOnce(&SegmentHeader, &mut dyn Region) -> io::Result<()>,
     ) -> Result<EmptySegment, WalError> {
-        let header = Header::new(self.identity, sequence, self.segment_bytes, self.salt_seed);
+        let header = SegmentHeader::new(self.identity, sequence, self.segment_bytes, self.salt_seed);
         let mut region = self.files.map(unfinished)?;
         let written = region.write(0, &header.encode_block()).and_then(|()| write(&header, &mut *region));
         written.map_err(self.files.io_error("write", unfinished))?;
@@ -128,12 +137,13 @@ impl SegmentAllocator {
         Ok(EmptySegment { header, region })
     }
 
-    fn run(&self, task: Task) -> Result<Option<EmptySegment>, WalError> {
+    /// Carries out `task`. Returns the new spare segment, or `None` if the task only removes a file.
+    fn run(&self, task: SpareTask) -> Result<Option<EmptySegment>, WalError> {
         match task {
-            Task::Create { sequence } => self.create(sequence).map(Some),
-            Task::Recycle { released, sequence } => self.recycle(released, sequence).map(Some),
-            // A failed attempt to recycle the segment may have renamed it.
-            Task::Remove { released } => {
+            SpareTask::Create { sequence } => self.create(sequence).map(Some),
+            SpareTask::Recycle { released, sequence } => self.recycle(released, sequence).map(Some),
+            // The file may be gone already, because a failed attempt to recycle it may have renamed it.
+            SpareTask::Remove { released } => {
                 if self.files.names()?.contains(&name_of(released)) {
                     self.files.remove(&name_of(released))?;
                 }
@@ -143,85 +153,95 @@ impl SegmentAllocator {
     }
 }
 
-/// Next task of the pool.
+/// A file operation that prepares a spare segment, or disposes of a segment that the log no longer needs.
 #[derive(Clone, Copy, Debug)]
-enum Task {
+enum SpareTask {
     /// Create a spare in a new file.
     Create { sequence: u64 },
-    /// Create a spare in the file of the oldest released segment.
+    /// Create the spare `sequence` by reusing the file of `released`, the oldest segment that is no longer
+    /// needed.
     Recycle { released: u64, sequence: u64 },
-    /// Remove the oldest released segment.
+    /// Delete `released`, the oldest segment that is no longer needed.
     Remove { released: u64 },
 }
 
-/// Slow work on spare segments, to run on another thread.
+/// Slow file work that is meant to run on another thread: it prepares an empty (spare) segment, or removes an
+/// old segment.
 ///
-/// The log collects the result when it next needs a spare. If it needs a spare before the job runs, it does
-/// the work itself, unless the last attempt has failed. A job that is dropped counts as not done.
+/// The log collects the result when it next needs a spare. If the job has not started by then, the log
+/// cancels it and does the work itself, unless the previous attempt failed. Dropping a job without running it
+/// is safe: the log hands out the work again.
 pub struct SpareJob {
     allocator: SegmentAllocator,
-    task: Task,
-    state: Arc<Mutex<JobState>>,
+    task: SpareTask,
+    state: Arc<Mutex<SpareJobState>>,
 }
 
 impl SpareJob {
-    /// Runs the job. If the log needs a spare meanwhile, it waits.
+    /// Runs the job, unless the log has cancelled it. If the log needs a spare segment in the meantime, the
+    /// log waits for the job to finish.
     ///
-    /// Returns the errors of the disk, for the caller to report; the log knows them already.
-    /// [`WalError::NoSpace`] is temporary.
+    /// Disk errors are returned only so that the caller can report them, because the log learns of the
+    /// failure by itself. [`WalError::NoSpace`] is transient.
     pub fn run(self) -> Result<(), WalError> {
         let mut state = self.state.lock();
-        if !matches!(*state, JobState::Pending) {
+        if !matches!(*state, SpareJobState::Pending) {
             return Ok(());
         }
         match self.allocator.run(self.task) {
             Ok(made) => {
-                *state = JobState::Done(made);
+                *state = SpareJobState::Done(made);
                 Ok(())
             }
             Err(error) => {
-                *state = JobState::Failed(error.reason());
+                *state = SpareJobState::Failed(error.reason());
                 Err(error)
             }
         }
     }
 }
 
-/// State of a job.
-enum JobState {
+/// Progress of a [`SpareJob`], shared between the job and the log.
+enum SpareJobState {
     Pending,
+    /// The job succeeded. Contains the new spare segment, unless the job only removed a file.
     Done(Option<EmptySegment>),
-    /// Contains the reason.
+    /// The job failed with this error message.
     Failed(String),
-    /// The log no longer waits for this job.
+    /// The log has taken the job's result, or has cancelled the job before it started.
     Collected,
 }
 
 /// Segment that the log no longer needs.
-struct Released {
+struct ReleasedSegment {
     sequence: u64,
-    /// The file has the size of new segments, and no attempt to recycle it has failed.
+    /// True if the file can be recycled: it is as large as new segments, and no attempt to recycle it has
+    /// failed.
     reusable: bool,
 }
 
-/// Spare segments, and released segments to make more from.
+/// Keeps empty (spare) segments ready for the log, and recycles or removes the segments that it no longer
+/// needs.
 pub(super) struct SegmentPool {
     allocator: SegmentAllocator,
     spares: VecDeque<EmptySegment>,
-    /// Sequence of the next spare.
+    /// Sequence number that the next new spare segment will get.
     next_sequence: u64,
-    /// Released segments, oldest first. They are recycled or removed in this order, so that no gap appears.
-    released: VecDeque<Released>,
-    /// The job that another thread has.
-    current_job: Option<(Task, Arc<Mutex<JobState>>)>,
+    /// Segments that the log no longer needs, oldest first. They are recycled or removed in this order, so
+    /// that the sequence numbers on disk never have a gap.
+    released: VecDeque<ReleasedSegment>,
+    /// The job that was handed out to run on another thread, until its result is collected.
+    current_job: Option<(SpareTask, Arc<Mutex<SpareJobState>>)>,
     /// Reason why the last attempt to create a spare failed, if it did.
     failed: Option<String>,
-    /// Number of requests that will not create a spare: see [`REQUESTS_TO_SKIP`].
+    /// Number of further calls of [`SegmentPool::job`] that skip creating a spare segment, because one was
+    /// just deleted to free disk space.
     requests_to_skip: u32,
 }
 
 impl SegmentPool {
-    /// Creates the pool of a log. `next_sequence` is the sequence after the active segment.
+    /// Creates a pool with the existing `spares`. `next_sequence` is the active segment's sequence number
+    /// plus one.
     pub(super) fn new(
         allocator: SegmentAllocator,
         spares: VecDeque<EmptySegment>,
@@ -240,7 +260,7 @@ impl SegmentPool {
     }
 
     /// Number of spares that are ready.
-    pub(super) fn ready(&self) -> usize {
+    pub(super) fn ready_count(&self) -> usize {
         self.spares.len()
     }
 
@@ -251,21 +271,25 @@ impl SegmentPool {
 
     /// Adds a segment that the log no longer needs. Segments are added in order.
     pub(super) fn add_released(&mut self, sequence: u64, bytes: u32) {
-        self.released.push_back(Released { sequence, reusable: bytes == self.allocator.segment_bytes });
+        self.released
+            .push_back(ReleasedSegment { sequence, reusable: bytes == self.allocator.segment_bytes });
     }
 
-    /// Returns the next job, if there is one. After a failure, each call returns another attempt.
+    /// Returns the next job, or `None` if there is no work or the previous job is still outstanding. After a
+    /// job has failed, the next call returns a retry without any delay.
     pub(super) fn job(&mut self) -> Option<SpareJob> {
         self.collect_job(WaitMode::NonBlocking);
         if self.current_job.is_some() {
             return None;
         }
+
         let task = self.task()?;
-        if matches!(task, Task::Create { .. }) && self.requests_to_skip > 0 {
+        if matches!(task, SpareTask::Create { .. }) && self.requests_to_skip > 0 {
             self.requests_to_skip -= 1;
             return None;
         }
-        let state = Arc::new(Mutex::new(JobState::Pending));
+
+        let state = Arc::new(Mutex::new(SpareJobState::Pending));
         self.current_job = Some((task, Arc::clone(&state)));
         Some(SpareJob { allocator: self.allocator.clone(), task, state })
     }
@@ -276,13 +300,20 @@ impl SegmentPool {
         self.spares.pop_front().ok_or_else(|| self.no_space())
     }
 
-    /// Creates a spare if none is ready, unless the last attempt failed.
+    /// Makes sure that a spare segment is ready, and creates one on this thread if necessary. If the last
+    /// attempt to create one failed, this returns [`WalError::NoSpace`] and leaves the retry to a background
+    /// job.
     pub(super) fn ensure_spare(&mut self) -> Result<(), WalError> {
         if !self.spares.is_empty() {
             return Ok(());
         }
-        // After a failure only a job tries again, so it must not be cancelled.
-        self.collect_job(if self.has_failed() { WaitMode::WhileRunning } else { WaitMode::Blocking });
+
+        // Normally a job that has not started is cancelled, and its work is done below. After a failure, only
+        // jobs retry, so a pending job must be kept.
+        let wait = if self.has_failed() { WaitMode::WhileRunning } else { WaitMode::Blocking };
+        self.collect_job(wait);
+
+        // This may take several rounds, because a task that removes a file produces no spare.
         while self.spares.is_empty() {
             if self.failed.is_some() {
                 return Err(self.no_space());
@@ -305,6 +336,8 @@ impl SegmentPool {
         let Some(EmptySegment { header, region }) = self.spares.front_mut() else {
             return Err(self.no_space());
         };
+
+        // The file is preallocated, so only a copy-on-write file system needs more space to overwrite it.
         if !region.moves_pages() {
             return Ok(());
         }
@@ -314,11 +347,12 @@ impl SegmentPool {
     }
 
     /// Puts an unused spare back.
-    pub(super) fn put_back(&mut self, header: Header, region: Box<dyn Region>) {
+    pub(super) fn put_back(&mut self, header: SegmentHeader, region: Box<dyn Region>) {
         self.spares.push_front(EmptySegment { header, region });
     }
 
-    /// Removes the last spare to free its space on a full disk. `why` is the reason that later errors give.
+    /// Deletes the newest spare segment to make room on a full disk. Later [`WalError::NoSpace`] errors give
+    /// `why` as their reason.
     pub(super) fn remove_last(&mut self, why: String) -> Result<(), WalError> {
         self.collect_job(WaitMode::Blocking);
         if let Some(EmptySegment { header, region }) = self.spares.pop_back() {
@@ -332,50 +366,60 @@ impl SegmentPool {
         Ok(())
     }
 
-    /// Returns the error for a missing spare.
+    /// Builds the error to return when a spare segment is needed but none is available.
     pub(super) fn no_space(&self) -> WalError {
         let why = self.failed.clone().unwrap_or_else(|| "no spare segment is ready".to_owned());
         WalError::NoSpace { path: self.allocator.files.path(&name_of(self.next_sequence)), why }
     }
 
-    fn task(&self) -> Option<Task> {
+    /// Chooses what to do next. Old segments are recycled or removed before any new file is created.
+    fn task(&self) -> Option<SpareTask> {
         let sequence = self.next_sequence;
         match self.released.front() {
-            Some(Released { sequence: released, reusable: true }) if self.spares.len() < SPARES_MAX => {
-                Some(Task::Recycle { released: *released, sequence })
+            Some(ReleasedSegment { sequence: released, reusable: true })
+                if self.spares.len() < SPARES_MAX =>
+            {
+                Some(SpareTask::Recycle { released: *released, sequence })
             }
-            Some(Released { sequence: released, .. }) => Some(Task::Remove { released: *released }),
-            None if self.spares.is_empty() => Some(Task::Create { sequence }),
+            Some(ReleasedSegment { sequence: released, .. }) => {
+                Some(SpareTask::Remove { released: *released })
+            }
+            None if self.spares.is_empty() => Some(SpareTask::Create { sequence }),
             None => None,
         }
     }
 
-    /// Collects the result of the job that another thread has, if it is finished.
+    /// Takes the result of the outstanding background job, if it has finished. `wait` says what to do if it
+    /// has not.
     pub(super) fn collect_job(&mut self, wait: WaitMode) {
         let Some((task, shared)) = &self.current_job else { return };
         let task = *task;
         let outcome = {
+            // A job holds this lock for as long as it runs.
             let state = match wait {
                 WaitMode::WhileRunning | WaitMode::Blocking => Some(shared.lock()),
                 WaitMode::NonBlocking => shared.try_lock(),
             };
             let Some(mut state) = state else { return };
+
+            // If the pool holds the only reference, the job was dropped and will never run.
             let may_be_run = wait != WaitMode::Blocking && Arc::strong_count(shared) > 1;
-            if matches!(*state, JobState::Pending) && may_be_run {
+            if matches!(*state, SpareJobState::Pending) && may_be_run {
                 return;
             }
-            mem::replace(&mut *state, JobState::Collected)
+            mem::replace(&mut *state, SpareJobState::Collected)
         };
+
         self.current_job = None;
         match outcome {
-            JobState::Done(made) => self.on_success(task, made),
-            JobState::Failed(why) => self.on_failure(task, why),
-            JobState::Pending | JobState::Collected => {}
+            SpareJobState::Done(made) => self.on_success(task, made),
+            SpareJobState::Failed(why) => self.on_failure(task, why),
+            SpareJobState::Pending | SpareJobState::Collected => {}
         }
     }
 
-    fn on_success(&mut self, task: Task, made: Option<EmptySegment>) {
-        if matches!(task, Task::Recycle { .. } | Task::Remove { .. }) {
+    fn on_success(&mut self, task: SpareTask, made: Option<EmptySegment>) {
+        if matches!(task, SpareTask::Recycle { .. } | SpareTask::Remove { .. }) {
             self.released.pop_front();
         }
         if let Some(spare) = made {
@@ -386,8 +430,8 @@ impl SegmentPool {
         self.failed = None;
     }
 
-    fn on_failure(&mut self, task: Task, why: String) {
-        if let (Task::Recycle { .. }, Some(oldest)) = (task, self.released.front_mut()) {
+    fn on_failure(&mut self, task: SpareTask, why: String) {
+        if let (SpareTask::Recycle { .. }, Some(oldest)) = (task, self.released.front_mut()) {
             oldest.reusable = false;
         }
         self.failed = Some(why);
@@ -397,16 +441,17 @@ impl SegmentPool {
 /// Behaviour of [`SegmentPool::collect_job`] while the job is not finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WaitMode {
-    /// Leaves the job alone.
+    /// Returns at once, and lets the job run later or continue.
     NonBlocking,
-    /// Waits for a job that has started, and leaves another one alone.
+    /// Waits for the job if it is running. If it has not started, it may still run later.
     WhileRunning,
-    /// Waits for a job that has started, and cancels another one.
+    /// Waits for the job if it is running. If it has not started, it is cancelled.
     Blocking,
 }
 
 impl Drop for SegmentPool {
-    /// Waits for a running job. After that, no thread changes the directory.
+    /// Waits for a running job and cancels a pending one, so that no job changes the directory after the log
+    /// is gone.
     fn drop(&mut self) {
         self.collect_job(WaitMode::Blocking);
     }

@@ -9,7 +9,7 @@
 //! length and payload. The checksum of the end covers the three fields after it. So changed, missing,
 //! repeated and reordered chunks are all detected, at the offset where they occur.
 //!
-//! A file gets its final name when all of it is durable.
+//! A snapshot file is written under a temporary name, and is renamed only when all of it is durable.
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
@@ -28,16 +28,18 @@ use crate::base::model::ids::{ClusterId, LogIndex, MemberId};
 /// First bytes of every snapshot.
 const MAGIC: [u8; 8] = *b"SPINSNAP";
 
-/// Format of a snapshot. Only the content differs between them. A snapshot has the oldest format that can hold its
-/// content, so that earlier versions read it whenever they can.
+/// Format version of a snapshot. The versions share the same framing, and differ only in their content. A
+/// snapshot is written in the oldest format that can represent its content, so that older releases of Spinney
+/// can read it whenever possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum SnapshotFormat {
-    /// All versions read it.
+    /// The original format, which every release of Spinney can read.
     Plain = 3,
-    /// The nodes have the revisions of etcd's v3 API, which 0.2 would take for damage.
+    /// Keys also store their revisions for etcd's v3 API. Spinney 0.2 would mistake this data for corruption.
     WithV3 = 4,
-    /// The lineage has a stamp, which 0.3 would lose. The nodes may have revisions, too.
+    /// Also stores the cluster's stamp, a random number that tells apart clusters with the same id. Spinney
+    /// 0.3 would drop the stamp. Keys may store v3 revisions, too.
     WithStamp = 5,
 }
 
@@ -51,24 +53,25 @@ const PREFIX_BYTES: usize = 24;
 /// Size of the fields before a chunk's payload.
 const CHUNK_PREFIX_BYTES: usize = 8;
 
-/// Size of the fields after the prefix of the end.
+/// Size of the totals that end a snapshot: the number of chunks, the number of bytes, and the overall
+/// checksum.
 const END_BYTES: usize = 20;
 
 /// Maximum size of the encoded header, including `meta`.
 const HEADER_BYTES_MAX: u32 = 16 << 20;
 
-/// Maximum size of a chunk's payload that is accepted.
+/// The largest chunk payload that a reader accepts.
 const CHUNK_BYTES_MAX: u32 = 1 << 20;
 
-/// Size of the chunks that are written.
+/// Payload size at which a writer ends a chunk and starts the next.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// Purpose of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotKind {
-    /// Replaces the start of the log.
+    /// A snapshot in the data directory, which replaces the log entries that it covers.
     Snapshot,
-    /// Is stored elsewhere, to be restored from.
+    /// A backup, which is kept outside the data directory so that a store can be restored from it.
     Backup,
 }
 
@@ -85,24 +88,26 @@ impl SnapshotKind {
     }
 }
 
-/// Description of a snapshot.
+/// The metadata at the start of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotHeader {
     /// Purpose of the snapshot.
     pub kind: SnapshotKind,
-    /// Member that wrote it, and its cluster.
+    /// The member that wrote the snapshot, and its cluster.
     pub identity: Identity,
-    /// Last entry that it covers.
+    /// The last log entry whose effect the snapshot contains.
     pub last: EntryId,
-    /// Members of the cluster at that entry.
+    /// The members of the cluster as of the last log entry that the snapshot covers.
     pub membership: Membership,
     /// Format of the content.
     pub format: SnapshotFormat,
-    /// Data for the caller, available before the content is read.
+    /// Opaque bytes that the writer of the snapshot supplies. A reader can inspect them without reading the
+    /// content.
     pub meta: Vec<u8>,
 }
 
-/// Encoded part of the header.
+/// The fields of a [`SnapshotHeader`] that are serialized with serde. The others are in a prefix of fixed
+/// size.
 #[derive(Serialize, Deserialize)]
 struct EncodedHeader {
     cluster: ClusterId,
@@ -117,7 +122,7 @@ struct EncodedHeader {
 /// readers detect that.
 pub struct SnapshotWriter<W: Write> {
     writer: W,
-    /// Prefix and payload of the chunk that is being filled.
+    /// The chunk that is being filled: room for its length and checksum, followed by its payload so far.
     chunk: Vec<u8>,
     chunks: u64,
     bytes: u64,
@@ -136,6 +141,7 @@ impl<W: Write> SnapshotWriter<W> {
         });
         let length = u32::try_from(encoded.len()).ok().filter(|length| *length <= HEADER_BYTES_MAX);
         let length = length.ok_or_else(|| io::Error::other("the header of the snapshot is too large"))?;
+
         let mut bytes = Vec::with_capacity(PREFIX_BYTES + encoded.len());
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&(header.format as u32).to_le_bytes());
@@ -144,6 +150,7 @@ impl<W: Write> SnapshotWriter<W> {
         bytes.extend_from_slice(&crc_of(&[&bytes[8..20], &encoded]).to_le_bytes());
         bytes.extend_from_slice(&encoded);
         writer.write_all(&bytes)?;
+
         let chunk = Vec::with_capacity(CHUNK_PREFIX_BYTES + CHUNK_BYTES);
         let mut this = Self { writer, chunk, chunks: 0, bytes: 0, crc: crc32fast::Hasher::new() };
         this.begin_chunk();
@@ -153,12 +160,14 @@ impl<W: Write> SnapshotWriter<W> {
     /// Writes the end of the snapshot, flushes the writer and returns it.
     pub fn finish(mut self) -> io::Result<W> {
         self.end_chunk()?;
+
         let mut end = [0; CHUNK_PREFIX_BYTES + END_BYTES];
         end[8..16].copy_from_slice(&self.chunks.to_le_bytes());
         end[16..24].copy_from_slice(&self.bytes.to_le_bytes());
         end[24..28].copy_from_slice(&self.crc.finalize().to_le_bytes());
         let crc = crc_of(&[&end[8..]]);
         end[4..8].copy_from_slice(&crc.to_le_bytes());
+
         self.writer.write_all(&end)?;
         self.writer.flush()?;
         Ok(self.writer)
@@ -175,11 +184,13 @@ impl<W: Write> SnapshotWriter<W> {
         if payload.is_empty() {
             return Ok(());
         }
+
         let length = (payload.len() as u32).to_le_bytes();
         let crc = crc_of(&[&self.chunks.to_le_bytes(), &length, payload]);
         self.crc.update(payload);
         self.bytes += payload.len() as u64;
         self.chunks += 1;
+
         self.chunk[0..4].copy_from_slice(&length);
         self.chunk[4..8].copy_from_slice(&crc.to_le_bytes());
         self.writer.write_all(&self.chunk)?;
@@ -198,16 +209,17 @@ impl<W: Write> Write for SnapshotWriter<W> {
         Ok(taken)
     }
 
-    /// Does not write an unfinished chunk: the division into chunks must not depend on flushes.
+    /// Flushes the underlying writer, but keeps a partly filled chunk buffered, because chunk boundaries must
+    /// not depend on when the caller flushes.
     fn flush(&mut self) -> io::Result<()> {
         self.writer.flush()
     }
 }
 
-/// Reads a snapshot from any stream and checks all of it.
+/// Reads a snapshot from any stream, and verifies its checksums along the way.
 ///
-/// [`Read`] requires an [`io::Error`], so a [`WalError`] is wrapped in one: [`SnapshotReader::error`] unwraps
-/// it. The whole snapshot is checked when `read` has returned 0.
+/// The snapshot is known to be complete and intact only once `read` has returned 0. Because [`Read`] requires
+/// an [`io::Error`], each [`WalError`] is wrapped in one. Use [`SnapshotReader::error`] to unwrap it.
 #[derive(Debug)]
 pub struct SnapshotReader<R: Read> {
     reader: R,
@@ -225,13 +237,13 @@ pub struct SnapshotReader<R: Read> {
 }
 
 impl<R: Read> SnapshotReader<R> {
-    /// Reads the header. Errors name `path` as the file.
+    /// Creates a reader and reads the snapshot's header. `path` is used only in error messages.
     ///
     /// Returns [`WalError`] if the stream does not start with the header of a snapshot, or if the header is
     /// damaged.
     pub fn new(mut reader: R, path: impl Into<PathBuf>) -> Result<Self, WalError> {
         let path = path.into();
-        let mut input = Input { reader: &mut reader, path: &path, offset: 0 };
+        let mut input = SnapshotInput { reader: &mut reader, path: &path, offset: 0 };
         let header = input.header()?;
         let offset = input.offset;
         Ok(Self {
@@ -261,7 +273,7 @@ impl<R: Read> SnapshotReader<R> {
         Ok(())
     }
 
-    /// Unwraps an error that [`Read`] returned.
+    /// Converts an error from this reader's [`Read`] implementation back into a [`WalError`].
     pub fn error(&self, error: io::Error) -> WalError {
         match error.downcast::<WalError>() {
             Ok(error) => error,
@@ -269,20 +281,26 @@ impl<R: Read> SnapshotReader<R> {
         }
     }
 
-    /// Reads the next chunk. Returns false at the end.
+    /// Reads and verifies the next chunk. Returns false if the snapshot has no more chunks.
     fn next_chunk(&mut self) -> Result<bool, WalError> {
         if self.ended {
             return Ok(false);
         }
+
         let start = self.offset;
-        let mut input = Input { reader: &mut self.reader, path: &self.path, offset: self.offset };
+        let mut input = SnapshotInput { reader: &mut self.reader, path: &self.path, offset: self.offset };
         let prefix: [u8; CHUNK_PREFIX_BYTES] = input.array()?;
-        let (length, crc) = (u32::from_le_bytes(field(&prefix, 0)), u32::from_le_bytes(field(&prefix, 4)));
+        let length = u32::from_le_bytes(field(&prefix, 0));
+        let crc = u32::from_le_bytes(field(&prefix, 4));
+
+        // A length of 0 announces the totals at the end of the snapshot.
         if length == 0 {
             let end = input.array()?;
             self.ended = true;
-            return self.check_end(start, crc, &end).map(|()| false);
+            self.check_end(start, crc, &end)?;
+            return Ok(false);
         }
+
         if length > CHUNK_BYTES_MAX {
             return Err(WalError::damaged(self.path.clone(), start, "a chunk is too long"));
         }
@@ -294,21 +312,24 @@ impl<R: Read> SnapshotReader<R> {
             self.chunk.clear();
             return Err(WalError::damaged(self.path.clone(), start, "wrong checksum of a chunk"));
         }
+
         self.crc.update(&self.chunk);
         self.bytes += u64::from(length);
         self.chunks += 1;
         Ok(true)
     }
 
+    /// Checks that the totals in `end`, the last bytes of the snapshot, match the chunks that were read.
     fn check_end(&self, start: u64, crc: u32, end: &[u8; END_BYTES]) -> Result<(), WalError> {
         let damaged = |what| Err(WalError::damaged(self.path.clone(), start, what));
         if crc != crc_of(&[end]) {
             return damaged("wrong checksum of the end");
         }
-        let counts = (u64::from_le_bytes(field(end, 0)), u64::from_le_bytes(field(end, 8)));
-        if counts != (self.chunks, self.bytes)
-            || u32::from_le_bytes(field(end, 16)) != self.crc.clone().finalize()
-        {
+
+        let chunks = u64::from_le_bytes(field(end, 0));
+        let bytes = u64::from_le_bytes(field(end, 8));
+        let payload_crc = u32::from_le_bytes(field(end, 16));
+        if chunks != self.chunks || bytes != self.bytes || payload_crc != self.crc.clone().finalize() {
             return damaged("the end does not match the chunks");
         }
         Ok(())
@@ -329,14 +350,14 @@ impl<R: Read> Read for SnapshotReader<R> {
     }
 }
 
-/// Stream with the offset of its next byte.
-struct Input<'a, R: Read> {
+/// Reads from a snapshot's stream and tracks the offset, so that errors can say where the file is damaged.
+struct SnapshotInput<'a, R: Read> {
     reader: &'a mut R,
     path: &'a PathBuf,
     offset: u64,
 }
 
-impl<R: Read> Input<'_, R> {
+impl<R: Read> SnapshotInput<'_, R> {
     fn header(&mut self) -> Result<SnapshotHeader, WalError> {
         let prefix: [u8; PREFIX_BYTES] = self.array()?;
         if prefix[0..8] != MAGIC {
@@ -347,6 +368,7 @@ impl<R: Read> Input<'_, R> {
             let known = version.clamp(SnapshotFormat::Plain as u32, SnapshotFormat::WithStamp as u32);
             return Err(WalError::UnknownVersion { path: self.path.clone(), found: version, known });
         };
+
         let damaged = |what| WalError::damaged(self.path.clone(), 0_u64, what);
         let length = u32::from_le_bytes(field(&prefix, 16));
         if length > HEADER_BYTES_MAX {
@@ -358,6 +380,7 @@ impl<R: Read> Input<'_, R> {
         if u32::from_le_bytes(field(&prefix, 20)) != crc_of(&[&prefix[8..20], &encoded]) {
             return Err(damaged("wrong checksum of the header"));
         }
+
         let kind = SnapshotKind::from_number(u32::from_le_bytes(field(&prefix, 12)));
         let kind = kind.ok_or_else(|| damaged("unknown kind of snapshot"))?;
         let header: EncodedHeader =
@@ -392,16 +415,19 @@ impl<R: Read> Input<'_, R> {
 
 fn crc_of(parts: &[&[u8]]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
-    parts.iter().for_each(|part| hasher.update(part));
+    for part in parts {
+        hasher.update(part);
+    }
     hasher.finalize()
 }
 
-/// Returns the file name of the snapshot up to `index`.
+/// Returns the file name of the snapshot that covers the log up to `index`.
 pub(super) fn name_of(index: LogIndex) -> String {
     format!("{:016x}.snap", index.get())
 }
 
-/// Returns the last index of the snapshot with this file name, or `None` for other names.
+/// Returns the log index up to which the snapshot file `name` covers the log, or `None` if `name` is not the
+/// name of a snapshot.
 pub(super) fn index_of(name: &str) -> Option<LogIndex> {
     number_of(name, ".snap").map(LogIndex::new)
 }
@@ -409,8 +435,8 @@ pub(super) fn index_of(name: &str) -> Option<LogIndex> {
 /// Writes a snapshot to the log's directory. `content` writes the payload. The snapshot is durable on return,
 /// and [`open_snapshot`] finds it by the index of its last entry. Returns its size in bytes.
 ///
-/// Returns the errors of `content` and of the disk, such as [`WalError::NoSpace`]. The unfinished file is
-/// removed then.
+/// If `content` or the disk fails, for example with [`WalError::NoSpace`], the unfinished file is removed and
+/// the error is returned.
 pub fn write_snapshot(
     disk: &Arc<dyn Disk>,
     header: &SnapshotHeader,
@@ -444,18 +470,19 @@ fn write_file(
     files.length(name)
 }
 
-/// Returns the last index of each snapshot on the disk, in order.
+/// Lists the snapshots on the disk, oldest first. Each is identified by the index of the last entry that it
+/// covers.
 pub fn snapshots(disk: &Arc<dyn Disk>) -> Result<Vec<LogIndex>, WalError> {
     let names = Files(Arc::clone(disk)).names()?;
     Ok(names.iter().filter_map(|name| index_of(name)).collect())
 }
 
-/// Returns the path of the snapshot up to `index`, for messages.
+/// Returns the path of the snapshot that covers the log up to `index`, for use in messages.
 pub fn snapshot_path(disk: &Arc<dyn Disk>, index: LogIndex) -> PathBuf {
     disk.path(&name_of(index))
 }
 
-/// Opens the snapshot up to `index`.
+/// Opens the snapshot that covers the log up to `index`.
 pub fn open_snapshot(
     disk: &Arc<dyn Disk>,
     index: LogIndex,
@@ -467,10 +494,15 @@ pub fn open_snapshot(
 
 /// Removes all snapshots that end before `index`.
 pub fn remove_snapshots_before(disk: &Arc<dyn Disk>, index: LogIndex) -> Result<(), WalError> {
-    snapshots(disk)?.into_iter().filter(|old| *old < index).try_for_each(|old| remove_snapshot(disk, old))
+    for old in snapshots(disk)? {
+        if old < index {
+            remove_snapshot(disk, old)?;
+        }
+    }
+    Ok(())
 }
 
-/// Removes the snapshot up to `index`.
+/// Removes the snapshot that covers the log up to `index`.
 pub fn remove_snapshot(disk: &Arc<dyn Disk>, index: LogIndex) -> Result<(), WalError> {
     Files(Arc::clone(disk)).remove(&name_of(index))
 }

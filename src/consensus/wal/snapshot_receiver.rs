@@ -3,8 +3,9 @@
 //! ```text
 //!   0…7.snap.received.tmp ── write, write, … ── finish: synced, checked ── install: renamed ──► 0…7.snap
 //! ```
-//! An unfinished snapshot has a temporary name, so it is removed when the disk is opened again. After the
-//! rename, it is removed in the same way until the log has its mark. The peer then sends it again.
+//! If the member crashes during the transfer, the file still has a temporary name, and is removed at the next
+//! start. A file that was already renamed is removed, too, unless the log contains the record that announces
+//! the snapshot. In both cases the peer sends the snapshot again.
 
 use std::io::{Read, Seek, SeekFrom};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use super::snapshot::{SnapshotReader, name_of};
 use super::{RECEIVED_SUFFIX, UNFINISHED_SUFFIX};
 use crate::base::model::ids::LogIndex;
 
-/// Snapshot of which the first `offset` bytes were received.
+/// Writes a snapshot that arrives from a peer to a temporary file, part by part.
 pub struct SnapshotReceiver {
     files: Files,
     index: LogIndex,
@@ -24,7 +25,8 @@ pub struct SnapshotReceiver {
 }
 
 impl SnapshotReceiver {
-    /// Starts to receive the snapshot up to `index`. Parts that were received earlier are discarded.
+    /// Starts to receive the snapshot that covers the log up to `index`. Any parts left by an earlier attempt
+    /// are discarded.
     pub fn create(disk: &Arc<dyn Disk>, index: LogIndex) -> Result<Self, WalError> {
         let files = Files(Arc::clone(disk));
         let sink = files.create(&received_name(index))?;
@@ -38,7 +40,7 @@ impl SnapshotReceiver {
 
     /// Appends the next part.
     ///
-    /// Returns the errors of the disk. The snapshot cannot be completed then.
+    /// After a disk error, this receiver can no longer complete the snapshot.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), WalError> {
         let name = received_name(self.index);
         self.sink.write_all(bytes).map_err(self.files.io_error("write", &name))?;
@@ -57,15 +59,16 @@ impl SnapshotReceiver {
     }
 }
 
-/// Renames the received snapshot up to `index` to its final name, durably.
+/// Gives the received snapshot that covers the log up to `index` its final file name, and syncs the
+/// directory.
 pub fn install_snapshot(disk: &Arc<dyn Disk>, index: LogIndex) -> Result<(), WalError> {
     Files(Arc::clone(disk)).rename(&received_name(index), &name_of(index))
 }
 
-/// Reads up to `bytes` bytes of the snapshot's file, starting at `offset`. Also returns whether this is the
-/// last part.
+/// Reads up to `bytes` bytes at `offset` from the file of the snapshot that covers the log up to `index`.
+/// Returns the data, and true if it reaches the end of the file.
 ///
-/// Returns the errors of the disk, such as a snapshot that was removed.
+/// Fails on disk errors, for example if the snapshot was removed in the meantime.
 pub fn read_snapshot_part(
     disk: &Arc<dyn Disk>,
     index: LogIndex,
@@ -80,8 +83,8 @@ pub fn read_snapshot_part(
         source.seek(SeekFrom::Start(offset))?;
         let mut part = Vec::new();
         (&mut source).take(bytes).read_to_end(&mut part)?;
-        let matches_last = offset + part.len() as u64 >= length;
-        Ok((part, matches_last))
+        let is_last_part = offset + part.len() as u64 >= length;
+        Ok((part, is_last_part))
     };
     read().map_err(files.io_error("read", &name))
 }

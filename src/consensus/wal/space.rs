@@ -1,4 +1,5 @@
-//! Space for the next records: whether the log has it, and on a full disk, for which writes.
+//! Decides whether the log has room for another record. When the disk fills up, the remaining room is
+//! reserved for writes that free space, so that users can still delete keys.
 
 use super::error::WalError;
 use super::log::Wal;
@@ -7,57 +8,65 @@ use super::record;
 use super::segment::name_of;
 use super::segment_pool::WaitMode;
 
-/// Class of a write. It decides which writes a full disk refuses first.
+/// Says whether a write may use the space that the log holds in reserve for when the disk is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reserve {
-    /// Adds data. Refused while only the reserved space is left.
+    /// A write that adds data. It is refused when only the reserved space is left.
     Ordinary,
-    /// Frees space, or is needed to continue: a delete, an expiry, a new leader's first entry. May use the
-    /// reserved space.
+    /// A write that frees space, or that the cluster needs to make progress: a delete, an expiry, or a new
+    /// leader's first entry. It may use the reserved space.
     Freeing,
 }
 
 impl Wal {
-    /// Checks whether a record with this payload can be appended, before the write is proposed. Creates a
-    /// spare segment if one is needed, or waits for the thread that creates it.
+    /// Checks that a record with `payload_bytes` of payload can be appended. Call this before proposing a
+    /// write to Raft. If a spare segment is needed, this creates one, or waits for the thread that is
+    /// creating it.
     ///
-    /// Returns [`WalError::NoSpace`], [`WalError::TooLarge`] and [`WalError::Poisoned`].
+    /// Fails with [`WalError::NoSpace`], [`WalError::TooLarge`] or [`WalError::Poisoned`].
     pub fn ensure_space(&mut self, payload_bytes: usize, reserve: Reserve) -> Result<(), WalError> {
         self.durable.watermark()?;
         self.check_size(payload_bytes)?;
+
         self.pool.collect_job(WaitMode::NonBlocking);
         if !self.has_spares_for(payload_bytes, reserve) {
-            // For the caller, every reason why no spare can be created means the same: there is no space now.
+            // Ignore the error. Whatever prevents creating a spare is reported below as a lack of space.
             let _ = self.pool.ensure_spare();
             if !self.has_spares_for(payload_bytes, reserve) {
-                // If the log was removed, the disk is not full. The next sync reports the removal.
+                // If the log's files were deleted, "no space" would be the wrong error. Accept the write, so
+                // that the next sync reports the deletion.
                 return if self.is_removed() { Ok(()) } else { Err(self.pool.no_space()) };
             }
         }
         self.check_disk_space(payload_bytes, reserve)
     }
 
-    /// Does the same as [`Wal::ensure_space`] without waiting for the disk. Returns false if there is no
-    /// space yet; [`Wal::spare_wanted`] returns the job that creates a segment, or has returned it already.
+    /// Like [`Wal::ensure_space`], but does not wait for a new segment to be created.
+    ///
+    /// Returns true if the record can be appended now. Returns false if the caller should retry after the job
+    /// from [`Wal::spare_wanted`] has created a segment. That job may have been handed out already.
     pub fn try_ensure_space(&mut self, payload_bytes: usize, reserve: Reserve) -> Result<bool, WalError> {
         self.durable.watermark()?;
         self.check_size(payload_bytes)?;
+
         self.pool.collect_job(WaitMode::NonBlocking);
-        // Keep half a segment for records that are written without a check, such as votes.
-        let is_coming = !self.pool.has_failed();
-        let has_spares =
-            self.has_spares_for(payload_bytes, if is_coming { Reserve::Ordinary } else { reserve });
-        if has_spares {
-            return self.check_disk_space(payload_bytes, reserve).map(|()| true);
+
+        // As long as a new spare can be expected, every write waits for it instead of using the reserve. That
+        // keeps half a segment free for records that are appended without this check, such as votes.
+        let expects_spare = !self.pool.has_failed();
+        let treated_as = if expects_spare { Reserve::Ordinary } else { reserve };
+        if self.has_spares_for(payload_bytes, treated_as) {
+            self.check_disk_space(payload_bytes, reserve)?;
+            return Ok(true);
         }
-        if is_coming {
+        if expects_spare {
             return Ok(false);
         }
         if self.is_removed() { Ok(true) } else { Err(self.pool.no_space()) }
     }
 
-    /// Checks whether the disk has space for a record that fits the log. Other errors are left to
-    /// [`Wal::append`].
+    /// Reserves disk space for a record, and fails only if the disk is full. Other errors are ignored here,
+    /// because [`Wal::append`] reports them.
     fn check_disk_space(&mut self, payload_bytes: usize, reserve: Reserve) -> Result<(), WalError> {
         match self.reserve_space(payload_bytes, reserve) {
             Err(full @ WalError::NoSpace { .. }) => Err(full),
@@ -65,23 +74,16 @@ impl Wal {
         }
     }
 
-    /// Reserves disk space for a record with this payload, in the active segment or the next. For a write
-    /// that frees space, spares are removed if the disk is full.
+    /// Reserves disk space for a record with `payload_bytes` of payload, in the active segment or the next
+    /// one. If the disk is full and `reserve` is [`Reserve::Freeing`], spare segments are deleted to make
+    /// room.
     pub(super) fn reserve_space(&mut self, payload_bytes: usize, reserve: Reserve) -> Result<(), WalError> {
         loop {
-            let moves = !self.active.fits(payload_bytes);
-            let reserved = self.repair().and_then(|()| {
-                if moves {
-                    return self.pool.reserve_in_next(OPENING_BYTES_MAX + record::size_of(payload_bytes));
-                }
-                // The name is formatted for an error only: this runs twice for each write.
-                let reserved = self.active.reserve_space(payload_bytes);
-                reserved
-                    .map_err(|source| self.files().io_error("write", &name_of(self.active.sequence))(source))
-            });
-            match reserved {
+            let needs_next_segment = !self.active.fits(payload_bytes);
+            let spares_needed = usize::from(needs_next_segment);
+            match self.try_reserve(payload_bytes, needs_next_segment) {
                 Err(WalError::NoSpace { why, .. })
-                    if reserve == Reserve::Freeing && self.pool.ready() > usize::from(moves) =>
+                    if reserve == Reserve::Freeing && self.pool.ready_count() > spares_needed =>
                 {
                     self.pool.remove_last(why)?;
                 }
@@ -90,28 +92,41 @@ impl Wal {
         }
     }
 
-    /// Writes what recovery could not write to a full disk.
+    /// Makes one attempt to reserve disk space for a record, without deleting anything to make room.
+    fn try_reserve(&mut self, payload_bytes: usize, in_next_segment: bool) -> Result<(), WalError> {
+        self.repair()?;
+        if in_next_segment {
+            return self.pool.reserve_in_next(OPENING_BYTES_MAX + record::size_of(payload_bytes));
+        }
+
+        // Format the file name only if there is an error, because this code runs twice for every write.
+        let reserved = self.active.reserve_space(payload_bytes);
+        reserved.map_err(|source| self.files().io_error("write", &name_of(self.active.sequence))(source))
+    }
+
+    /// Carries out the repairs that recovery had to postpone because the disk was full.
     fn repair(&mut self) -> Result<(), WalError> {
-        while let Some(next) = self.unrepaired.first() {
+        while let Some(next) = self.pending_repairs.first() {
             next.run(self.files())?;
-            self.unrepaired.remove(0);
+            self.pending_repairs.remove(0);
         }
         Ok(())
     }
 
-    /// Whether enough spares are ready for a record with this payload.
+    /// Whether enough spare segments are ready to accept a record with `payload_bytes` of payload.
     ///
-    /// While spares can be created, half a segment is reserved for writes that free space, until the next
-    /// spare is ready. Once they cannot, a whole segment is reserved, or the rest of the active one if there
-    /// are no more.
+    /// A write that frees space only has to fit. An ordinary write must also leave room for such writes, so
+    /// it may use the second half of the active segment only if a spare is ready. After creating a spare has
+    /// failed, an ordinary write must leave a whole spare unused, and is refused if there is none.
     fn has_spares_for(&self, payload_bytes: usize, reserve: Reserve) -> bool {
-        let moves = !self.active.fits(payload_bytes);
+        let needs_next_segment = !self.active.fits(payload_bytes);
+        let is_half_full = self.active.end > self.active.bytes / 2;
         let needed = match reserve {
-            Reserve::Freeing => usize::from(moves),
-            Reserve::Ordinary if self.pool.has_failed() => 1 + usize::from(moves),
-            Reserve::Ordinary => usize::from(moves || self.active.end > self.active.bytes / 2),
+            Reserve::Freeing => usize::from(needs_next_segment),
+            Reserve::Ordinary if self.pool.has_failed() => 1 + usize::from(needs_next_segment),
+            Reserve::Ordinary => usize::from(needs_next_segment || is_half_full),
         };
-        self.pool.ready() >= needed
+        self.pool.ready_count() >= needed
     }
 
     pub(super) fn check_size(&self, payload_bytes: usize) -> Result<(), WalError> {

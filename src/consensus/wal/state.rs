@@ -1,27 +1,30 @@
-//! State of a log: everything that its records say, except for the content of the entries.
+//! The state of a log: everything that its records store, except for the content of the entries.
 //!
-//! The same code applies an append before it is written and after it is read, so the two results cannot
-//! differ.
+//! Appending and recovery both update the state through [`LogState::apply`], so the state after a restart
+//! cannot differ from the state before it.
 
 use crate::base::model::entry::{EntryId, HardState, LogAppend};
 use crate::base::model::ids::{LogIndex, Term};
 
-/// Term of an entry that a snapshot covers and whose segment was released. No leader has this term.
-const UNKNOWN: Term = Term::new(0);
+/// Placeholder for the term of an entry that is no longer known, because a snapshot covers the entry and its
+/// segment was removed. Real entries never have term 0.
+const UNKNOWN_TERM: Term = Term::new(0);
 
-/// Combined effect of a log's appends.
+/// The state that results from applying all records of a log in order, without the content of the entries.
 ///
-/// Invariants: the entries have consecutive positions from `before.index + 1` to `last().index`. Their terms
-/// never decrease. The snapshot mark never goes back, and entries that it covers are never truncated.
+/// Invariants: the entries have consecutive indexes from `before.index + 1` to `last().index`, and their
+/// terms never decrease. `snapshot` never moves backwards, and the entries that it covers are never
+/// truncated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LogState {
     pub(super) hard_state: Option<HardState>,
     pub(super) snapshot: Option<EntryId>,
-    /// Minimum position up to which the log is committed.
+    /// The highest commit index that was written to the log. The actual commit index may be higher.
     pub(super) committed: LogIndex,
     /// The entry before the first one in the log.
     before: EntryId,
-    /// Terms of the entries. Each is valid from its position to the next element's.
+    /// The terms of the entries, run-length encoded. Each element gives a term and the index of the first
+    /// entry with that term.
     terms: Vec<(LogIndex, Term)>,
     last: EntryId,
 }
@@ -32,19 +35,21 @@ impl LogState {
         Self { hard_state, snapshot, committed: LogIndex::default(), before, terms: Vec::new(), last: before }
     }
 
-    /// Position of the first entry, or of the next one if the log is empty.
+    /// Index of the first entry. If the log is empty, the index that the next entry will get.
     pub(super) fn first_index(&self) -> LogIndex {
         self.before.index.next()
     }
 
-    /// The last entry; if the log is empty, the entry before it.
+    /// Id of the last entry. If the log is empty, the id of the entry that the next one will follow.
     pub(super) fn last(&self) -> EntryId {
         self.last
     }
 
-    /// Applies `append`. Returns whether its snapshot replaces all entries, including those in `append`.
+    /// Applies `append` to the state. Returns true if `append` announces a snapshot beyond the end of the
+    /// log, which replaces all entries, including those in `append` itself.
     ///
-    /// Returns the reason why `append` does not follow the log. It may have been applied in part.
+    /// If `append` is not a valid continuation of the log, the error says why. The state may then be partly
+    /// updated.
     pub(super) fn apply(&mut self, append: &LogAppend) -> Result<bool, &'static str> {
         if append.hard_state.is_some() {
             self.hard_state = append.hard_state;
@@ -56,21 +61,28 @@ impl LogState {
             self.push(entry.id)?;
         }
         self.committed = self.committed.max(append.committed);
-        append.snapshot.map_or(Ok(false), |snapshot| self.mark(snapshot))
+        match append.snapshot {
+            Some(snapshot) => self.mark(snapshot),
+            None => Ok(false),
+        }
     }
 
+    /// Removes the entries at and after the index `from`.
     fn truncate(&mut self, from: LogIndex) -> Result<(), &'static str> {
         if from <= self.covered().index || from > self.last.index.next() {
             return Err("a truncation reaches beyond the log or into its snapshot");
         }
+
         if from < self.first_index() {
-            // The segments before this one were released. The opening record names their last entry, which
-            // was overwritten. Its replacement follows here.
+            // During recovery, a truncation can reach back into segments that were removed since. Move the
+            // start of the log back, because the entries that replace the truncated ones come next. The term
+            // of the entry before them is known only if the snapshot ends exactly there.
             self.before = match self.covered() {
                 covered if covered.index == from.previous() => covered,
-                _ => EntryId { term: UNKNOWN, index: from.previous() },
+                _ => EntryId { term: UNKNOWN_TERM, index: from.previous() },
             };
         }
+
         self.terms.retain(|(first, _)| *first < from);
         self.last = match self.terms.last() {
             Some((_, term)) => EntryId { term: *term, index: from.previous() },
@@ -90,7 +102,8 @@ impl LogState {
         Ok(())
     }
 
-    /// Sets the snapshot mark. If the snapshot covers more than the log has, it replaces all entries.
+    /// Records that a snapshot covers the log up to the entry `snapshot`. Returns true if that entry is
+    /// beyond the end of the log, in which case all entries are dropped.
     fn mark(&mut self, snapshot: EntryId) -> Result<bool, &'static str> {
         if self.covered().index > snapshot.index {
             return Err("a snapshot mark goes back");
@@ -98,6 +111,7 @@ impl LogState {
         if self.term_at(snapshot.index).is_some_and(|term| term != snapshot.term) {
             return Err("a snapshot mark names another entry than the log has there");
         }
+
         self.snapshot = Some(snapshot);
         let replaces = snapshot.index > self.last.index;
         if replaces {
@@ -107,12 +121,12 @@ impl LogState {
         Ok(replaces)
     }
 
-    /// Last entry that the snapshot covers; the default if there is no snapshot.
+    /// The last entry that the snapshot covers, or term 0 and index 0 if there is no snapshot.
     pub(super) fn covered(&self) -> EntryId {
         self.snapshot.unwrap_or_default()
     }
 
-    /// Returns the term of the entry at `index`, if the log has this entry.
+    /// Returns the term of the entry at `index`, or `None` if the log does not contain that entry.
     pub(super) fn term_at(&self, index: LogIndex) -> Option<Term> {
         if index < self.first_index() || index > self.last.index {
             return None;
@@ -121,16 +135,18 @@ impl LogState {
         self.terms[..later].last().map(|(_, term)| *term)
     }
 
-    /// Compares the last entry with `last`, which an opening record names. If the state does not know the
-    /// term of its last entry, it takes the one of `last`.
+    /// Returns whether the log ends with the entry `last`, as the first record of the next segment claims. If
+    /// the indexes match but the state does not know the term of its last entry, it adopts the term of
+    /// `last`.
     pub(super) fn matches_last(&mut self, last: EntryId) -> bool {
-        if self.last.term == UNKNOWN && self.last.index == last.index && self.last == self.before {
-            (self.before, self.last) = (last, last);
+        if self.last.term == UNKNOWN_TERM && self.last.index == last.index && self.last == self.before {
+            self.before = last;
+            self.last = last;
         }
         self.last == last
     }
 
-    /// Removes the entries up to `index`, if the log has this entry.
+    /// Removes the entries up to and including `index`. Does nothing if the log does not contain that entry.
     pub(super) fn remove_until(&mut self, index: LogIndex) {
         let Some(term) = self.term_at(index) else { return };
         self.before = EntryId { term, index };
@@ -138,6 +154,8 @@ impl LogState {
             self.terms.clear();
             return;
         }
+
+        // Drop the terms that end before the new first entry, and let the oldest remaining term start there.
         let first = index.next();
         let later = self.terms.partition_point(|(start, _)| *start <= first);
         self.terms.drain(..later.saturating_sub(1));

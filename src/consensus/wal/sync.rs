@@ -10,22 +10,22 @@ use super::segment::{Position, name_of};
 
 /// Position up to which the log is durable. Shared by the log and its [`Syncer`]s.
 #[derive(Debug)]
-pub(super) struct Durable(Mutex<Progress>);
+pub(super) struct DurablePosition(Mutex<SyncProgress>);
 
 #[derive(Debug)]
-struct Progress {
+struct SyncProgress {
     upto: Position,
-    /// A sync failed. The operating system may drop data that it could not write, and report success for the
-    /// next sync. So no later sync can be trusted.
+    /// True once a sync has failed. No later sync can be trusted, because the operating system may drop the
+    /// data that it could not write, and then report success for the next sync.
     poisoned: bool,
 }
 
-impl Durable {
+impl DurablePosition {
     pub(super) fn new(upto: Position) -> Self {
-        Self(Mutex::new(Progress { upto, poisoned: false }))
+        Self(Mutex::new(SyncProgress { upto, poisoned: false }))
     }
 
-    /// Returns the watermark: everything before it is durable.
+    /// Returns the position up to which the log is durable, or [`WalError::Poisoned`] if a sync has failed.
     pub(super) fn watermark(&self) -> Result<Position, WalError> {
         let progress = self.0.lock();
         if progress.poisoned { Err(WalError::Poisoned) } else { Ok(progress.upto) }
@@ -45,46 +45,49 @@ impl Durable {
     }
 }
 
-/// Segment with data that is not synced.
+/// A handle for syncing a segment that may contain records that are not durable yet.
 #[derive(Clone)]
-pub(super) struct Unsynced {
+pub(super) struct UnsyncedSegment {
     pub(super) sequence: u64,
     pub(super) region: Arc<dyn SyncRegion>,
 }
 
-/// Makes everything durable that was appended before this value was created. It can run on any thread.
+/// A pending sync of the log that can run on any thread. It makes all records durable that were appended
+/// before the `Syncer` was created.
 pub struct Syncer {
     pub(super) files: Files,
     /// Segments to sync, in the order of the log.
-    pub(super) segments: Vec<Unsynced>,
+    pub(super) segments: Vec<UnsyncedSegment>,
     /// End of the log when this value was created.
     pub(super) upto: Position,
-    pub(super) durable: Arc<Durable>,
+    pub(super) durable: Arc<DurablePosition>,
 }
 
 impl Syncer {
-    /// Syncs the segments and updates the log's watermark.
+    /// Syncs the segments, and then advances the position up to which the log is known to be durable.
     ///
-    /// Returns the errors of the disk, and [`WalError::Poisoned`] after an earlier failure. The log is
-    /// poisoned then.
+    /// A disk error poisons the log: all later appends and syncs fail with [`WalError::Poisoned`].
     pub fn run(self) -> Result<(), WalError> {
+        // Fail at once if an earlier sync has poisoned the log.
         self.durable.watermark()?;
         sync_all(&self.files, self.segments.iter(), self.upto, &self.durable)
     }
 }
 
-/// Syncs `segments`, which contain everything before `upto` that is not durable yet.
+/// Syncs `segments`, and records in `durable` that the log is durable up to `upto`. The caller must pass
+/// every segment that contains unsynced data before `upto`.
 pub(super) fn sync_all<'a>(
     files: &Files,
-    segments: impl Iterator<Item = &'a Unsynced>,
+    segments: impl Iterator<Item = &'a UnsyncedSegment>,
     upto: Position,
-    durable: &Durable,
+    durable: &DurablePosition,
 ) -> Result<(), WalError> {
     for segment in segments {
-        segment.region.sync().map_err(|source| {
+        if let Err(source) = segment.region.sync() {
             durable.poison();
-            WalError::Io { action: "sync", path: files.path(&name_of(segment.sequence)), source }
-        })?;
+            let path = files.path(&name_of(segment.sequence));
+            return Err(WalError::Io { action: "sync", path, source });
+        }
     }
     durable.advance(upto)
 }

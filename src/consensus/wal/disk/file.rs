@@ -1,4 +1,4 @@
-//! [`Disk`] in the file system: a locked directory.
+//! The implementation of [`Disk`] with real files, in a directory that is locked against other processes.
 
 use std::borrow::Cow;
 use std::fs::{File, TryLockError};
@@ -10,13 +10,15 @@ use super::{Disk, Region, Sink, Source, SyncRegion};
 use crate::base::os::calls::{Access, Folder, MappedFile, Process, is_unlinked};
 use crate::consensus::wal::error::WalError;
 use crate::consensus::wal::log::REMOVED;
-use crate::consensus::wal::{FORCED_FILE, STOP_FILE, access, segment, snapshot};
+use crate::consensus::wal::{
+    FORCED_FILE, RECEIVED_SUFFIX, STOP_FILE, UNFINISHED_SUFFIX, access, segment, snapshot,
+};
 
 /// Name of the file whose lock marks the directory as in use.
 const LOCK: &str = "lock";
 
-/// Names of files that file systems, network disks and desktops create in any directory, besides hidden
-/// files.
+/// Names of files that file systems, network drives and desktops create on their own. Like hidden files, they
+/// are ignored when checking whether a directory is empty enough to become a data directory.
 const TOOL_FILES: [&str; 16] = [
     "lost+found",
     "aquota.group",
@@ -52,8 +54,9 @@ pub struct FileDisk {
 
 impl Drop for FileDisk {
     fn drop(&mut self) {
-        // Unlock explicitly: a process that another thread forks right now has a copy of the file, and would
-        // keep the lock a moment longer. A fork must not release the lock of its parent.
+        // Closing the file is not enough. If another thread is spawning a process right now, the child holds
+        // a copy of the file descriptor, and would keep the lock a moment longer. So unlock explicitly, but
+        // not in a forked child, which must not release its parent's lock.
         if let Some(lock) = &self.lock
             && self.process.is_current()
         {
@@ -65,17 +68,18 @@ impl Drop for FileDisk {
 impl FileDisk {
     /// Opens `directory` for writing. With `create`, a missing directory is created.
     ///
-    /// The directory stays the same one if its path, the working directory or the root changes later. Access
-    /// to its files is restricted to their owner.
+    /// The disk keeps using the same directory even if that is renamed, or if the process changes its working
+    /// directory or root. The permissions of the store's files are restricted to their owner.
     ///
-    /// Returns [`WalError::InUse`] if another process or store has the directory open; [`WalError::NotOurs`]
-    /// if it contains other files and no log; nothing is written to it then.
+    /// Fails with [`WalError::InUse`] if another process or store has the directory open. Fails with
+    /// [`WalError::NotOurs`], without writing anything, if the directory contains unrelated files and no log.
     pub fn open(directory: impl Into<PathBuf>, create: bool) -> Result<Self, WalError> {
         let path = directory.into();
         if create {
             create_durably(&path)?;
         }
         let (folder, names) = open_directory(&path)?;
+
         let lock_path = path.join(LOCK);
         let lock = match folder.open_file(LOCK, Access::Create) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -85,6 +89,7 @@ impl FileDisk {
         };
         let lock = lock.map_err(|source| WalError::io("open", lock_path.clone(), source))?;
         check_lock(lock.try_lock(), &path, lock_path)?;
+
         let files = names.iter().filter(|name| is_store_file(name)).map(String::as_str).chain([LOCK]);
         let is_shared = names.iter().any(|name| !is_store_file(name) && !is_tool_file(name));
         let warning = access::restrict(&path, &folder, files, is_shared);
@@ -132,7 +137,8 @@ impl Disk for FileDisk {
 
     fn create(&self, name: &str) -> io::Result<Box<dyn Sink>> {
         self.check_writable()?;
-        // A file that an interrupted run has left may belong to another user.
+        // Remove an existing file instead of truncating it, because a file left by a crashed process may
+        // belong to another user.
         match self.folder.remove(name) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(Box::new(NewFile(self.folder.open_file(name, Access::Create)?))),
@@ -219,7 +225,8 @@ impl Region for MappedFile {
 impl SyncRegion for File {
     fn sync(&self) -> io::Result<()> {
         self.sync_data()?;
-        // Data in a file without a name is lost when the process ends, so no write may be acknowledged.
+        // Syncing a deleted file succeeds, but its data is lost when the process exits. Report an error, so
+        // that the write is not acknowledged.
         if is_unlinked(self)? {
             return Err(io::Error::new(io::ErrorKind::NotFound, REMOVED));
         }
@@ -227,7 +234,7 @@ impl SyncRegion for File {
     }
 }
 
-/// Opens a directory and lists its files. Refuses a directory that contains other files and no log.
+/// Opens a directory and lists its files. Refuses a directory that contains unrelated files and no log.
 fn open_directory(path: &Path) -> Result<(Folder, Vec<String>), WalError> {
     // An empty path is the working directory.
     let place = if path.as_os_str().is_empty() { Path::new(".") } else { path };
@@ -236,6 +243,7 @@ fn open_directory(path: &Path) -> Result<(Folder, Vec<String>), WalError> {
         Ok((folder, names))
     });
     let (folder, names) = opened.map_err(|source| WalError::io("list", path.to_path_buf(), source))?;
+
     let is_log = |name: &String| segment::sequence_of(name).is_some() || snapshot::index_of(name).is_some();
     if !names.iter().any(is_log)
         && let Some(name) = names.iter().find(|name| !is_store_file(name) && !is_tool_file(name))
@@ -245,7 +253,7 @@ fn open_directory(path: &Path) -> Result<(Folder, Vec<String>), WalError> {
     Ok((folder, names))
 }
 
-/// Whether the store gives this name to a file.
+/// Whether `name` is one of the file names that the store itself uses in its data directory.
 fn is_store_file(name: &str) -> bool {
     [LOCK, STOP_FILE, FORCED_FILE].contains(&name)
         || segment::sequence_of(name).is_some()
@@ -253,16 +261,17 @@ fn is_store_file(name: &str) -> bool {
         || is_unfinished(name)
 }
 
-/// Whether tools create files of this name in any directory, such as `.gitkeep` or `lost+found`.
+/// Whether `name` is a file that tools or the system may create in any directory, such as `.gitkeep` or
+/// `lost+found`.
 fn is_tool_file(name: &str) -> bool {
     name.starts_with('.') || TOOL_FILES.contains(&name)
 }
 
 /// Whether this is the temporary name of a segment or snapshot that is not complete.
 pub(crate) fn is_unfinished(name: &str) -> bool {
-    name.strip_suffix(crate::consensus::wal::UNFINISHED_SUFFIX)
-        .map(|name| name.strip_suffix(crate::consensus::wal::RECEIVED_SUFFIX).unwrap_or(name))
-        .is_some_and(|name| segment::sequence_of(name).is_some() || snapshot::index_of(name).is_some())
+    let Some(name) = name.strip_suffix(UNFINISHED_SUFFIX) else { return false };
+    let name = name.strip_suffix(RECEIVED_SUFFIX).unwrap_or(name);
+    segment::sequence_of(name).is_some() || snapshot::index_of(name).is_some()
 }
 
 fn check_lock(attempt: Result<(), TryLockError>, directory: &Path, path: PathBuf) -> Result<(), WalError> {
@@ -273,27 +282,29 @@ fn check_lock(attempt: Result<(), TryLockError>, directory: &Path, path: PathBuf
     }
 }
 
-/// Creates `directory` and its missing parents. Each is durable in its parent on return.
+/// Creates `directory` and its missing parents. The parent of each new directory is synced, so that they all
+/// survive a power loss.
 fn create_durably(directory: &Path) -> Result<(), WalError> {
     if directory.as_os_str().is_empty() || directory.is_dir() {
         return Ok(());
     }
-    let above = match directory.parent() {
-        Some(above) if !above.as_os_str().is_empty() => above,
+    let parent = match directory.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    create_durably(above)?;
-    match access::create_directory(directory, above) {
+    create_durably(parent)?;
+
+    match access::create_directory(directory, parent) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
             Err(WalError::io("create", directory.to_path_buf(), error))
         }
         Err(_) if !directory.is_dir() => Err(match directory.metadata() {
-            // A symbolic link may lead to a disk that is not mounted.
+            // The name exists but leads nowhere, for example a symbolic link to a disk that is not mounted.
             Err(source) => WalError::io("create", directory.to_path_buf(), source),
             Ok(_) => WalError::io("open", directory.to_path_buf(), io::ErrorKind::NotADirectory.into()),
         }),
-        _ => Folder::open(above)
-            .and_then(|above| above.sync())
-            .map_err(|source| WalError::io("sync", above.to_path_buf(), source)),
+        _ => Folder::open(parent)
+            .and_then(|parent| parent.sync())
+            .map_err(|source| WalError::io("sync", parent.to_path_buf(), source)),
     }
 }

@@ -1,4 +1,8 @@
-//! Storage that the log needs: one flat directory of files. [`FileDisk`] and [`SimulatedDisk`] implement it.
+//! The storage interface of the log: one flat directory of files.
+//!
+//! Start with the [`Disk`] trait. It opens a file as a [`Source`] for reading, as a [`Sink`] for sequential
+//! writing, or as a [`Region`] for overwriting in place. [`FileDisk`] implements it with real files, and
+//! [`SimulatedDisk`] in memory, where tests can inject faults.
 //!
 //! [`FileDisk`]: super::FileDisk
 //! [`SimulatedDisk`]: super::SimulatedDisk
@@ -23,7 +27,7 @@ pub trait Disk: fmt::Debug + Send + Sync {
     /// Returns the full path of a file, for messages. An empty `name` stands for the directory.
     fn path(&self, name: &str) -> PathBuf;
 
-    /// Returns the names of all files, in order.
+    /// Returns the names of all files, sorted.
     fn names(&self) -> io::Result<Vec<String>>;
 
     /// Opens a file for reading.
@@ -41,7 +45,7 @@ pub trait Disk: fmt::Debug + Send + Sync {
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// Makes all files that were created, renamed and removed so far durable in the directory.
+    /// Syncs the directory, so that all creations, renames and removals of files so far are durable.
     fn sync_directory(&self) -> io::Result<()>;
 
     /// Returns a problem that an administrator should fix, although the disk can be used.
@@ -49,7 +53,7 @@ pub trait Disk: fmt::Debug + Send + Sync {
         None
     }
 
-    /// Free space and size of the disk in bytes, if the system reports them.
+    /// Returns `(free bytes, total bytes)` of the disk, or `None` if the system does not report them.
     fn space(&self) -> Option<(u64, u64)> {
         None
     }
@@ -79,29 +83,29 @@ pub trait Region: Send {
     /// If the region is shorter.
     fn read(&self, bytes: usize) -> io::Result<Cow<'_, [u8]>>;
 
-    /// Writes `bytes` at `offset`. They survive a crash of the process at once, and a loss of power after a
-    /// sync.
+    /// Writes `bytes` at `offset`. When this returns, they survive a crash of the process. They survive a
+    /// power loss only after a sync.
     ///
-    /// Returns the errors of the disk, such as a full one. Any part of `bytes` may have been written then.
+    /// If the write fails, for example on a full disk, any part of `bytes` may have been written.
     ///
     /// # Panics
     ///
     /// If the bytes do not fit the region.
     fn write(&mut self, offset: usize, bytes: &[u8]) -> io::Result<()>;
 
-    /// Whether each byte has a disk block that no other file shares. Only then can it be overwritten on a
-    /// full disk.
+    /// Whether all of the file's disk blocks are allocated, and none is shared with another file. Otherwise
+    /// overwriting the file needs new blocks, and can fail on a full disk.
     fn owns_blocks(&self) -> io::Result<bool> {
         Ok(true)
     }
 
-    /// Whether overwriting may need new space. True for file systems that write each changed page to a new
-    /// place.
+    /// Whether the file system is copy-on-write. It then writes each changed page to a new place, so that
+    /// even overwriting may need free space.
     fn moves_pages(&self) -> bool {
         false
     }
 
-    /// Whether the file was removed from the directory. Syncs fail then.
+    /// Whether the file was deleted while it was open. If so, all syncs fail.
     fn is_removed(&self) -> bool {
         false
     }
@@ -110,13 +114,13 @@ pub trait Region: Send {
     fn syncer(&self) -> Arc<dyn SyncRegion>;
 }
 
-/// Part of a [`Region`] that other threads can use.
+/// A handle with which another thread can sync a [`Region`].
 pub trait SyncRegion: Send + Sync {
     /// Makes everything durable that was written before this call.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A [`Disk`] whose errors name the file.
+/// Wraps a [`Disk`], and converts its I/O errors into [`WalError`]s that name the action and the file.
 #[derive(Clone, Debug)]
 pub(super) struct Files(pub(super) Arc<dyn Disk>);
 
@@ -153,8 +157,8 @@ impl Files {
         self.sync_directory()
     }
 
-    /// Tries to remove a file that is no longer needed. If that fails, the file is removed when the disk is
-    /// opened again.
+    /// Removes a temporary file and ignores errors, because leftover temporary files are removed anyway when
+    /// the log is next opened.
     pub(super) fn discard(&self, name: &str) {
         let _ = self.0.remove(name);
     }
@@ -177,7 +181,7 @@ impl Files {
             .map_err(self.io_error("read", name))
     }
 
-    /// Adds the failed action and the file's path to an error of the operating system.
+    /// Returns a function for `map_err` that adds the failed action and the file's path to an I/O error.
     pub(super) fn io_error(&self, action: &'static str, name: &str) -> impl FnOnce(io::Error) -> WalError {
         move |source| WalError::io(action, self.path(name), source)
     }

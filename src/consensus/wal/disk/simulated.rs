@@ -1,7 +1,8 @@
-//! Disk in memory that can lose data, tear writes and fail. For tests and cluster simulations.
+//! An in-memory disk for tests and cluster simulations. It can fail, lose unsynced data, and complete writes
+//! only in part.
 //!
 //! ```text
-//!   file        durable content ── unsynced sectors, each with all that it held since ──► current content
+//!   file        durable content ── every unsynced version of each sector ───────────────► current content
 //!   directory   durable names   ── unsynced links, renames and removals, in order ──────► current names
 //! ```
 //! A sync of a file makes its current content durable; a sync of the directory does the same for names. A
@@ -26,17 +27,18 @@ const PAGE_BYTES: usize = 4096;
 
 /// Disk in memory. Clones share their content.
 #[derive(Clone, Default)]
-pub struct SimulatedDisk(Arc<Mutex<State>>);
+pub struct SimulatedDisk(Arc<Mutex<SimulatedDiskState>>);
 
 #[derive(Default)]
-struct State {
+struct SimulatedDiskState {
     files: BTreeMap<FileId, FileState>,
     names: BTreeMap<String, FileId>,
     durable_names: BTreeMap<String, FileId>,
     unsynced_names: Vec<NameChange>,
     next_id: u64,
-    faults: Faults,
-    /// Number of successful syncs of files and the directory. Simulations charge time for them.
+    faults: DiskFaults,
+    /// Number of successful syncs of files and the directory. Simulations use it to account for the time that
+    /// syncs take.
     syncs: u64,
     /// Number of writes so far.
     writes: u64,
@@ -54,9 +56,9 @@ enum NameChange {
     Remove(String),
 }
 
-/// Faults to simulate, with the operation at which they occur.
+/// The faults that a test has asked the disk to simulate.
 #[derive(Clone, Copy, Debug, Default)]
-struct Faults {
+struct DiskFaults {
     /// Number of syncs that succeed before one fails.
     failing_sync: Option<u64>,
     /// Number of operations that succeed before all fail.
@@ -64,9 +66,9 @@ struct Faults {
     stopped: bool,
     /// Maximum size of all files together in bytes.
     capacity: Option<u64>,
-    /// Each overwritten page needs new space until it is synced.
+    /// If true, the disk is copy-on-write: each overwritten page takes extra space until it is synced.
     copies_on_write: bool,
-    /// Number of writes that succeed before one has space for its first half only.
+    /// Number of overwrites that succeed before one fails halfway through, as if the disk were full.
     failing_write: Option<u64>,
 }
 
@@ -86,45 +88,30 @@ impl SimulatedDisk {
 
     /// Returns a copy of the disk as a loss of power could leave it now. `seed` selects the result.
     ///
-    /// Each sector that was written since the last sync of its file has any of its versions since then. In
-    /// one sector of each file, old and new bytes may be mixed. Of the names that changed since the last sync
-    /// of the directory, the first changes survive, or any of them.
+    /// Each sector that was written since the last sync of its file ends up with its synced content or any
+    /// later one. In one sector of each file, old and new bytes may be mixed. Of the unsynced creations,
+    /// renames and removals of files, either a random prefix or a random subset survives.
     pub fn power_loss(&self, seed: u64) -> Self {
         let mut random = Random(seed);
         let state = self.0.lock();
         let names = state.names_after_power_loss(&mut random);
-        let survivors = names.values().map(|id| {
-            let content = state.files[id].after_power_loss(&mut random);
-            (*id, FileState::holding(content))
-        });
-        let files = survivors.collect();
-        let next_id = state.next_id;
-        let durable_names = names.clone();
-        Self(Arc::new(Mutex::new(State { files, names, durable_names, next_id, ..State::default() })))
+        state.new_disk(names, |file| file.after_power_loss(&mut random))
     }
 
     /// Returns a copy of the disk after a loss of power in which all unsynced data is lost.
     pub fn durable(&self) -> Self {
         let state = self.0.lock();
-        let names = state.durable_names.clone();
-        let survivors =
-            names.values().map(|id| (*id, FileState::holding(state.files[id].durable.clone()))).collect();
-        let (durable_names, next_id) = (names.clone(), state.next_id);
-        Self(Arc::new(Mutex::new(State {
-            files: survivors,
-            names,
-            durable_names,
-            next_id,
-            ..State::default()
-        })))
+        state.new_disk(state.durable_names.clone(), |file| file.durable.clone())
     }
 
-    /// Number of writes so far. [`SimulatedDisk::end_sync`] needs this value from the start of a sync.
+    /// Number of writes so far. To simulate a slow sync, read this when the sync starts, and pass it to
+    /// [`SimulatedDisk::end_sync`] when the sync completes.
     pub fn writes(&self) -> u64 {
         self.0.lock().writes
     }
 
-    /// Runs `sync` as if it had started when the disk had seen `began` writes. Later writes are not synced.
+    /// Completes a slow sync that started when [`SimulatedDisk::writes`] returned `began`. File syncs that
+    /// the closure `sync` performs make only the writes up to that point durable.
     pub fn end_sync<T>(&self, began: u64, sync: impl FnOnce() -> T) -> T {
         self.0.lock().sync_began = Some(began);
         let ended = sync();
@@ -132,13 +119,14 @@ impl SimulatedDisk {
         ended
     }
 
-    /// Makes a sync fail: the next one for 0, the one after it for 1. The data can still be read, but later
-    /// syncs do not make it durable, unless it is written again.
+    /// Lets `after` more syncs succeed, and makes the next one fail. The data of the failed sync can still be
+    /// read, but later syncs do not make it durable unless it is written again.
     pub fn fail_sync(&self, after: u64) {
         self.0.lock().faults.failing_sync = Some(after);
     }
 
-    /// Makes all changes fail after this number of operations, as if the process were killed then.
+    /// Lets `operations` more changes or syncs succeed and makes all later ones fail, as if the process were
+    /// killed at that point.
     pub fn stop_after(&self, operations: u64) {
         self.0.lock().faults.stop_after = Some(operations);
     }
@@ -157,7 +145,7 @@ impl SimulatedDisk {
     /// Simulates the start of a new process that opens the log: ends all faults and removes unfinished files.
     pub fn restart(&self) {
         let mut state = self.0.lock();
-        state.faults = Faults::default();
+        state.faults = DiskFaults::default();
         let unfinished = state.names.keys().filter(|name| name.ends_with(UNFINISHED_SUFFIX));
         for name in unfinished.cloned().collect::<Vec<_>>() {
             state.change_names(NameChange::Remove(name));
@@ -174,8 +162,8 @@ impl SimulatedDisk {
         self.0.lock().faults.copies_on_write = copies;
     }
 
-    /// Makes an overwrite fail after its first half for lack of space: the next one for 0, the one after it
-    /// for 1.
+    /// Lets `after` more overwrites succeed, and makes the next one fail halfway through, as if the disk were
+    /// full.
     pub fn fail_write(&self, after: u64) {
         self.0.lock().faults.failing_write = Some(after);
     }
@@ -225,12 +213,7 @@ impl SimulatedDisk {
     /// Returns an independent disk with the same current content, all of it durable.
     pub fn copy(&self) -> Self {
         let state = self.0.lock();
-        let copies =
-            state.names.values().map(|id| (*id, FileState::holding(state.files[id].current.clone())));
-        let files = copies.collect();
-        let (names, next_id) = (state.names.clone(), state.next_id);
-        let durable_names = names.clone();
-        Self(Arc::new(Mutex::new(State { files, names, durable_names, next_id, ..State::default() })))
+        state.new_disk(state.names.clone(), |file| file.current.clone())
     }
 
     fn corrupt(&self, name: &str, change: impl Fn(&mut Vec<u8>)) {
@@ -244,7 +227,23 @@ impl SimulatedDisk {
     }
 }
 
-impl State {
+impl SimulatedDiskState {
+    /// Builds an independent disk without faults that contains the files in `names`. `content_of` chooses the
+    /// content of each file. Everything on the new disk is durable.
+    fn new_disk(
+        &self,
+        names: BTreeMap<String, FileId>,
+        mut content_of: impl FnMut(&FileState) -> Vec<u8>,
+    ) -> SimulatedDisk {
+        let mut files = BTreeMap::new();
+        for id in names.values() {
+            files.insert(*id, FileState::with_content(content_of(&self.files[id])));
+        }
+        let durable_names = names.clone();
+        let state = Self { files, names, durable_names, next_id: self.next_id, ..Self::default() };
+        SimulatedDisk(Arc::new(Mutex::new(state)))
+    }
+
     fn names_after_power_loss(&self, random: &mut Random) -> BTreeMap<String, FileId> {
         let mut names = self.durable_names.clone();
         let journaled = random.below(self.unsynced_names.len() + 1);
@@ -267,8 +266,9 @@ impl State {
         self.unsynced_names.push(change);
     }
 
-    /// Counts an operation that changes the disk. Returns an error after the last one that is allowed.
-    fn operate(&mut self) -> io::Result<()> {
+    /// Counts an operation that changes the disk, and fails once the limit set by
+    /// [`SimulatedDisk::stop_after`] is used up.
+    fn count_operation(&mut self) -> io::Result<()> {
         match &mut self.faults.stop_after {
             Some(0) => self.faults.stopped = true,
             Some(left) => *left -= 1,
@@ -278,7 +278,7 @@ impl State {
     }
 
     fn begin_sync(&mut self) -> io::Result<()> {
-        self.operate()?;
+        self.count_operation()?;
         match &mut self.faults.failing_sync {
             Some(0) => {
                 self.faults.failing_sync = None;
@@ -297,7 +297,8 @@ impl State {
         if let Some(file) = self.files.get_mut(&id) {
             match begun {
                 Ok(()) => file.sync(upto),
-                // The operating system treats the failed data as written: the next sync does not write it.
+                // After a failed sync, a real operating system may treat the data as written, so that the
+                // next sync skips it. Do the same here.
                 Err(_) => file.unsynced.clear(),
             }
         }
@@ -306,7 +307,7 @@ impl State {
 
     /// Appends `bytes` to a file.
     fn extend(&mut self, id: FileId, bytes: &[u8]) -> io::Result<()> {
-        self.operate()?;
+        self.count_operation()?;
         if self.faults.capacity.is_some_and(|capacity| self.used() + bytes.len() as u64 > capacity) {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -317,9 +318,9 @@ impl State {
         Ok(())
     }
 
-    /// Writes `bytes` at `offset`. On a full disk, only the first of them are written.
+    /// Writes `bytes` at `offset`. If the disk fills up, writes the part that fits and returns an error.
     fn overwrite(&mut self, id: FileId, offset: usize, bytes: &[u8]) -> io::Result<()> {
-        self.operate()?;
+        self.count_operation()?;
         let written = match &mut self.faults.failing_write {
             Some(0) => {
                 self.faults.failing_write = None;
@@ -338,12 +339,14 @@ impl State {
         if written < bytes.len() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
-    /// Moves the pages of a write on a copy-on-write disk. Returns the number of bytes that there is space
-    /// for.
+    /// On a copy-on-write disk, allocates new space for the pages that a write of `bytes` bytes at `offset`
+    /// touches. Returns how many of the bytes can be written before the disk is full.
     fn copy_pages(&mut self, id: FileId, offset: usize, bytes: usize) -> usize {
-        let Some(capacity) = self.faults.capacity.filter(|_| self.faults.copies_on_write) else {
+        if !self.faults.copies_on_write {
             return bytes;
-        };
+        }
+        let Some(capacity) = self.faults.capacity else { return bytes };
+
         let mut free = capacity.saturating_sub(self.used());
         let Some(file) = self.files.get_mut(&id) else { return bytes };
         for page in offset / PAGE_BYTES..(offset + bytes).div_ceil(PAGE_BYTES) {
@@ -358,7 +361,8 @@ impl State {
         bytes
     }
 
-    /// Used space in bytes: all files, and the old versions of moved pages until the next sync.
+    /// Used space in bytes. On a copy-on-write disk, this includes the old versions of pages that were
+    /// overwritten since the last sync.
     fn used(&self) -> u64 {
         let files = self.names.values().map(|id| &self.files[id]);
         files.map(|file| (file.current.len() + file.copied.len() * PAGE_BYTES) as u64).sum()
@@ -366,8 +370,8 @@ impl State {
 }
 
 impl NameChange {
-    /// Applies this change to a directory. A rename that survives always refers to the renamed file, even if
-    /// earlier changes are lost.
+    /// Applies this change to the directory listing `names`. After a rename, the new name refers to the
+    /// renamed file even if a power loss has dropped the change that created the old name.
     fn apply(&self, names: &mut BTreeMap<String, FileId>) {
         match self {
             Self::Link(name, id) => {
@@ -403,7 +407,7 @@ impl Disk for SimulatedDisk {
 
     fn create(&self, name: &str) -> io::Result<Box<dyn Sink>> {
         let mut state = self.0.lock();
-        state.operate()?;
+        state.count_operation()?;
         let id = FileId(state.next_id);
         state.next_id += 1;
         state.files.insert(id, FileState::default());
@@ -419,7 +423,7 @@ impl Disk for SimulatedDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.0.lock();
-        state.operate()?;
+        state.count_operation()?;
         let id = state.find(from)?;
         state.change_names(NameChange::Rename(from.to_owned(), to.to_owned(), id));
         Ok(())
@@ -427,7 +431,7 @@ impl Disk for SimulatedDisk {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let mut state = self.0.lock();
-        state.operate()?;
+        state.count_operation()?;
         state.find(name)?;
         state.change_names(NameChange::Remove(name.to_owned()));
         Ok(())

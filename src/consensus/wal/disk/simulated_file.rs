@@ -1,4 +1,5 @@
-//! File of a [`SimulatedDisk`](crate::consensus::wal::SimulatedDisk), with what a loss of power may leave of it.
+//! One file of a [`SimulatedDisk`](super::simulated::SimulatedDisk). It tracks unsynced writes by sector, so
+//! that it can compute what the file might contain after a power loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,24 +10,27 @@ const SECTOR_BYTES: usize = 512;
 
 #[derive(Clone, Default)]
 pub(super) struct FileState {
+    /// The content that was synced.
     pub(super) durable: Vec<u8>,
+    /// The content that a reader sees, including unsynced writes.
     pub(super) current: Vec<u8>,
-    /// Versions of each sector since the last sync, oldest first.
-    pub(super) unsynced: BTreeMap<usize, Vec<Version>>,
-    /// Pages of a copy-on-write disk that were moved since the last sync.
+    /// For each sector that was written since the last sync, its content after each write, oldest first.
+    pub(super) unsynced: BTreeMap<usize, Vec<SectorVersion>>,
+    /// On a copy-on-write disk, the pages that were overwritten since the last sync. Each takes extra space.
     pub(super) copied: BTreeSet<usize>,
 }
 
 /// Content of a sector after a write.
 #[derive(Clone)]
-pub(super) struct Version {
-    /// Number of the write.
+pub(super) struct SectorVersion {
+    /// Value of the disk's write counter for the write that produced this content.
     write: u64,
     content: Vec<u8>,
 }
 
 impl FileState {
-    pub(super) fn holding(content: Vec<u8>) -> Self {
+    /// Creates a file with `content`, all of which is durable.
+    pub(super) fn with_content(content: Vec<u8>) -> Self {
         Self { durable: content.clone(), current: content, ..Self::default() }
     }
 
@@ -35,7 +39,7 @@ impl FileState {
         write_at(&mut self.current, offset, bytes);
         for sector in offset / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES) {
             let content = sector_of(&self.current, sector).to_vec();
-            self.unsynced.entry(sector).or_default().push(Version { write, content });
+            self.unsynced.entry(sector).or_default().push(SectorVersion { write, content });
         }
     }
 
@@ -43,27 +47,35 @@ impl FileState {
     pub(super) fn sync(&mut self, upto: u64) {
         self.copied.clear();
         let durable = &mut self.durable;
-        self.unsynced.retain(|sector, held| {
-            let covered = held.iter().take_while(|version| version.write <= upto).count();
-            if let Some(version) = held.drain(..covered).next_back() {
+        self.unsynced.retain(|sector, versions| {
+            let covered = versions.iter().take_while(|version| version.write <= upto).count();
+            if let Some(version) = versions.drain(..covered).next_back() {
                 write_at(durable, sector * SECTOR_BYTES, &version.content);
             }
-            !held.is_empty()
+            !versions.is_empty()
         });
     }
 
-    /// Returns the content after a loss of power.
+    /// Returns a random choice among the contents that the file could have after a power loss.
     pub(super) fn after_power_loss(&self, random: &mut Random) -> Vec<u8> {
         let mut content = self.durable.clone();
+
+        // If the file has grown since the last sync, any part of the new length may survive.
         if self.current.len() > content.len() {
             let grown = random.below(self.current.len() - content.len() + 1);
             content.resize(content.len() + grown, 0);
         }
+
+        // Choose the sector that is written only in part. Half of the time the number is out of range, and no
+        // sector is torn.
         let torn = random.below(self.unsynced.len().max(1) * 2);
-        for (number, (sector, held)) in self.unsynced.iter().enumerate() {
+        for (number, (sector, versions)) in self.unsynced.iter().enumerate() {
             // Keep one of the unsynced versions, or the durable one.
-            let kept = random.below(held.len() + 1);
-            let Some(new) = kept.checked_sub(1).map(|kept| &held[kept].content) else { continue };
+            let kept = random.below(versions.len() + 1);
+            if kept == 0 {
+                continue;
+            }
+            let new = &versions[kept - 1].content;
             let start = sector * SECTOR_BYTES;
             let end = content.len().min(start + new.len());
             if start < end {
@@ -74,12 +86,13 @@ impl FileState {
     }
 }
 
-/// Replaces `old` by `new`. If the write is torn, only the first bytes are replaced, or random ones.
+/// Copies `new` over `old`. If `torn` is set, simulates an interrupted write: it copies only a random prefix,
+/// and sometimes random bytes after it.
 fn tear(old: &mut [u8], new: &[u8], torn: bool, random: &mut Random) {
     let prefix = if torn { random.below(old.len() + 1) } else { old.len() };
     let mixed = torn && random.below(2) == 0;
     for (at, (old, new)) in old.iter_mut().zip(new).enumerate() {
-        if at < prefix || mixed && random.below(2) == 0 {
+        if at < prefix || (mixed && random.below(2) == 0) {
             *old = *new;
         }
     }
@@ -90,7 +103,7 @@ fn sector_of(content: &[u8], sector: usize) -> &[u8] {
     &content[start..content.len().min(start + SECTOR_BYTES)]
 }
 
-/// Own random number generator, so that a seed always gives the same result.
+/// A small random number generator. It is implemented here so that a seed always produces the same numbers.
 pub(super) struct Random(pub(super) u64);
 
 impl Random {
@@ -100,7 +113,7 @@ impl Random {
     }
 }
 
-/// Writes `bytes` at `offset`, and extends `content` as needed. A gap has zeros.
+/// Writes `bytes` at `offset`, and extends `content` as needed. Any gap before `offset` is filled with zeros.
 fn write_at(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     content.resize(content.len().max(offset), 0);
     let (within, beyond) = bytes.split_at(bytes.len().min(content.len() - offset));

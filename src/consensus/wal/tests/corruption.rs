@@ -1,14 +1,15 @@
-//! Truncated logs and flipped bits, at every byte: recovery returns all acknowledged data or an error.
+//! Truncates logs and flips their bits at every offset. Recovery must return either all acknowledged data or
+//! an error.
 
 use super::*;
 use crate::test_sizes::quick_and_long;
 
-/// A log of several segments with its expected states.
-struct Case {
+/// A test log of several segments, with the state that is expected after each of its appends.
+struct CorruptionCase {
     disk: SimulatedDisk,
     models: Vec<Model>,
     acknowledged: usize,
-    /// End of the last segment's content at the last sync.
+    /// Offset in the last segment up to which the records are synced.
     synced_end: usize,
 }
 
@@ -20,7 +21,7 @@ fn end_of(content: &[u8]) -> usize {
 }
 
 /// Builds a log whose last `unsynced` appends are not synced.
-fn build(records: usize, unsynced: usize) -> (Case, Wal) {
+fn build(records: usize, unsynced: usize) -> (CorruptionCase, Wal) {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
     let mut models = vec![Model::default()];
@@ -29,30 +30,30 @@ fn build(records: usize, unsynced: usize) -> (Case, Wal) {
     for number in 1..=records {
         let last = wal.last().index.get();
         let bytes = random.below(1_200) as usize;
-        let mut set = append_of(last + 1, bytes);
+        let mut batch = append_of(last + 1, bytes);
         if number % 9 == 0 {
-            set.hard_state =
+            batch.hard_state =
                 Some(HardState { term: Term::new(number as u64), vote: None, ..HardState::default() });
         }
         if number % 10 == 0 {
-            set.truncate_from = Some(LogIndex::new(last - 1));
-            set.entries = vec![entry(1, last - 1, b"again"), entry(1, last, &vec![9; bytes])];
+            batch.truncate_from = Some(LogIndex::new(last - 1));
+            batch.entries = vec![entry(1, last - 1, b"again"), entry(1, last, &vec![9; bytes])];
         }
-        wal.append(&set).unwrap();
+        wal.append(&batch).unwrap();
         if number <= records - unsynced {
             wal.sync().unwrap();
             synced_end = end_of(&disk.content(disk.names().unwrap().last().unwrap()));
         }
         let mut model = models[number - 1].clone();
-        model.apply(&set);
+        model.apply(&batch);
         models.push(model);
     }
-    (Case { disk, models, acknowledged: records - unsynced, synced_end }, wal)
+    (CorruptionCase { disk, models, acknowledged: records - unsynced, synced_end }, wal)
 }
 
-impl Case {
-    /// Checks that recovery from `disk` finds at least the first `sure` appends. Returns whether it reports
-    /// damage instead.
+impl CorruptionCase {
+    /// Recovers the log from `disk`. Returns true if recovery reports damage. Otherwise asserts that at least
+    /// the first `sure` appends were recovered, and returns false.
     fn check(&self, disk: &SimulatedDisk, sure: usize, what: &str) -> bool {
         match scan(disk) {
             Ok(recovery) => {
@@ -125,10 +126,10 @@ fn a_torn_write_is_cut_at_any_byte(step: usize) {
         // New records after the cut are kept, and nothing that was behind the cut reappears.
         let recovery = scan(&disk).unwrap();
         let mut model = Model::of(&recovery);
-        let mut wal = recovery.into_wal(SETTINGS).unwrap();
-        let set = append_of(wal.last().index.get() + 1, cut % 700);
-        wal.append(&set).unwrap();
-        model.apply(&set);
+        let mut wal = recovery.into_wal(CONFIG).unwrap();
+        let batch = append_of(wal.last().index.get() + 1, cut % 700);
+        wal.append(&batch).unwrap();
+        model.apply(&batch);
         assert_eq!(Model::of(&scan(&disk).unwrap()), model, "cut at {cut}");
     }
 }
@@ -261,8 +262,10 @@ fn each_defect_of_a_segment_has_its_error() {
     let disk = case.disk.copy();
     let other = SimulatedDisk::new();
     let other_member = Identity { member: MemberId::new(0xb), ..IDENTITY };
-    let mut wal = Wal::create(arc(&other), SETTINGS, other_member, None).unwrap();
-    (1..=60).for_each(|index| wal.append(&append_of(index, 600)).unwrap());
+    let mut wal = Wal::create(arc(&other), CONFIG, other_member, None).unwrap();
+    for index in 1..=60 {
+        wal.append(&append_of(index, 600)).unwrap();
+    }
     disk.overwrite(second, 0, &other.content(second));
     assert!(
         matches!(of_second(&disk), WalError::OtherLog { found, expected: IDENTITY, .. } if found == other_member)
@@ -286,11 +289,14 @@ fn a_segment_of_another_log_is_refused() {
         let hard_state =
             Some(HardState { term: Term::new(1), vote: Some(MemberId::new(vote)), ..HardState::default() });
         wal.append(&LogAppend { hard_state, ..LogAppend::default() }).unwrap();
-        (1..=60).for_each(|index| wal.append(&append_of(index, 600)).unwrap());
+        for index in 1..=60 {
+            wal.append(&append_of(index, 600)).unwrap();
+        }
         wal.close().unwrap();
         disk
     };
-    let (disk, other) = (log(1), log(2));
+    let disk = log(1);
+    let other = log(2);
     let second = "0000000000000002.wal";
     disk.overwrite(second, 0, &other.content(second));
     let refused = scan(&disk);

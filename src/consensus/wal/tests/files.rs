@@ -1,4 +1,4 @@
-//! The log in real files.
+//! Tests of the log on the real file system.
 
 use std::fs;
 
@@ -22,7 +22,7 @@ fn names(directory: &TempDir) -> Vec<String> {
 fn a_log_works_in_real_files() {
     let directory = TempDir::new().unwrap();
     let disk = open(&directory).unwrap();
-    let mut wal = Wal::create(disk, SETTINGS, IDENTITY, None).unwrap();
+    let mut wal = Wal::create(disk, CONFIG, IDENTITY, None).unwrap();
     for index in 1..=500 {
         wal.append(&append_of(index, 300)).unwrap();
         if index % 100 == 0 {
@@ -70,11 +70,11 @@ fn a_region_reads_back_its_content() {
 
 fn repeated_opening_does_not_grow_the_log(openings: usize) {
     let directory = TempDir::new().unwrap();
-    Wal::create(open(&directory).unwrap(), SETTINGS, IDENTITY, None).unwrap().close().unwrap();
+    Wal::create(open(&directory).unwrap(), CONFIG, IDENTITY, None).unwrap().close().unwrap();
     let before = names(&directory);
     let content = fs::read(directory.path().join("0000000000000001.wal")).unwrap();
     for _ in 0..openings {
-        let wal = Recovery::scan(open(&directory).unwrap()).unwrap().into_wal(SETTINGS).unwrap();
+        let wal = Recovery::scan(open(&directory).unwrap()).unwrap().into_wal(CONFIG).unwrap();
         wal.close().unwrap();
     }
     assert_eq!(names(&directory), before);
@@ -89,7 +89,7 @@ fn a_directory_cannot_be_opened_twice() {
     let disk = open(&directory).unwrap();
     assert!(matches!(open(&directory), Err(WalError::InUse { .. })));
     assert!(matches!(FileDisk::open_read_only(directory.path()), Err(WalError::InUse { .. })));
-    let wal = Wal::create(disk, SETTINGS, IDENTITY, None).unwrap();
+    let wal = Wal::create(disk, CONFIG, IDENTITY, None).unwrap();
     assert!(matches!(open(&directory), Err(WalError::InUse { .. })));
     drop(wal);
     let reader = FileDisk::open_read_only(directory.path()).unwrap();
@@ -141,7 +141,7 @@ fn a_directory_with_other_files_is_refused() {
         fs::create_dir(directory.path().join(name)).unwrap();
     }
     drop(open(&directory).unwrap());
-    Wal::create(open(&directory).unwrap(), SETTINGS, IDENTITY, None).unwrap();
+    Wal::create(open(&directory).unwrap(), CONFIG, IDENTITY, None).unwrap();
     // Next to a log, other files are allowed.
     fs::write(directory.path().join("notes.txt"), "text").unwrap();
     open(&directory).unwrap();
@@ -157,24 +157,24 @@ fn unfinished_files_are_removed() {
     FileDisk::open_read_only(directory.path()).unwrap();
     let disk = open(&directory).unwrap();
     assert_eq!(names(&directory).len(), 3, "files are removed only after the log was scanned");
-    Wal::create(Arc::clone(&disk), SETTINGS, IDENTITY, None).unwrap();
+    Wal::create(Arc::clone(&disk), CONFIG, IDENTITY, None).unwrap();
     assert_eq!(names(&directory), ["0000000000000001.wal", "lock"]);
     fs::write(directory.path().join("0000000000000007.wal.tmp"), "half").unwrap();
-    Recovery::scan(disk).unwrap().into_wal(SETTINGS).unwrap();
+    Recovery::scan(disk).unwrap().into_wal(CONFIG).unwrap();
     assert_eq!(names(&directory), ["0000000000000001.wal", "lock"]);
 }
 
 #[test]
 fn read_only_access_changes_nothing() {
     let directory = TempDir::new().unwrap();
-    let mut wal = Wal::create(open(&directory).unwrap(), SETTINGS, IDENTITY, None).unwrap();
+    let mut wal = Wal::create(open(&directory).unwrap(), CONFIG, IDENTITY, None).unwrap();
     wal.append(&append_of(1, 10)).unwrap();
     drop(wal);
     fs::remove_file(directory.path().join("lock")).unwrap();
     let disk = Arc::new(FileDisk::open_read_only(directory.path()).unwrap());
     let recovery = Recovery::scan(disk).unwrap();
     assert_eq!(recovery.last(), id(1, 1));
-    let Err(WalError::Io { source, path, .. }) = recovery.into_wal(SETTINGS) else {
+    let Err(WalError::Io { source, path, .. }) = recovery.into_wal(CONFIG) else {
         panic!("a read-only disk was written to")
     };
     assert_eq!(source.kind(), std::io::ErrorKind::ReadOnlyFilesystem);
@@ -200,7 +200,7 @@ fn the_error_names_an_unwritable_directory() {
 #[test]
 fn a_truncated_file_is_an_error() {
     let directory = TempDir::new().unwrap();
-    drop(Wal::create(open(&directory).unwrap(), SETTINGS, IDENTITY, None).unwrap());
+    drop(Wal::create(open(&directory).unwrap(), CONFIG, IDENTITY, None).unwrap());
     let file =
         fs::OpenOptions::new().write(true).open(directory.path().join("0000000000000001.wal")).unwrap();
     for length in [16_000, 4_096, 100, 0] {
@@ -213,7 +213,7 @@ fn a_truncated_file_is_an_error() {
 #[test]
 fn every_byte_of_a_segment_has_a_disk_block() {
     let directory = TempDir::new().unwrap();
-    drop(Wal::create(open(&directory).unwrap(), SETTINGS, IDENTITY, None).unwrap());
+    drop(Wal::create(open(&directory).unwrap(), CONFIG, IDENTITY, None).unwrap());
     let segment = directory.path().join("0000000000000001.wal");
     assert_eq!(fs::metadata(&segment).unwrap().len(), 16 << 10);
     #[cfg(unix)]
@@ -230,7 +230,7 @@ fn a_log_stays_in_a_directory_that_is_moved() {
     let parent = TempDir::new().unwrap();
     let [path, moved] = ["data", "moved"].map(|name| parent.path().join(name));
     let mut wal =
-        Wal::create(Arc::new(FileDisk::open(&path, true).unwrap()), SETTINGS, IDENTITY, None).unwrap();
+        Wal::create(Arc::new(FileDisk::open(&path, true).unwrap()), CONFIG, IDENTITY, None).unwrap();
     fs::rename(&path, &moved).unwrap();
     fs::create_dir(&path).unwrap();
     for index in 1..=200 {
@@ -248,7 +248,7 @@ fn a_log_stays_in_a_directory_that_is_moved() {
 #[cfg(unix)]
 fn a_removed_log_acknowledges_no_write() {
     let directory = TempDir::new().unwrap();
-    let mut wal = Wal::create(open(&directory).unwrap(), SETTINGS, IDENTITY, None).unwrap();
+    let mut wal = Wal::create(open(&directory).unwrap(), CONFIG, IDENTITY, None).unwrap();
     wal.append(&append_of(1, 10)).unwrap();
     wal.sync().unwrap();
     fs::remove_file(directory.path().join("0000000000000001.wal")).unwrap();
@@ -281,10 +281,10 @@ mod modes {
         let parent = TempDir::new().unwrap();
         let path = parent.path().join("above/data");
         let disk = || FileDisk::open(&path, true).unwrap();
-        drop(Wal::create(Arc::new(disk()), SETTINGS, IDENTITY, None).unwrap());
+        drop(Wal::create(Arc::new(disk()), CONFIG, IDENTITY, None).unwrap());
         assert_eq!((mode(path.parent().unwrap()), mode(&path)), (0o700, 0o700));
         assert_eq!(modes(&path), [0o600; 2]);
-        // Modes of files and directories that earlier versions created.
+        // Set the looser permissions that earlier versions used. Opening the directory must tighten them.
         set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
         for name in ["lock", "0000000000000001.wal"] {
             set_permissions(path.join(name), Permissions::from_mode(0o644)).unwrap();
@@ -297,7 +297,7 @@ mod modes {
     fn a_directory_with_other_files_keeps_its_mode() {
         let directory = TempDir::new().unwrap();
         let path = directory.path();
-        drop(Wal::create(open(&directory).unwrap(), SETTINGS, IDENTITY, None).unwrap());
+        drop(Wal::create(open(&directory).unwrap(), CONFIG, IDENTITY, None).unwrap());
         fs::write(path.join("notes.txt"), "for all").unwrap();
         set_permissions(path.join("notes.txt"), Permissions::from_mode(0o644)).unwrap();
         set_permissions(path.join("lock"), Permissions::from_mode(0o666)).unwrap();
@@ -311,7 +311,8 @@ mod modes {
     }
 }
 
-/// A copy that leaves out zeros has holes, and a full disk could not fill them.
+/// A sparse copy of a data directory leaves holes in the segments. They must be filled when the log is
+/// opened, because writing to a hole fails once the disk is full.
 #[test]
 #[cfg(target_os = "linux")]
 fn holes_are_filled_when_the_log_is_opened() {
@@ -319,7 +320,7 @@ fn holes_are_filled_when_the_log_is_opened() {
 
     let directory = TempDir::new().unwrap();
     let segments = || names(&directory).into_iter().filter(|name| name.ends_with(".wal"));
-    let mut wal = Wal::create(open(&directory).unwrap(), SETTINGS, IDENTITY, None).unwrap();
+    let mut wal = Wal::create(open(&directory).unwrap(), CONFIG, IDENTITY, None).unwrap();
     wal.append(&append_of(1, 10)).unwrap();
     wal.spare_wanted().unwrap().run().unwrap();
     drop(wal);
@@ -330,7 +331,7 @@ fn holes_are_filled_when_the_log_is_opened() {
         fs::write(&path, &content[..end]).unwrap();
         fs::OpenOptions::new().write(true).open(&path).unwrap().set_len(content.len() as u64).unwrap();
     }
-    let mut wal = Recovery::scan(open(&directory).unwrap()).unwrap().into_wal(SETTINGS).unwrap();
+    let mut wal = Recovery::scan(open(&directory).unwrap()).unwrap().into_wal(CONFIG).unwrap();
     wal.spare_wanted().unwrap().run().unwrap();
     assert_eq!(segments().count(), 2);
     for name in segments() {
@@ -348,8 +349,10 @@ fn a_truncated_spare_is_no_damage() {
     {
         let directory = TempDir::new().unwrap();
         let segment = directory.path().join("0000000000000002.wal");
-        let mut wal = Wal::create(open(&directory).unwrap(), SETTINGS, IDENTITY, None).unwrap();
-        (1..=count).for_each(|index| wal.append(&append_of(index, 300)).unwrap());
+        let mut wal = Wal::create(open(&directory).unwrap(), CONFIG, IDENTITY, None).unwrap();
+        for index in 1..=count {
+            wal.append(&append_of(index, 300)).unwrap();
+        }
         run_jobs(&mut wal);
         if closed {
             wal.close().unwrap();
@@ -357,7 +360,7 @@ fn a_truncated_spare_is_no_damage() {
             drop(wal);
         }
         if let Some(bytes) = then {
-            let mut wal = Recovery::scan(open(&directory).unwrap()).unwrap().into_wal(SETTINGS).unwrap();
+            let mut wal = Recovery::scan(open(&directory).unwrap()).unwrap().into_wal(CONFIG).unwrap();
             wal.append(&append_of(count + 1, bytes)).unwrap();
             wal.sync().unwrap();
         }
@@ -367,8 +370,10 @@ fn a_truncated_spare_is_no_damage() {
             assert!(matches!(scanned, Err(WalError::WrongLength { found: 0, .. })), "{count} {closed}");
             continue;
         }
-        let mut wal = scanned.unwrap().into_wal(SETTINGS).unwrap();
-        (count + 1..=90).for_each(|index| wal.append(&append_of(index, 300)).unwrap());
+        let mut wal = scanned.unwrap().into_wal(CONFIG).unwrap();
+        for index in count + 1..=90 {
+            wal.append(&append_of(index, 300)).unwrap();
+        }
         drop(wal);
         assert_eq!(Recovery::scan(open(&directory).unwrap()).unwrap().last(), id(1, 90));
     }

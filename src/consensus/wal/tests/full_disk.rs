@@ -1,4 +1,4 @@
-//! A full disk refuses writes that need space, and accepts them again when it has space.
+//! Tests that the log refuses writes while the disk is full, and accepts them again once there is space.
 
 use super::*;
 use crate::test_sizes::quick_and_long;
@@ -8,9 +8,9 @@ const SEGMENT: u64 = 16 << 10;
 /// Fills the log until an ordinary write is refused.
 fn fill(wal: &mut Wal, jobs_run: bool) {
     for index in wal.last().index.get() + 1.. {
-        let set = append_of(index, 500);
+        let batch = append_of(index, 500);
         match wal.ensure_space(600, Reserve::Ordinary) {
-            Ok(()) => wal.append(&set).unwrap(),
+            Ok(()) => wal.append(&batch).unwrap(),
             Err(WalError::NoSpace { .. }) => return,
             Err(error) => panic!("{error}"),
         }
@@ -28,7 +28,8 @@ fn writes_that_free_space_succeed_on_a_full_disk() {
         disk.set_capacity(Some(segments * SEGMENT + 100));
         fill(&mut wal, jobs_run);
         let full_at = wal.last().index.get();
-        // Most of a segment is reserved for them, or half a segment if no job prepared the next one in time.
+        // Most of a segment is reserved for writes that free space, or half a segment if no background job
+        // prepared a spare in time.
         let kept = if jobs_run { 18 } else { 9 };
         for index in full_at + 1..=full_at + kept {
             wal.ensure_space(600, Reserve::Freeing).unwrap();
@@ -94,7 +95,9 @@ fn a_job_may_run_late_or_never() {
     let job = wal.spare_wanted().unwrap();
     assert!(wal.spare_wanted().is_none(), "there is a job already");
     // The log needs a spare before the job runs, so it creates the spare itself.
-    (1..=60).for_each(|index| wal.append(&append_of(index, 500)).unwrap());
+    for index in 1..=60 {
+        wal.append(&append_of(index, 500)).unwrap();
+    }
     job.run().unwrap();
     drop(wal.spare_wanted().unwrap());
     let job = wal.spare_wanted().unwrap();
@@ -116,7 +119,8 @@ fn a_refused_write_does_not_cancel_the_next_attempt_to_create_a_spare() {
         assert!(matches!(wal.ensure_space(600, Reserve::Ordinary), Err(WalError::NoSpace { .. })));
         job.run()
     };
-    // The owner of the log pauses only after an error.
+    // The job must really run and return its error, because the caller pauses between jobs only after an
+    // error.
     assert!(matches!(attempt_after_refusal(&mut wal), Err(WalError::NoSpace { .. })));
     disk.set_capacity(None);
     attempt_after_refusal(&mut wal).unwrap();
@@ -133,7 +137,9 @@ fn the_log_waits_for_a_running_job() {
             if let Some(job) = job {
                 scope.spawn(move || job.run().unwrap());
             }
-            (1..=25).for_each(|index| wal.append(&append_of(round * 25 + index, 500)).unwrap());
+            for index in 1..=25 {
+                wal.append(&append_of(round * 25 + index, 500)).unwrap();
+            }
         });
     }
     assert_eq!(scan(&disk).unwrap().last(), id(1, 50 * 25));
@@ -143,7 +149,9 @@ fn segments_are_removed_in_order_despite_failures(syncs: u64) {
     for failing in 0..syncs {
         let disk = SimulatedDisk::new();
         let mut wal = create(&disk);
-        (1..=150).for_each(|index| wal.append(&append_of(index, 500)).unwrap());
+        for index in 1..=150 {
+            wal.append(&append_of(index, 500)).unwrap();
+        }
         wal.append(&mark(id(1, 150))).unwrap();
         wal.sync().unwrap();
         wal.release(LogIndex::new(150));
@@ -209,13 +217,15 @@ fn a_full_copy_on_write_disk_refuses_writes_until_it_has_space() {
     }
 }
 
-/// Recovery writes records again that may not be durable. On a full disk, this happens before the next
-/// append.
+/// Recovery rewrites the records that may not be durable. If the disk is too full for that, the log still
+/// opens, and the rewrite is postponed until the next append.
 #[test]
 fn a_log_on_a_full_copy_on_write_disk_can_be_opened() {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
-    (1..=60).for_each(|index| wal.append(&append_of(index, 500)).unwrap());
+    for index in 1..=60 {
+        wal.append(&append_of(index, 500)).unwrap();
+    }
     drop(wal);
     let disk = disk.copy();
     disk.set_copies_on_write(true);

@@ -1,4 +1,4 @@
-//! Golden bytes of the format. If they change, the format needs a new version number.
+//! Compares a segment with fixed, known bytes. If they change, the file format needs a new version number.
 
 use super::*;
 

@@ -19,14 +19,14 @@ fn a_log_must_be_created_before_it_is_opened() {
     let recovery = scan(&disk).unwrap();
     assert_eq!(recovery.identity(), None);
     assert_eq!((recovery.first_index(), recovery.last()), (LogIndex::new(1), EntryId::default()));
-    assert!(matches!(recovery.into_wal(SETTINGS), Err(WalError::NoLog { .. })));
+    assert!(matches!(recovery.into_wal(CONFIG), Err(WalError::NoLog { .. })));
     drop(create(&disk));
     assert_eq!(scan(&disk).unwrap().identity(), Some(IDENTITY));
-    let again = Wal::create(arc(&disk), SETTINGS, IDENTITY, None);
+    let again = Wal::create(arc(&disk), CONFIG, IDENTITY, None);
     assert!(matches!(again, Err(WalError::LogExists { .. })));
 }
 
-/// An interruption leaves an empty log or none.
+/// Only an empty log can be discarded. A crash while discarding it leaves either an empty log or no log.
 #[test]
 fn only_an_empty_log_is_discarded() {
     let unused = SimulatedDisk::new();
@@ -55,14 +55,14 @@ fn only_an_empty_log_is_discarded() {
             ..LogAppend::default()
         }
     };
-    let disk_with = |set| {
+    let disk_with = |batch| {
         let disk = SimulatedDisk::new();
         let mut wal = create(&disk);
-        wal.append(&set).unwrap();
+        wal.append(&batch).unwrap();
         wal.close().unwrap();
         disk
     };
-    // A first term without entries is still an empty log.
+    // The log still counts as empty if its member has learned of term 1, but of no entries.
     scan(&disk_with(with_position(1, EntryId::default()))).unwrap().discard_empty().unwrap();
     for used in [with_position(1, id(1, 1)), with_position(2, EntryId::default()), append_of(1, 10)] {
         let disk = disk_with(used);
@@ -91,7 +91,7 @@ fn appended_entries_are_recovered() {
         assert_eq!(entries_of(&recovery, from), (from.max(1)..=100).collect::<Vec<_>>());
     }
     assert_eq!(recovery.torn(), None);
-    let mut wal = recovery.into_wal(SETTINGS).unwrap();
+    let mut wal = recovery.into_wal(CONFIG).unwrap();
     assert_eq!((wal.last(), wal.identity()), (id(1, 100), IDENTITY));
     wal.append(&append_of(101, 10)).unwrap();
 }
@@ -100,7 +100,9 @@ fn appended_entries_are_recovered() {
 fn a_replay_stops_when_its_receiver_fails() {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
-    (1..=3).for_each(|index| wal.append(&append_of(index, 1)).unwrap());
+    for index in 1..=3 {
+        wal.append(&append_of(index, 1)).unwrap();
+    }
     let refuse = |entry: Entry| if entry.id.index.get() < 2 { Ok(()) } else { Err("no") };
     let stopped = scan(&disk).unwrap().replay(LogIndex::new(1), refuse);
     assert!(matches!(stopped, Err(ReplayError::Receiver("no"))));
@@ -111,9 +113,9 @@ fn overwritten_entries_are_not_replayed() {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
     let mut model = Model::default();
-    let mut append = |model: &mut Model, set: &LogAppend| {
-        wal.append(set).unwrap();
-        model.apply(set);
+    let mut append = |model: &mut Model, batch: &LogAppend| {
+        wal.append(batch).unwrap();
+        model.apply(batch);
     };
     for index in 1..=60 {
         append(&mut model, &append_of(index, 700));
@@ -147,7 +149,7 @@ fn overwritten_entries_are_not_replayed() {
 #[test]
 fn a_log_can_start_after_a_snapshot() {
     let disk = SimulatedDisk::new();
-    let mut wal = Wal::create(arc(&disk), SETTINGS, IDENTITY, Some(id(4, 1000))).unwrap();
+    let mut wal = Wal::create(arc(&disk), CONFIG, IDENTITY, Some(id(4, 1000))).unwrap();
     assert_eq!((wal.first_index(), wal.last()), (LogIndex::new(1001), id(4, 1000)));
     wal.append(&LogAppend { entries: vec![entry(5, 1001, b"x")], ..LogAppend::default() }).unwrap();
     let recovery = scan(&disk).unwrap();
@@ -187,7 +189,9 @@ fn released_segments_are_recycled() {
 fn segments_are_kept_until_the_snapshot_mark_is_durable() {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
-    (1..=100).for_each(|index| wal.append(&append_of(index, 500)).unwrap());
+    for index in 1..=100 {
+        wal.append(&append_of(index, 500)).unwrap();
+    }
     run_jobs(&mut wal);
     wal.sync().unwrap();
     wal.release(LogIndex::new(100));
@@ -209,15 +213,15 @@ fn segments_are_kept_until_the_snapshot_mark_is_durable() {
 fn the_first_segment_may_overwrite_released_entries() {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
-    let mut append = |set: LogAppend| {
-        wal.append(&set).unwrap();
+    let mut append = |batch: LogAppend| {
+        wal.append(&batch).unwrap();
         wal.last().index.get()
     };
     let mut index = 0;
     while disk.names().unwrap().len() < 3 {
         index = append(append_of(index + 1, 500));
     }
-    // The third segment overwrites the last entries of the second, up to the end of that one.
+    // Append records to the third segment that overwrite the last entries of the second segment.
     let from = index - 4;
     append(LogAppend { truncate_from: Some(LogIndex::new(from)), ..LogAppend::default() });
     for index in from..from + 40 {
@@ -254,7 +258,8 @@ fn reopening_a_closed_log_changes_no_byte() {
     assert_eq!(disk.names().unwrap().len(), 1);
 }
 
-/// Flips a bit in the last record that is not empty. Only end markers follow it.
+/// Flips a bit in the last record that contains data. `before_close` is the content of the segment before the
+/// end marker was appended, and is used to locate that record.
 fn corrupt_last_record(disk: &SimulatedDisk, before_close: &[u8]) {
     let last = before_close.iter().rposition(|byte| *byte != 0).unwrap();
     disk.flip_bit(disk.names().unwrap().last().unwrap(), last * 8);
@@ -350,7 +355,9 @@ fn a_gap_is_not_written() {
 fn a_sync_on_another_thread_advances_the_watermark() {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
-    (1..=60).for_each(|index| wal.append(&append_of(index, 500)).unwrap());
+    for index in 1..=60 {
+        wal.append(&append_of(index, 500)).unwrap();
+    }
     let syncer = wal.syncer();
     std::thread::scope(|scope| scope.spawn(|| syncer.run()).join().unwrap()).unwrap();
     for seed in 0..20 {
@@ -389,12 +396,16 @@ fn a_failed_sync_poisons_the_log() {
 fn a_settings_change_takes_effect_with_the_next_segment() {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
-    (1..=40).for_each(|index| wal.append(&append_of(index, 500)).unwrap());
+    for index in 1..=40 {
+        wal.append(&append_of(index, 500)).unwrap();
+    }
     run_jobs(&mut wal);
     drop(wal);
     let larger = WalConfig { segment_bytes: 64 << 10, salt_seed: 2 };
     let mut wal = scan(&disk).unwrap().into_wal(larger).unwrap();
-    (41..=200).for_each(|index| wal.append(&append_of(index, 500)).unwrap());
+    for index in 41..=200 {
+        wal.append(&append_of(index, 500)).unwrap();
+    }
     wal.append(&append_of(201, 40_000)).unwrap();
     wal.append(&mark(id(1, 201))).unwrap();
     wal.sync().unwrap();

@@ -1,4 +1,5 @@
-//! Tests of the log through its public functions: acknowledged data is recovered, whatever fails in between.
+//! Tests of the log through its public functions. They check that acknowledged data is recovered after any
+//! failure. This file contains the shared helpers, and the [`Model`] that recovered logs are compared with.
 
 mod corruption;
 mod files;
@@ -19,8 +20,8 @@ use crate::base::model::ids::{ClusterId, LogIndex, MemberId, Term, Timestamp};
 
 const IDENTITY: Identity = Identity { cluster: ClusterId::new(0xc1), member: MemberId::new(0xa) };
 
-/// Settings with the minimum segment size.
-const SETTINGS: WalConfig = WalConfig { segment_bytes: 16 << 10, salt_seed: 1 };
+/// A configuration with the minimum segment size, so that a few records fill a segment.
+const CONFIG: WalConfig = WalConfig { segment_bytes: 16 << 10, salt_seed: 1 };
 
 fn id(term: u64, index: u64) -> EntryId {
     EntryId { term: Term::new(term), index: LogIndex::new(index) }
@@ -49,7 +50,7 @@ fn arc(disk: &SimulatedDisk) -> Arc<dyn Disk> {
 }
 
 fn create(disk: &SimulatedDisk) -> Wal {
-    Wal::create(arc(disk), SETTINGS, IDENTITY, None).unwrap()
+    Wal::create(arc(disk), CONFIG, IDENTITY, None).unwrap()
 }
 
 fn scan(disk: &SimulatedDisk) -> Result<Recovery, WalError> {
@@ -57,10 +58,10 @@ fn scan(disk: &SimulatedDisk) -> Result<Recovery, WalError> {
 }
 
 fn reopen(disk: &SimulatedDisk) -> Wal {
-    scan(disk).unwrap().into_wal(SETTINGS).unwrap()
+    scan(disk).unwrap().into_wal(CONFIG).unwrap()
 }
 
-/// Runs all jobs that the log has for other threads.
+/// Runs the log's background jobs on this thread, until none is left or one fails.
 fn run_jobs(wal: &mut Wal) {
     while let Some(job) = wal.spare_wanted() {
         if job.run().is_err() {
@@ -79,18 +80,18 @@ struct Model {
 }
 
 impl Model {
-    fn apply(&mut self, set: &LogAppend) {
-        self.hard_state = set.hard_state.or(self.hard_state);
-        if let Some(from) = set.truncate_from {
+    fn apply(&mut self, batch: &LogAppend) {
+        self.hard_state = batch.hard_state.or(self.hard_state);
+        if let Some(from) = batch.truncate_from {
             self.entries.split_off(&from);
             self.last = self.entries.last_key_value().map_or(EntryId::default(), |(_, entry)| entry.id);
         }
-        for entry in &set.entries {
+        for entry in &batch.entries {
             self.entries.insert(entry.id.index, entry.clone());
             self.last = entry.id;
         }
-        self.snapshot = set.snapshot.or(self.snapshot);
-        if let Some(snapshot) = set.snapshot
+        self.snapshot = batch.snapshot.or(self.snapshot);
+        if let Some(snapshot) = batch.snapshot
             && snapshot.index > self.last.index
         {
             self.entries.clear();
@@ -116,7 +117,8 @@ impl Model {
         }
     }
 
-    /// Whether `found` is a correct state of this log after entries up to `released` were released.
+    /// Whether the recovered log `found`, which starts at the index `first`, matches this model. It may lack
+    /// the entries up to `released`, because the log was allowed to discard them.
     fn allows(&self, found: &Self, first: LogIndex, released: LogIndex) -> bool {
         let kept: Vec<_> = self.entries.range(first..).collect();
         (found.hard_state, found.snapshot, found.last) == (self.hard_state, self.snapshot, self.last)

@@ -3,14 +3,15 @@
 use super::*;
 use crate::test_sizes::quick_and_long;
 
-/// A member that writes at random, and the data that was acknowledged to it.
-struct Run {
+/// One seeded test run. It performs random operations on a log, and tracks which appends were acknowledged
+/// and must therefore survive.
+struct PowerLossRun {
     seed: u64,
     random: Random,
     disk: SimulatedDisk,
-    /// Combined effect of everything that is durable for certain.
+    /// The state of the log when it was last opened, all of which is durable.
     base: Model,
-    /// Appends since then, acknowledged or not.
+    /// The appends since the log was last opened, whether or not a sync has acknowledged them.
     pending: Vec<LogAppend>,
     /// Number of pending appends that were acknowledged.
     acknowledged: usize,
@@ -18,11 +19,11 @@ struct Run {
     /// Counter that makes every entry unique, so that an old one in place of a new one is detected.
     stamp: u64,
     crashes: u64,
-    /// The disk will stop: appends may be lost.
+    /// True if the disk was told to fail all operations soon, so that appends may be lost.
     stopping: bool,
 }
 
-impl Run {
+impl PowerLossRun {
     fn new(seed: u64) -> Self {
         Self {
             seed,
@@ -42,17 +43,21 @@ impl Run {
         WalConfig { segment_bytes: 16 << 10, salt_seed: self.random.below(3) }
     }
 
-    /// State with all appends so far.
+    /// Returns the expected state of the log if all appends so far survive.
     fn current(&self) -> Model {
         let mut model = self.base.clone();
-        self.pending.iter().for_each(|set| model.apply(set));
+        for batch in &self.pending {
+            model.apply(batch);
+        }
         model
     }
 
-    /// State with all acknowledged appends.
+    /// Returns the expected state of the log if only the acknowledged appends survive.
     fn certain(&self) -> Model {
         let mut model = self.base.clone();
-        self.pending[..self.acknowledged].iter().for_each(|set| model.apply(set));
+        for batch in &self.pending[..self.acknowledged] {
+            model.apply(batch);
+        }
         model
     }
 
@@ -67,7 +72,7 @@ impl Run {
                 0 => wal = Some(opened),
                 1 => {
                     drop(opened);
-                    // The end of a process loses nothing.
+                    // A process crash without a power loss loses no append, even an unsynced one.
                     assert!(self.stopping || self.check() == self.pending.len(), "seed {}", self.seed);
                 }
                 2 => {
@@ -90,6 +95,7 @@ impl Run {
         self.disk.restart();
         self.stopping = false;
         self.check();
+
         if self.random.one_in(3) {
             self.disk.stop_after(self.random.below(12));
             let config = self.config();
@@ -99,6 +105,7 @@ impl Run {
             let interrupted = self.disk.power_loss(self.random.next());
             self.disk = interrupted;
         }
+
         let config = self.config();
         let recovery = scan(&self.disk).unwrap();
         let begun = recovery.identity().is_some();
@@ -109,6 +116,7 @@ impl Run {
             Wal::create(arc(&self.disk), config, IDENTITY, None)
         };
         let wal = opened.unwrap_or_else(|error| panic!("seed {}: {error}", self.seed));
+
         // What was recovered is durable now, and the rest is lost for good.
         self.pending.truncate(kept);
         self.base = self.current();
@@ -117,8 +125,8 @@ impl Run {
         wal
     }
 
-    /// Returns the number of pending appends that the log contains. Panics unless it contains exactly a
-    /// prefix of them with all acknowledged ones.
+    /// Scans the disk, and returns how many of the pending appends have survived. Panics unless the survivors
+    /// are a prefix of the pending appends that includes all acknowledged ones.
     fn check(&self) -> usize {
         let recovery = scan(&self.disk).unwrap_or_else(|error| panic!("seed {}: {error}", self.seed));
         let found = Model::of(&recovery);
@@ -146,8 +154,8 @@ impl Run {
     fn act(&mut self, wal: &mut Wal) {
         match self.random.below(20) {
             0..=10 => {
-                let set = self.random_append();
-                self.append(wal, set);
+                let batch = self.random_append();
+                self.append(wal, batch);
             }
             11..=13 => {
                 if wal.sync().is_ok() {
@@ -184,52 +192,56 @@ impl Run {
         }
     }
 
-    fn append(&mut self, wal: &mut Wal, set: LogAppend) {
-        if wal.append(&set).is_ok() {
-            self.pending.push(set);
+    fn append(&mut self, wal: &mut Wal, batch: LogAppend) {
+        if wal.append(&batch).is_ok() {
+            self.pending.push(batch);
         }
     }
 
     fn random_append(&mut self) -> LogAppend {
         let current = self.current();
-        let mut set = LogAppend::default();
-        let (mut term, mut index) = (current.last.term.get().max(1), current.last.index.get());
+        let mut batch = LogAppend::default();
+        let mut term = current.last.term.get().max(1);
+        let mut index = current.last.index.get();
         if self.random.one_in(10) {
-            set.hard_state = Some(HardState {
+            batch.hard_state = Some(HardState {
                 term: Term::new(self.random.below(1 << 40)),
                 vote: None,
                 ..HardState::default()
             });
         }
+
         let certain = current.snapshot.unwrap_or_default().index.get();
         if self.random.one_in(8) && index > certain && current.entries.len() > 1 {
             let lowest =
                 current.entries.first_key_value().map_or(0, |(first, _)| first.get()).max(certain) + 1;
             index = lowest.min(index) + self.random.below(index - lowest.min(index) + 1);
-            set.truncate_from = Some(LogIndex::new(index));
+            batch.truncate_from = Some(LogIndex::new(index));
             index -= 1;
             term += 1;
         }
+
         for _ in 0..self.random.below(4) {
             index += 1;
             self.stamp += 1;
             let bytes = if self.random.one_in(6) { self.random.below(5_000) } else { self.random.below(300) };
             let mut payload = self.stamp.to_le_bytes().to_vec();
             payload.resize(8 + bytes as usize, self.stamp as u8);
-            set.entries.push(entry(term, index, &payload));
+            batch.entries.push(entry(term, index, &payload));
         }
-        set
+        batch
     }
 
-    /// Marks a snapshot up to an acknowledged entry, or a snapshot from a peer that is ahead of the log.
+    /// Appends a record that announces a snapshot. The snapshot ends either at an acknowledged entry, or
+    /// beyond the end of the log, as one received from a peer would.
     fn snapshot(&mut self, wal: &mut Wal) {
-        let mut set = LogAppend::default();
+        let mut batch = LogAppend::default();
         let certain = self.certain();
         let current = self.current();
         let marked = current.snapshot.unwrap_or_default().index;
         if self.random.one_in(6) {
             let ahead = id(current.last.term.get() + 1, current.last.index.get() + 1 + self.random.below(50));
-            set.snapshot = Some(ahead);
+            batch.snapshot = Some(ahead);
         } else {
             let held = |index: &LogIndex| *index > marked && current.entries[index] == certain.entries[index];
             let common = certain.entries.keys().filter(|index| current.entries.contains_key(index));
@@ -238,9 +250,10 @@ impl Run {
                 return;
             }
             let index = held[self.random.below(held.len() as u64) as usize];
-            set.snapshot = Some(current.entries[index].id);
+            batch.snapshot = Some(current.entries[index].id);
         }
-        self.append(wal, set);
+
+        self.append(wal, batch);
         if self.random.one_in(2) && wal.sync().is_ok() {
             self.acknowledged = self.pending.len();
         }
@@ -256,7 +269,7 @@ impl Run {
 fn acknowledged_appends_survive_power_loss(seeds: u64) {
     let mut crashes = 0;
     for seed in 0..seeds {
-        let mut run = Run::new(seed);
+        let mut run = PowerLossRun::new(seed);
         run.play(12);
         crashes += run.crashes;
     }

@@ -5,7 +5,8 @@ use crate::base::model::codec;
 
 /// Returns a log of several segments. Its records have 0 to 9 entries, and some overwrite earlier ones.
 fn log_with_truncations() -> (Wal, Model) {
-    let (mut wal, mut model) = (create(&SimulatedDisk::new()), Model::default());
+    let mut wal = create(&SimulatedDisk::new());
+    let mut model = Model::default();
     for term in 1..=80 {
         let overwritten = if term % 7 == 0 { 5 } else { 0 };
         let first = model.last.index.get() + 1 - overwritten;
@@ -18,7 +19,7 @@ fn log_with_truncations() -> (Wal, Model) {
         wal.append(&append).unwrap();
         model.apply(&append);
     }
-    assert!(wal.sealed_bytes() >= 2 * u64::from(SETTINGS.segment_bytes));
+    assert!(wal.sealed_bytes() >= 2 * u64::from(CONFIG.segment_bytes));
     (wal, model)
 }
 

@@ -8,15 +8,16 @@ fn hard_state() -> HardState {
     HardState { term: Term::new(7), vote: None, ..HardState::default() }
 }
 
-/// Builds a log of several segments with spares, which was closed or ends with a torn write.
+/// Builds a log of several segments with spares. If `torn` is set, it ends with an incomplete write.
+/// Otherwise it was closed cleanly.
 fn old_log(torn: bool) -> (SimulatedDisk, Model) {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
     let mut model = Model::default();
     for index in 1..=60 {
-        let set = append_of(index, 900);
-        wal.append(&set).unwrap();
-        model.apply(&set);
+        let batch = append_of(index, 900);
+        wal.append(&batch).unwrap();
+        model.apply(&batch);
         run_jobs(&mut wal);
     }
     wal.sync().unwrap();
@@ -32,7 +33,7 @@ fn old_log(torn: bool) -> (SimulatedDisk, Model) {
     (disk, model)
 }
 
-/// Returns the end of a file's content.
+/// Returns the offset of the last non-zero byte after a segment's header, or 0 if there is none.
 fn end_of(disk: &SimulatedDisk, name: &str) -> usize {
     let content = disk.content(name);
     // Spares contain only a header.
@@ -50,9 +51,9 @@ fn the_new_log_follows_its_snapshot_and_the_old_one_is_removed() {
         let snapshot = id(7, model.last.index.get() + 1);
         let mut wal = replace(&disk, snapshot).unwrap();
         assert_eq!(disk.names().unwrap().len(), 1, "{:?}", disk.names());
-        let set =
+        let batch =
             LogAppend { entries: vec![entry(7, snapshot.index.get() + 1, b"new")], ..LogAppend::default() };
-        wal.append(&set).unwrap();
+        wal.append(&batch).unwrap();
         run_jobs(&mut wal);
         wal.close().unwrap();
 
@@ -60,9 +61,11 @@ fn the_new_log_follows_its_snapshot_and_the_old_one_is_removed() {
         let found = Model::of(&recovery);
         assert_eq!(recovery.identity(), Some(REPLACEMENT));
         assert_eq!((found.hard_state, found.snapshot), (Some(hard_state()), Some(snapshot)));
-        assert_eq!(found.entries.into_values().collect::<Vec<_>>(), set.entries);
+        assert_eq!(found.entries.into_values().collect::<Vec<_>>(), batch.entries);
         let mut wal = reopen(&disk);
-        (1..=60).for_each(|n| wal.append(&append_of_term_7(snapshot.index.get() + 1 + n)).unwrap());
+        for n in 1..=60 {
+            wal.append(&append_of_term_7(snapshot.index.get() + 1 + n)).unwrap();
+        }
         wal.close().unwrap();
         assert_eq!(scan(&disk).unwrap().last(), id(7, snapshot.index.get() + 61));
     }
@@ -97,7 +100,7 @@ fn an_interruption_leaves_one_complete_log() {
                     assert_eq!(Model::of(&recovery), model, "after {operations}");
                 }
                 // The log can be used, and opening it removes the old segments.
-                let mut wal = recovery.into_wal(SETTINGS).unwrap();
+                let mut wal = recovery.into_wal(CONFIG).unwrap();
                 let next = wal.last().index.get() + 1;
                 wal.append(&LogAppend { entries: vec![entry(9, next, b"x")], ..LogAppend::default() })
                     .unwrap();
@@ -117,7 +120,7 @@ fn an_interruption_leaves_one_complete_log() {
 /// Creates a log with another identity.
 fn create_with(identity: Identity) -> SimulatedDisk {
     let other = SimulatedDisk::new();
-    drop(Wal::create(arc(&other), SETTINGS, identity, None).unwrap());
+    drop(Wal::create(arc(&other), CONFIG, identity, None).unwrap());
     other
 }
 
@@ -129,7 +132,7 @@ fn segments_of_other_members_are_refused() {
     let name = later.names().unwrap().pop().unwrap();
     let put = |content: &[u8]| {
         let disk = disk.copy();
-        // Replaces the spares after the log.
+        // Remove the spare segments, so that the new file directly follows the old log.
         for spare in disk.names().unwrap().into_iter().filter(|other| *other >= name) {
             disk.remove(&spare).unwrap();
         }
@@ -139,7 +142,8 @@ fn segments_of_other_members_are_refused() {
     let replacement = later.content(&name);
     assert_eq!(scan(&put(&replacement)).unwrap().identity(), Some(REPLACEMENT));
 
-    // A replacement log has an opening record before it gets its name, so a bad one is damage.
+    // The first segment of a replacement log gets its name only after its opening record is durable. So an
+    // invalid opening record must be reported as damage.
     let disk = put(&replacement);
     disk.flip_bit(&name, 4100 * 8);
     assert!(matches!(scan(&disk), Err(WalError::Damaged { offset: 4096, .. })));

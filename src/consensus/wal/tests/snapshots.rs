@@ -1,4 +1,4 @@
-//! Snapshots are complete, or reading them returns an error with the offset.
+//! Tests that a snapshot is either read back unchanged, or fails with an error that locates the damage.
 
 use std::io::{Read, Write};
 
@@ -89,9 +89,9 @@ fn reordered_repeated_and_missing_chunks_are_detected() {
     let start = bytes.len() - 28 - 3 * chunk;
     let parts = |numbers: &[usize]| {
         let mut changed = bytes[..start].to_vec();
-        numbers
-            .iter()
-            .for_each(|number| changed.extend_from_slice(&bytes[start + number * chunk..][..chunk]));
+        for number in numbers {
+            changed.extend_from_slice(&bytes[start + number * chunk..][..chunk]);
+        }
         changed.extend_from_slice(&bytes[bytes.len() - 28..]);
         changed
     };
