@@ -12,34 +12,37 @@ use crate::consensus::wal::{Disk, FileDisk, Region, Sink, Source, SyncRegion};
 use crate::engine::Clock;
 use crate::error::Error;
 
-/// Directory of a member, from its start until it is killed.
+/// The data directory of a test member, for one run of that member. It wraps the real files, so that a test
+/// can slow down syncs, and can stop all writes to simulate a kill.
 #[derive(Clone, Debug)]
-pub(super) struct MemberDisk(Arc<Control>);
+pub(super) struct MemberDisk(Arc<DiskControl>);
 
 #[derive(Debug)]
-struct Control {
+struct DiskControl {
     path: PathBuf,
-    /// `None` once the member was killed. Its files are open for longer, but not written to.
+    /// The real directory, or `None` once the member was killed. The member's threads may still hold open
+    /// files after that, but their writes fail.
     files: RwLock<Option<FileDisk>>,
-    /// Additional time of each sync.
+    /// The artificial delay that is added to each sync.
     delay: Mutex<Duration>,
     /// Notified when the delay changes, and when the member is killed.
     changed: Condvar,
 }
 
-/// File that a member has open.
+/// A file that a test member has open. Its syncs can be delayed, and its writes fail once the member is
+/// killed.
 struct MemberFile<T> {
     file: T,
-    disk: Arc<Control>,
+    disk: Arc<DiskControl>,
 }
 
 impl MemberDisk {
     pub(super) fn open(path: PathBuf, delay: Duration) -> Result<Self, Error> {
         let files = RwLock::new(Some(FileDisk::open(&path, true)?));
-        Ok(Self(Arc::new(Control { path, files, delay: Mutex::new(delay), changed: Condvar::new() })))
+        Ok(Self(Arc::new(DiskControl { path, files, delay: Mutex::new(delay), changed: Condvar::new() })))
     }
 
-    /// Sets the additional time of each sync, also of one in progress.
+    /// Sets the delay that is added to each sync. It also applies to a sync that is already waiting.
     pub(super) fn set_delay(&self, delay: Duration) {
         *self.0.delay.lock() = delay;
         self.0.changed.notify_all();
@@ -49,10 +52,13 @@ impl MemberDisk {
         *self.0.delay.lock()
     }
 
-    /// Ends all writes, and unlocks the directory. When this returns, another process may use it.
+    /// Makes all further writes fail, and unlocks the directory. When this returns, the directory can be
+    /// opened again.
     pub(super) fn detach(&self) {
         drop(self.0.files.write().take());
-        // With the lock, so that a sync that has just seen the files is waiting by now.
+
+        // Wake the delayed syncs, so that they fail. Take their lock first: otherwise a sync that has just
+        // checked that the member is alive, but is not waiting yet, would miss the notification.
         let _delay = self.0.delay.lock();
         self.0.changed.notify_all();
     }
@@ -66,8 +72,9 @@ impl MemberDisk {
     }
 }
 
-impl Control {
-    /// Runs an operation that ends before the member can be killed.
+impl DiskControl {
+    /// Runs `operation`, or fails if the member was killed. A concurrent kill waits until the operation has
+    /// finished.
     fn run<T>(&self, operation: impl FnOnce(&FileDisk) -> io::Result<T>) -> io::Result<T> {
         match &*self.files.read() {
             Some(files) => operation(files),
@@ -75,7 +82,7 @@ impl Control {
         }
     }
 
-    /// Waits for the additional time of a sync.
+    /// Waits for the artificial delay of a sync. Fails if the member is killed before the delay is over.
     fn delay_sync(&self) -> io::Result<()> {
         let mut delay = self.delay.lock();
         let began = Clock::instant();

@@ -6,8 +6,8 @@ use std::net::{Ipv4Addr, TcpListener};
 use crate::http::{Running, Server};
 use crate::store::Store;
 
-/// An etcd endpoint in this process: a store in memory, with the v2 and v3 APIs on a free port of loopback. Dropping
-/// it stops the server. This needs the feature `v3`.
+/// An etcd-compatible server that runs inside the test's process. It keeps its keys in memory, and serves the
+/// v2 and v3 APIs on a free loopback port. Dropping it stops the server. Requires the feature `v3`.
 ///
 /// ```
 /// let etcd = spinney::testing::Etcd::start()?;
@@ -32,12 +32,12 @@ impl Etcd {
     ///
     /// # Errors
     ///
-    /// When the system has no free port or thread.
+    /// Fails if no port can be bound, or no thread can be started.
     pub fn start() -> io::Result<Self> {
         let store = Store::in_memory();
         store.enable_v3().map_err(io::Error::other)?;
-        let server =
-            Server::new(store.clone()).listen(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?).start()?;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let server = Server::new(store.clone()).listen(listener).start()?;
         Ok(Self { server, store })
     }
 
@@ -47,7 +47,8 @@ impl Etcd {
         format!("http://{}", self.server.addresses()[0])
     }
 
-    /// Returns the store, which has the same keys as the clients see.
+    /// Returns the store behind the server, so that a test can directly read and write the keys that clients
+    /// see.
     #[must_use]
     pub fn store(&self) -> &Store {
         &self.store

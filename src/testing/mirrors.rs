@@ -1,10 +1,12 @@
-//! Mirrors of a cluster in a test.
+//! Connects mirrors to a test cluster. A mirror is a store that follows a member over HTTP and keeps a copy
+//! of its keys, without being a member itself.
 //!
 //! ```text
 //!   mirror ──► proxy ──► HTTP server of a member        one proxy for each mirror and each member
 //! ```
-//! These links are another network than that between the members. So a member that is isolated from its peers still
-//! serves its mirrors, and they have to notice that it has no leader. The servers start with the first mirror.
+//! These links form a separate network from the one between the members. So a member that is isolated from
+//! its peers still serves its mirrors, which have to notice that it has lost its leader. The members' HTTP
+//! servers start only when the first mirror is added.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener};
@@ -22,19 +24,23 @@ use crate::error::Error;
 use crate::http::{Running, Server};
 use crate::store::{Connector, Store, WeakStore};
 
-/// Client URL of each server. Mirrors do not follow it, so they cannot get around their links.
+/// The client URL that every test server advertises. Mirrors do not connect to such a URL, so they cannot
+/// bypass the proxies through which tests inject faults.
 const CLIENT_URL: &str = "unix:testing";
 
-/// Mirror of a [`Cluster`], from [`Cluster::mirror`]. It ends with the last handle of its store, or with the cluster.
+/// A mirror of a test [`Cluster`]: a store that keeps a copy of the keys without being a member. Create one
+/// with [`Cluster::mirror`]. It stops when the last handle to its store is dropped, or when the cluster is
+/// dropped.
 pub struct Mirror {
     store: Store,
-    /// Number of the mirror among the ends of the links.
-    end: usize,
+    /// The number that identifies this mirror in the simulated network ([`Links`]).
+    endpoint: usize,
     links: Weak<Links>,
 }
 
 impl Cluster {
-    /// Connects a mirror of the whole tree to the current members. This needs the features `connect` and `http`.
+    /// Starts a mirror, a store that keeps a copy of all keys without being a member, and connects it to the
+    /// current members. Requires the features `connect` and `http`.
     ///
     /// ```
     /// use spinney::testing::Cluster;
@@ -52,23 +58,24 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Those of [`Connector::connect`].
+    /// Fails for the same reasons as [`Connector::connect`].
     pub fn mirror(&self) -> Result<Mirror, Error> {
         self.mirror_with(|connector| connector)
     }
 
-    /// Like [`Cluster::mirror`], with the settings that `configure` adds, such as prefixes.
+    /// Like [`Cluster::mirror`], but calls `configure` to adjust the [`Connector`], for example to mirror
+    /// only some prefixes.
     ///
     /// # Errors
     ///
-    /// Those of [`Connector::connect`].
+    /// Fails for the same reasons as [`Connector::connect`].
     pub fn mirror_with(&self, configure: impl FnOnce(Connector) -> Connector) -> Result<Mirror, Error> {
-        let (end, urls) = self.mirrors.add().map_err(cannot_listen)?;
+        let (endpoint, urls) = self.mirrors.add().map_err(cannot_listen)?;
         let store = configure(Store::connector(urls)).connect()?;
         let mut state = self.mirrors.state.lock();
         state.stores.retain(|store| store.upgrade().is_some());
         state.stores.push(store.downgrade());
-        Ok(Mirror { store, end, links: Arc::downgrade(&self.mirrors.links) })
+        Ok(Mirror { store, endpoint, links: Arc::downgrade(&self.mirrors.links) })
     }
 }
 
@@ -79,7 +86,8 @@ impl Mirror {
         self.store.clone()
     }
 
-    /// The member that the mirror is connected to, as far as the mirror knows.
+    /// Returns the number of the member that the mirror believes it is connected to, or `None` if it is
+    /// disconnected.
     #[must_use]
     pub fn member(&self) -> Option<usize> {
         let connected = self.store.status().mirror?.member?;
@@ -88,18 +96,19 @@ impl Mirror {
 
     /// Cuts the mirror off from all members until [`Cluster::heal`]: no connection is closed, and nothing gets through.
     pub fn isolate(&self) {
-        self.with_links(|links| links.isolate(&[self.end]));
+        self.with_links(|links| links.isolate(&[self.endpoint]));
     }
 
-    /// Holds back everything to and from the mirror for `pause`. This returns at once. The threads and clocks of the
-    /// mirror keep running.
+    /// Holds back all traffic to and from the mirror for `pause`. This returns at once. The threads and
+    /// clocks of the mirror keep running.
     pub fn freeze(&self, pause: Duration) {
-        self.with_links(|links| links.freeze(self.end, Clock::deadline(pause)));
+        self.with_links(|links| links.freeze(self.endpoint, Clock::deadline(pause)));
     }
 
-    /// Kills the mirror, as `kill -9` does: nothing more is sent or released. Its locks are held until their TTL ends.
+    /// Kills the mirror, as `kill -9` does: it sends nothing more. It does not release its distributed locks,
+    /// so they stay held until their TTL expires.
     pub fn kill(&self) {
-        self.with_links(|links| links.member_ends(self.end));
+        self.with_links(|links| links.disconnect(self.endpoint));
         self.store.engine().close();
     }
 
@@ -116,23 +125,24 @@ impl fmt::Debug for Mirror {
     }
 }
 
-/// Servers of the members, mirrors, and the links between them. Dropping this kills the mirrors.
+/// The mirrors of a test cluster, the members' HTTP servers, and the simulated network between the two.
+/// Dropping this kills the mirrors.
 pub(super) struct Mirrors {
     links: Arc<Links>,
-    state: Mutex<State>,
+    state: Mutex<MirrorsState>,
 }
 
 #[derive(Default)]
-struct State {
-    members: BTreeMap<usize, Member>,
-    /// Number of ends of the links: members and mirrors.
-    ends: usize,
+struct MirrorsState {
+    members: BTreeMap<usize, MemberServer>,
+    /// Number of endpoints in the simulated network. Each member and each mirror is one endpoint.
+    endpoint_count: usize,
     has_mirrors: bool,
     stores: Vec<WeakStore>,
 }
 
-struct Member {
-    end: usize,
+struct MemberServer {
+    endpoint: usize,
     /// `None` while the member is down.
     store: Option<Store>,
     server: Option<Running>,
@@ -143,52 +153,63 @@ impl Mirrors {
         Ok(Self { links: Arc::new(Links::start(0).map_err(cannot_listen)?), state: Mutex::default() })
     }
 
-    /// Adds the links of a mirror. Returns its end, and its URLs of the members.
+    /// Adds a mirror to the simulated network. Returns the mirror's endpoint number, and the URLs of the
+    /// proxies through which it reaches the members.
     fn add(&self) -> io::Result<(usize, Vec<String>)> {
         let mut state = self.state.lock();
         state.has_mirrors = true;
-        let end = self.add_end(&mut state.ends);
-        self.links.member_starts(end);
-        let url = |(number, member): (&usize, &mut Member)| {
+        let endpoint = self.add_endpoint(&mut state.endpoint_count);
+        self.links.mark_started(endpoint);
+
+        let mut urls = Vec::new();
+        for (number, member) in &mut state.members {
             self.serve(*number, member)?;
-            Ok(format!("http://{}", self.links.proxy(end, member.end)?))
-        };
-        Ok((end, state.members.iter_mut().map(url).collect::<io::Result<_>>()?))
+            let proxy = self.links.proxy(endpoint, member.endpoint)?;
+            urls.push(format!("http://{proxy}"));
+        }
+        Ok((endpoint, urls))
     }
 
-    fn add_end(&self, ends: &mut usize) -> usize {
+    /// Adds an endpoint to the simulated network, and returns its number.
+    fn add_endpoint(&self, endpoint_count: &mut usize) -> usize {
         self.links.add_member();
-        std::mem::replace(ends, *ends + 1)
+        let endpoint = *endpoint_count;
+        *endpoint_count += 1;
+        endpoint
     }
 
-    /// Starts the server of a member that runs, unless it has one.
-    fn serve(&self, number: usize, member: &mut Member) -> io::Result<()> {
+    /// Starts the HTTP server of a member. Does nothing if the member is down, or if its server is already
+    /// running.
+    fn serve(&self, number: usize, member: &mut MemberServer) -> io::Result<()> {
         let (Some(store), None) = (&member.store, &member.server) else { return Ok(()) };
         let server = Server::new(store.clone()).name(name(number)).client_urls([CLIENT_URL]);
         let running = server.listen(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?).start()?;
-        self.links.member_listens(member.end, running.addresses()[0]);
+        self.links.set_address(member.endpoint, running.addresses()[0]);
         member.server = Some(running);
         Ok(())
     }
 
-    pub(super) fn member_starts(&self, number: usize, store: &Store) -> Result<(), Error> {
-        let State { members, ends, has_mirrors, .. } = &mut *self.state.lock();
-        let new = || Member { end: self.add_end(ends), store: None, server: None };
+    pub(super) fn mark_started(&self, number: usize, store: &Store) -> Result<(), Error> {
+        let MirrorsState { members, endpoint_count, has_mirrors, .. } = &mut *self.state.lock();
+        let new = || MemberServer { endpoint: self.add_endpoint(endpoint_count), store: None, server: None };
         let member = members.entry(number).or_insert_with(new);
         member.store = Some(store.clone());
-        self.links.member_starts(member.end);
+        self.links.mark_started(member.endpoint);
         if *has_mirrors { self.serve(number, member).map_err(cannot_listen) } else { Ok(()) }
     }
 
-    /// Stops the server of a member in order: it says goodbye to its mirrors.
-    pub(super) fn member_stops(&self, number: usize) {
+    /// Shuts down the HTTP server of a member cleanly, so that the server tells its mirrors that it is going
+    /// away.
+    pub(super) fn stop_server(&self, number: usize) {
         drop(self.take_server(number));
     }
 
-    /// Closes the sockets of a member. Returns its server, which can end only when the member's clock runs.
-    pub(super) fn member_ends(&self, number: usize) -> Option<Running> {
+    /// Closes the connections between a killed member and its mirrors, and returns the member's HTTP server.
+    /// The caller must resume the member's clock before it drops the server, which cannot shut down while
+    /// that clock is frozen.
+    pub(super) fn disconnect(&self, number: usize) -> Option<Running> {
         if let Some(member) = self.state.lock().members.get(&number) {
-            self.links.member_ends(member.end);
+            self.links.disconnect(member.endpoint);
         }
         self.take_server(number)
     }
@@ -200,9 +221,9 @@ impl Mirrors {
         member.server.take()
     }
 
-    pub(super) fn freeze_member(&self, number: usize, end: Instant) {
+    pub(super) fn freeze_member(&self, number: usize, until: Instant) {
         if let Some(member) = self.state.lock().members.get(&number) {
-            self.links.freeze(member.end, end);
+            self.links.freeze(member.endpoint, until);
         }
     }
 
@@ -213,11 +234,16 @@ impl Mirrors {
 
 impl Drop for Mirrors {
     fn drop(&mut self) {
-        // The mirrors would keep dialing ports that other tests may get. Connections have to end first, since a
-        // mirror that closes waits for its answers.
+        // Close the mirrors, because they would otherwise keep dialing ports that other tests may reuse.
+        // Close their connections first, because a closing mirror waits for the answers to its outstanding
+        // requests.
         let state = self.state.get_mut();
-        (0..state.ends).for_each(|end| self.links.member_ends(end));
-        state.stores.iter().filter_map(WeakStore::upgrade).for_each(|store| store.close());
+        for endpoint in 0..state.endpoint_count {
+            self.links.disconnect(endpoint);
+        }
+        for store in state.stores.iter().filter_map(WeakStore::upgrade) {
+            store.close();
+        }
     }
 }
 

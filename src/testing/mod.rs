@@ -1,12 +1,14 @@
-//! A cluster in one process, for programs that test themselves under faults.
+//! Runs a cluster inside one process, so that you can test how your program behaves under faults.
 //!
-//! The members of a [`Cluster`] are real: they have directories, sockets and threads. Their faults are simulated
-//! below them, at their disks, clocks and connections. So a test shows what your program does when its member
-//! is killed, cut off, suspended or slow.
+//! Start with [`Cluster`]. Its members are real stores with their own directories, sockets and threads.
+//! Faults are injected into their disks, clocks and connections, so a test shows what your program does when
+//! its member is killed, cut off from the network, suspended or slow.
 //!
-//! A program that is a client of etcd gets an endpoint from `Etcd`, with the feature `v3`.
+//! If your program uses an etcd client instead, `Etcd` gives it a server to connect to. That requires the
+//! feature `v3`.
 //!
-//! Add the feature in your `dev-dependencies`, where it does not get into your program.
+//! Enable the feature `testing` in your `dev-dependencies` only, so that this module stays out of your
+//! released program.
 //!
 //! ```
 //! use spinney::testing::Cluster;
@@ -47,18 +49,20 @@ use links::Links;
 #[cfg(all(feature = "connect", feature = "http"))]
 pub use mirrors::Mirror;
 
-/// Maximum time until new members take part in the cluster.
+/// How long to wait for a newly started member to take part in the cluster before giving up.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Name that resolves to all members that are running, as a headless service of Kubernetes does.
 const ALL_MEMBERS: &str = "members.test:2380";
 
-/// Members of a cluster in this process, numbered from 0. Dropping it kills them, and deletes their directories.
+/// A test cluster whose members all run in this process. Dropping it kills them and deletes their
+/// directories.
 ///
-/// Each call names a member by its number, and panics if there is none.
+/// Members are identified by numbers, starting at 0. Methods panic if there is no member with the given
+/// number.
 pub struct Cluster {
-    members: Mutex<Vec<Arc<Member>>>,
-    /// Number of members that have formed the cluster.
+    members: Mutex<Vec<Arc<TestMember>>>,
+    /// Number of members that the cluster was started with, not counting those that were added later.
     initial_members: usize,
     links: Links,
     #[cfg(all(feature = "connect", feature = "http"))]
@@ -67,25 +71,27 @@ pub struct Cluster {
     directory: TempDir,
 }
 
-struct Member {
+struct TestMember {
     clock: ClockControl,
     stays_learner: bool,
     /// `None` until the member has started.
-    process: Mutex<Option<Process>>,
+    process: Mutex<Option<MemberProcess>>,
 }
 
-impl Member {
+impl TestMember {
     fn new(stays_learner: bool) -> Arc<Self> {
         Arc::new(Self { clock: ClockControl::new(), stays_learner, process: Mutex::new(None) })
     }
 }
 
-/// Member from its start until it is killed, and afterwards until it starts again.
+/// One run of a member, which stands for an operating system process. After the member is killed, this value
+/// is kept until a restart replaces it.
 #[derive(Clone)]
-struct Process {
+struct MemberProcess {
     store: Store,
     disk: MemberDisk,
-    /// Whether the member has joined the cluster: it was added, or its first directory was lost.
+    /// True if the member joined a running cluster instead of helping to form it, because it was added later
+    /// or its directory was wiped.
     has_joined: bool,
 }
 
@@ -94,13 +100,14 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Those of [`Builder::open`]. [`Error::TimedOut`] if the members do not find each other within a minute.
+    /// Fails for the same reasons as [`Builder::open`], and with [`Error::TimedOut`] if the members do not
+    /// find each other within a minute.
     pub fn start(members: usize) -> Result<Self, Error> {
         Self::start_with(members, |builder| builder)
     }
 
-    /// Like [`Cluster::start`], with the settings that `configure` adds. Names, addresses and directories are
-    /// those of the test.
+    /// Like [`Cluster::start`], but calls `configure` to adjust the [`Builder`] of each member. The test
+    /// cluster still chooses the members' names, addresses and directories.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -111,7 +118,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Those of [`Cluster::start`].
+    /// Fails for the same reasons as [`Cluster::start`].
     pub fn start_with(
         members: usize,
         configure: impl Fn(Builder) -> Builder + Send + Sync + 'static,
@@ -120,7 +127,7 @@ impl Cluster {
         let directory = directory.map_err(|source| WalError::io("create", std::env::temp_dir(), source))?;
         let links = Links::start(members)
             .map_err(|source| NetError::Io { action: "listen on the loopback address", source })?;
-        let all = Mutex::new((0..members).map(|_| Member::new(false)).collect());
+        let all = Mutex::new((0..members).map(|_| TestMember::new(false)).collect());
         let cluster = Self {
             members: all,
             initial_members: members,
@@ -130,9 +137,13 @@ impl Cluster {
             configure: Box::new(configure),
             directory,
         };
-        let stores: Result<Vec<Store>, Error> =
-            (0..members).map(|member| cluster.open(member, false)).collect();
-        for store in stores? {
+
+        // Start all members before waiting for any, because they need each other to elect a leader.
+        let mut stores = Vec::new();
+        for member in 0..members {
+            stores.push(cluster.open(member, false)?);
+        }
+        for store in stores {
             wait_for(&store, |status| {
                 status.is_caught_up
                     && status.leader.is_some()
@@ -142,10 +153,11 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts a further member, which joins the cluster, and returns its number. It has a new name and an empty directory.
+    /// Adds a member with a new name and an empty directory to the running cluster, and returns its number.
     ///
-    /// This returns when the member has caught up and has its vote. With [`Builder::voters`], it stands by if the cluster
-    /// has enough voters.
+    /// This returns when the member has caught up and has become a voter. If the cluster already has as many
+    /// voters as [`Builder::voters`] asks for, the member becomes a standby instead, which gets a vote when a
+    /// voter is missing.
     ///
     /// ```
     /// # use spinney::testing::Cluster;
@@ -159,7 +171,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Those of [`Builder::open`]. A new member needs a majority of the voters.
+    /// Fails for the same reasons as [`Builder::open`]. Joining requires that a majority of the voters is
+    /// reachable.
     pub fn add(&self) -> Result<usize, Error> {
         self.add_member(false)
     }
@@ -168,7 +181,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Those of [`Cluster::add`].
+    /// Fails for the same reasons as [`Cluster::add`].
     pub fn add_learner(&self) -> Result<usize, Error> {
         self.add_member(true)
     }
@@ -176,67 +189,76 @@ impl Cluster {
     fn add_member(&self, stays_learner: bool) -> Result<usize, Error> {
         let mut members = self.members.lock();
         let member = members.len();
-        members.push(Member::new(stays_learner));
+        members.push(TestMember::new(stays_learner));
         self.links.add_member();
         drop(members);
+
         let store = self.open(member, true)?;
         store.engine().catch_up()?;
-        wait_for_role(&store).map(|()| member)
+        wait_for_role(&store)?;
+        Ok(member)
     }
 
-    /// The store of a member. Its calls fail after [`Cluster::kill`] and [`Cluster::stop`], until a restart gives
-    /// the member a new store.
+    /// Returns the store of a member. After [`Cluster::kill`] or [`Cluster::stop`], calls on this store fail.
+    /// [`Cluster::restart`] gives the member a new store.
     #[must_use]
     pub fn store(&self, member: usize) -> Store {
         self.process(member).expect("the member has started").store
     }
 
-    /// The member that leads, if any does.
+    /// Returns the number of the current leader, or `None` if no running member considers itself the leader.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
         let term = |member: &usize| {
             let process = self.process(*member).filter(|process| process.disk.is_attached())?;
             process.store.cluster().filter(crate::store::Cluster::is_leader).map(|cluster| cluster.term())
         };
-        // A leader that is cut off learns late that there is another one, with a greater term.
+        // A leader that is cut off may not know yet that it was replaced. If several members claim to lead,
+        // choose the one with the highest term.
         (0..self.count()).filter(|member| term(member).is_some()).max_by_key(term)
     }
 
-    /// Kills a member, as `kill -9` does: nothing more is written, sent or released. Its locks are held until
-    /// their TTL ends.
+    /// Kills a member, as `kill -9` does: it writes and sends nothing more. It does not release its
+    /// distributed locks, so they stay held until their TTL expires.
     pub fn kill(&self, member: usize) {
-        self.links.member_ends(member);
+        // Cut off the network and the disk first, so that closing the store has no effect on the outside.
+        self.links.disconnect(member);
         #[cfg(all(feature = "connect", feature = "http"))]
-        let _server = self.mirrors.member_ends(member);
+        let _server = self.mirrors.disconnect(member);
         let process = self.process(member);
         if let Some(process) = &process {
             process.disk.detach();
         }
+
+        // If the member is frozen, its threads can exit only once its clock runs again.
         self.member(member).clock.resume();
         if let Some(process) = process {
             process.store.engine().close();
         }
     }
 
-    /// Closes the store of a member, as a program does that ends in order: it hands over leadership and vote first.
+    /// Shuts a member down cleanly, as a program does when it exits normally. The member first hands over its
+    /// leadership and its vote to other members.
     pub fn stop(&self, member: usize) {
         #[cfg(all(feature = "connect", feature = "http"))]
-        self.mirrors.member_stops(member);
+        self.mirrors.stop_server(member);
         if let Some(process) = self.process(member) {
             process.store.engine().close();
         }
         self.kill(member);
     }
 
-    /// Starts a member again, after killing it if it runs. If `wiped`, its directory is emptied first, and it
-    /// joins the cluster in place of the lost member.
+    /// Restarts a member and returns its new store. If the member is still running, it is killed first. With
+    /// `wiped`, its directory is emptied to simulate a lost disk, and it joins the cluster as a replacement
+    /// for its former self.
     ///
-    /// Like [`Builder::open`], this returns when the member has caught up, or without a majority after
-    /// [`Builder::request_timeout`].
+    /// Like [`Builder::open`], this returns when the member has caught up. If no majority is reachable, it
+    /// returns after [`Builder::request_timeout`].
     ///
     /// # Errors
     ///
-    /// Those of [`Builder::open`]. A wiped member needs a majority of the others.
+    /// Fails for the same reasons as [`Builder::open`]. A wiped member can rejoin only if the other running
+    /// members form a majority.
     pub fn restart(&self, member: usize, wiped: bool) -> Result<Store, Error> {
         self.kill(member);
         if wiped {
@@ -257,14 +279,14 @@ impl Cluster {
         self.links.isolate(members);
     }
 
-    /// Repairs what [`Cluster::isolate`] has cut, and the links of isolated mirrors.
+    /// Restores all network links that were cut by [`Cluster::isolate`] or by isolating a mirror.
     pub fn heal(&self) {
         self.links.heal();
         #[cfg(all(feature = "connect", feature = "http"))]
         self.mirrors.heal();
     }
 
-    /// Makes each sync of a member's disk longer by `each_sync`, until the next call.
+    /// Delays every sync of a member's disk by `each_sync`. The delay applies until another call changes it.
     pub fn slow_disk(&self, member: usize, each_sync: Duration) {
         if let Some(process) = self.process(member) {
             process.disk.set_delay(each_sync);
@@ -274,8 +296,9 @@ impl Cluster {
     /// Freezes a member for `pause`, as `SIGSTOP` and `SIGCONT` do. With `clocks_stop` its clocks stop, too, as
     /// when a machine is suspended: afterwards the member does not know that time has passed.
     ///
-    /// This returns at once. The member sends and receives nothing meanwhile. Calls of its store that need its
-    /// clock wait for the end of the pause, such as writes and [`Lock::is_held`](crate::Lock::is_held).
+    /// This returns at once. During the pause, the member sends and receives nothing. Calls on its store that
+    /// read its clock, such as writes and [`Lock::is_held`](crate::Lock::is_held), block until the pause
+    /// ends.
     pub fn freeze(&self, member: usize, pause: Duration, clocks_stop: bool) {
         let end = Clock::deadline(pause);
         self.links.freeze(member, end);
@@ -286,8 +309,8 @@ impl Cluster {
 
     /// Sets the wall clock of a member ahead of the machine's by `ahead`.
     ///
-    /// While members run, keys expire no earlier by this. To let hours pass in a test, set the clocks of all members
-    /// ahead, and restart all of them:
+    /// This does not make keys expire earlier while the members keep running. To simulate that hours have
+    /// passed, set the clocks of all members ahead, and then restart all of them:
     ///
     /// ```
     /// # use std::time::Duration;
@@ -311,11 +334,11 @@ impl Cluster {
         self.members.lock().len()
     }
 
-    fn member(&self, member: usize) -> Arc<Member> {
+    fn member(&self, member: usize) -> Arc<TestMember> {
         Arc::clone(&self.members.lock()[member])
     }
 
-    fn process(&self, member: usize) -> Option<Process> {
+    fn process(&self, member: usize) -> Option<MemberProcess> {
         self.member(member).process.lock().clone()
     }
 
@@ -323,13 +346,17 @@ impl Cluster {
         self.directory.path().join(name(member))
     }
 
-    /// Opens a member. If it `joins`, it is a new member of the running cluster.
+    /// Starts a member and returns its store. If `joins` is set, it joins the running cluster as a new
+    /// member.
     fn open(&self, member: usize, joins: bool) -> Result<Store, Error> {
-        let Member { clock, stays_learner, process } = &*self.member(member);
+        let TestMember { clock, stays_learner, process } = &*self.member(member);
+
+        // A restarted member keeps its disk delay, and finds the cluster in the same way as before.
         let before = self.process(member);
         let has_joined = joins || before.as_ref().is_some_and(|before| before.has_joined);
         let delay = before.map_or(Duration::ZERO, |before| before.disk.delay());
         let disk = MemberDisk::open(self.path(member), delay)?;
+
         let builder = (self.configure)(Store::builder()).member(name(member)).listen("127.0.0.1:0");
         let builder = builder.advertise(address(member));
         let builder = if *stays_learner { builder.learner() } else { builder };
@@ -338,29 +365,36 @@ impl Cluster {
         } else {
             builder.peers((0..self.initial_members).map(|member| (name(member), address(member))))
         };
+
+        // Resolve the names of peers to proxies, so that the test controls all traffic between members.
         let proxies = self.links.proxies(member);
         let resolver = Resolver::fixed(move |name| match name {
             ALL_MEMBERS => proxies(None),
             _ => member_at(name).map_or_else(Vec::new, |member| proxies(Some(member))),
         });
-        self.links.member_starts(member);
+
+        self.links.mark_started(member);
         let store = start_in_test(Arc::new(disk.clone()), builder, clock.faults(), resolver)?;
         if let Some(cluster) = store.cluster() {
-            self.links.member_listens(member, cluster.address());
+            self.links.set_address(member, cluster.address());
         }
-        *process.lock() = Some(Process { store: store.clone(), disk, has_joined });
+        *process.lock() = Some(MemberProcess { store: store.clone(), disk, has_joined });
         #[cfg(all(feature = "connect", feature = "http"))]
-        self.mirrors.member_starts(member, &store)?;
+        self.mirrors.mark_started(member, &store)?;
         Ok(store)
     }
 }
 
 /// Waits until `condition` holds for the status of a member.
 fn wait_for(store: &Store, condition: impl Fn(&ClusterStatus) -> bool) -> Result<(), Error> {
-    store.engine().cluster().map_or(Ok(()), |engine| engine.wait_for(START_TIMEOUT, condition))
+    match store.engine().cluster() {
+        Some(engine) => engine.wait_for(START_TIMEOUT, condition),
+        None => Ok(()),
+    }
 }
 
-/// Waits until a member that has joined has the vote that it is due.
+/// Waits until a new member has finished joining: it is part of the committed membership, and it has been
+/// promoted to voter if it is meant to be one.
 fn wait_for_role(store: &Store) -> Result<(), Error> {
     let id = store.engine().identity().member;
     wait_for(store, |status| {
@@ -372,26 +406,32 @@ fn wait_for_role(store: &Store) -> Result<(), Error> {
     })
 }
 
-/// Name of a member.
+/// Returns the name of a member: `n1` for member 0, `n2` for member 1, and so on.
 fn name(member: usize) -> String {
     format!("n{}", member + 1)
 }
 
-/// Address of a member, which the resolver of each member maps to a proxy. No other resolver knows `.test`.
+/// Returns the address that a member advertises, such as `n1.test:2380`. The test cluster resolves it to a
+/// proxy. It cannot refer to a real host, because the domain `.test` is reserved.
 fn address(member: usize) -> String {
     format!("{}.test:2380", name(member))
 }
 
-/// Number of the member with this [`address`].
+/// Returns the number of the member that advertises `address`. This is the inverse of [`address`].
 fn member_at(address: &str) -> Option<usize> {
-    address.strip_prefix('n')?.strip_suffix(".test:2380")?.parse::<usize>().ok()?.checked_sub(1)
+    let digits = address.strip_prefix('n')?.strip_suffix(".test:2380")?;
+    digits.parse::<usize>().ok()?.checked_sub(1)
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // All links first, so that no other member becomes the leader meanwhile.
-        (0..self.count()).for_each(|member| self.links.member_ends(member));
-        (0..self.count()).for_each(|member| self.kill(member));
+        // Disconnect all members before killing any, so that the remaining ones do not elect a new leader.
+        for member in 0..self.count() {
+            self.links.disconnect(member);
+        }
+        for member in 0..self.count() {
+            self.kill(member);
+        }
     }
 }
 
