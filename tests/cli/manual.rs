@@ -493,8 +493,10 @@ fn the_manual_names_all_commands_and_all_flags_of_the_server() {
     let pages = [
         "reference/cli.md",
         "guides/cluster.md",
+        "reference/cluster.md",
         "operations/security.md",
         "operations/proxy.md",
+        "reference/proxy.md",
         "operations/migrating-from-etcd.md",
     ]
     .map(page)

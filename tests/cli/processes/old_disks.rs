@@ -1,4 +1,4 @@
-//! One test for each row of the first table in docs/operations/recovery.md: what happened, what you see, and what to do.
+//! One test for each row of the table of disks in docs/operations/recovery.md: what happened, what you see, and what to do.
 
 use std::fs;
 

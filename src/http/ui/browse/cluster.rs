@@ -102,8 +102,8 @@ fn counters(store: &Store) -> Value {
     })
 }
 
-/// Returns short advice on how an operator can fix a problem of this kind. See "Troubleshooting" in
-/// `docs/operations/recovery.md` for details.
+/// Returns short advice on how an operator can fix a problem of this kind. See
+/// `docs/operations/troubleshooting.md` for details.
 fn remedy(kind: ProblemKind) -> &'static str {
     use ProblemKind::*;
     match kind {
