@@ -1,5 +1,5 @@
 //! Calls the v3 API of a store in memory. A stream is independent of how its bytes are split, and no call writes to
-//! the reserved directory, except for leases.
+//! the reserved directory, except for leases, users and roles.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -18,6 +18,20 @@ const METHODS: [(&str, &str); 3] = [
     ("/etcdserverpb.Lease/LeaseKeepAlive", "/v3/lease/keepalive"),
     ("/etcdserverpb.KV/Txn", "/v3/kv/txn"),
     ("/etcdserverpb.KV/Range", "/v3/kv/range"),
+];
+
+/// Methods that manage users and roles, in an order in which later ones find the records of earlier ones. Those
+/// that hash a password are left out, because they take tens of milliseconds.
+const AUTH_METHODS: [(&str, &str); 9] = [
+    ("/etcdserverpb.Auth/RoleAdd", "/v3/auth/role/add"),
+    ("/etcdserverpb.Auth/RoleGrantPermission", "/v3/auth/role/grant"),
+    ("/etcdserverpb.Auth/RoleGet", "/v3/auth/role/get"),
+    ("/etcdserverpb.Auth/RoleRevokePermission", "/v3/auth/role/revoke"),
+    ("/etcdserverpb.Auth/UserGrantRole", "/v3/auth/user/grant"),
+    ("/etcdserverpb.Auth/UserGet", "/v3/auth/user/get"),
+    ("/etcdserverpb.Auth/UserRevokeRole", "/v3/auth/user/revoke"),
+    ("/etcdserverpb.Auth/RoleDelete", "/v3/auth/role/delete"),
+    ("/etcdserverpb.Auth/UserDelete", "/v3/auth/user/delete"),
 ];
 
 /// The first byte is the size of the pieces. An input without a brace after it is sent by gRPC.
@@ -59,6 +73,20 @@ pub(crate) fn run(bytes: &[u8]) {
             }
         }
         assert!(store.get("/_spinney").is_err(), "no lease was granted");
+
+        store.set("/_spinney/auth/users/a", r#"{"user": "a"}"#).unwrap();
+        for method in AUTH_METHODS {
+            call(method, usize::MAX).await;
+            for file in
+                store.get("/_spinney").unwrap().descendants_with_hidden().filter(|node| !node.is_dir())
+            {
+                let (directory, _) = file.key().rsplit_once('/').unwrap();
+                assert!(
+                    ["/_spinney/auth/users", "/_spinney/auth/roles"].contains(&directory),
+                    "a name has escaped"
+                );
+            }
+        }
     });
 }
 

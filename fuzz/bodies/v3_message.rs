@@ -25,6 +25,13 @@ pub(crate) fn run(bytes: &[u8]) {
     check::<LeaseGrantRequest>(bytes);
     check::<ProclaimRequest>(bytes);
     check::<AuthenticateRequest>(bytes);
+    check::<messages::UserAddRequest>(bytes);
+    check::<messages::UserChangePasswordRequest>(bytes);
+    check::<messages::UserGrantRoleRequest>(bytes);
+    check::<messages::UserRevokeRoleRequest>(bytes);
+    check::<messages::RoleGrantPermissionRequest>(bytes);
+    check::<messages::RoleRevokePermissionRequest>(bytes);
+    check::<messages::RoleGetResponse>(bytes);
 }
 
 fn check<M: Message + Default + PartialEq + Debug>(bytes: &[u8]) {

@@ -124,7 +124,7 @@ async fn dispatch(
     match route {
         Route::Keys(key) => keys::handle(context, parts, key, body, load).await,
         Route::Members(rest) => members::handle(context, parts, rest, body).await,
-        Route::Auth(rest) => auth::handle(context, parts, rest, body).await,
+        Route::Auth(rest) => Box::pin(auth::handle(context, parts, rest, body)).await,
         Route::History(key) => keys::history::read(context, parts, key).await,
         Route::Revert(key) => keys::history::revert(context, parts, key).await,
         Route::Settings(directory) => settings::handle(context, parts, directory).await,

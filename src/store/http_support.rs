@@ -15,7 +15,7 @@ use crate::consensus::wal::Identity;
 use crate::engine::{Deadline, Outcome, Pending, SyncTimes};
 use crate::error::Error;
 use crate::state::tree::{
-    self, Command, OperationRef, Signature, Signed, TreeError, VERSION_WITH_SIGNATURES,
+    self, Check, Command, OperationRef, Signature, Signed, TreeError, VERSION_WITH_SIGNATURES,
 };
 use crate::state::watch::{Past, Watch, WatchRequest};
 
@@ -46,19 +46,42 @@ impl Store {
         self.engine().start_linearizable_read()
     }
 
+    /// Waits until this member has applied every write that was committed before the call.
+    pub(crate) async fn catch_up_with_leader(&self) -> Result<(), Error> {
+        match self.linearizable_read() {
+            Some(read) => read.await,
+            None => Ok(()),
+        }
+    }
+
+    /// Whether this store is a member of a cluster.
+    pub(crate) fn is_member(&self) -> bool {
+        #[cfg(feature = "cluster")]
+        if self.engine().cluster().is_some() {
+            return true;
+        }
+        false
+    }
+
     /// Checks the limits and submits a command.
     pub(crate) fn submit<T: Outcome>(&self, command: Command) -> Pending<T> {
+        self.submit_if(command, Vec::new())
+    }
+
+    /// Checks the limits and submits a command that is applied only if `conditions` hold. The conditions do
+    /// not count towards the limits, because the client has not sent them.
+    pub(crate) fn submit_if<T: Outcome>(&self, command: Command, conditions: Vec<Check>) -> Pending<T> {
         match self.limits().command(&command) {
-            Ok(()) => self.engine().submit(command),
+            Ok(()) => self.engine().submit(command.only_if(conditions)),
             Err(error) => Pending::ready(Err(error)),
         }
     }
 
-    /// Like [`Store::submit`], but executes the write on the calling thread if that is faster than queueing
+    /// Like [`Store::submit_if`], but executes the write on the calling thread if that is faster than queueing
     /// it. The caller must be able to block for one disk sync.
-    pub(crate) fn write_or_submit(&self, command: Command) -> Pending<Arc<Change>> {
+    pub(crate) fn write_or_submit(&self, command: Command, conditions: Vec<Check>) -> Pending<Arc<Change>> {
         match self.limits().command(&command) {
-            Ok(()) => self.engine().write_or_submit(command),
+            Ok(()) => self.engine().write_or_submit(command.only_if(conditions)),
             Err(error) => Pending::ready(Err(error)),
         }
     }
@@ -288,7 +311,7 @@ mod tests {
         let store = Store::in_memory();
         for _ in 0..rounds {
             let before = (0..20).map(|_| store.submit::<Arc<Change>>(put())).collect::<Vec<_>>();
-            let last = store.write_or_submit(put()).wait().unwrap().index();
+            let last = store.write_or_submit(put(), Vec::new()).wait().unwrap().index();
             for write in before {
                 assert!(write.wait().unwrap().index() < last);
             }
@@ -300,7 +323,7 @@ mod tests {
     #[test]
     fn a_single_write_is_complete_when_it_returns() {
         let store = Store::in_memory();
-        let done = (0..100).filter(|_| store.write_or_submit(put()).is_done()).count();
+        let done = (0..100).filter(|_| store.write_or_submit(put(), Vec::new()).is_done()).count();
         // Single writes may be slow on a busy machine.
         assert!(done > 0);
     }

@@ -96,7 +96,7 @@ impl Limits<'_> {
         if matches!(command, Command::Transaction(_)) { Ok(()) } else { self.operations(command) }
     }
 
-    /// Checks each operation of a command: first the key, then the values.
+    /// Checks the key and the values in each operation of a command.
     #[cfg(feature = "http")]
     pub(super) fn operations(self, command: &Command) -> Result<(), Error> {
         use crate::state::tree::{OperationRef, PutMode};
@@ -117,7 +117,10 @@ impl Limits<'_> {
                 self.key_in_order(&create.directory)?;
                 self.values(&create.value.0, None)
             }
-            OperationRef::Delete(delete) => self.values(&[], delete.condition.as_ref()),
+            OperationRef::Delete(delete) => {
+                self.values(&[], delete.condition.as_ref())?;
+                self.key_to_remove(&delete.key, delete.condition.as_ref().unwrap_or(&Condition::default()))
+            }
         })
     }
 }

@@ -24,8 +24,19 @@ pub(super) fn write(
 ) -> Answer {
     let mut is_latest = false;
     for _ in 0..TRIES_MAX {
-        let checked = match check(engine, txn, directories) {
-            Ok(Ok(checked)) => v3::Command { author: command.author.clone(), ..checked },
+        let verdict = check(engine, txn, directories);
+
+        // If one of the caller's own conditions fails, the client may have lost its rights. A retry cannot
+        // help then, and the client must not learn the verdict of the guards.
+        if command.checks.iter().any(|condition| engine.tree().check(condition).is_err()) {
+            return Ok(WriteResult::V3(Box::new(Err(v3::Error::Stale))));
+        }
+
+        let checked = match verdict {
+            Ok(Ok(mut checked)) => {
+                checked.checks.extend_from_slice(&command.checks);
+                v3::Command { author: command.author.clone(), ..checked }
+            }
             // The check may have failed because this member lags behind writes that the caller has seen.
             // Catch up once, and check again.
             _ if !is_latest => {

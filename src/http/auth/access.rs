@@ -1,274 +1,178 @@
-//! Authorization: may this request read or write this key, or manage users and members?
+//! Checks rights at the right moment. A member may lag behind its cluster, so its users and roles may be
+//! stale.
+//!
+//! | request | is checked |
+//! | --- | --- |
+//! | a linearizable read | after the member has caught up: [`Requester::latest_rights`] |
+//! | a write | at once, and is applied only if the rights still hold: [`Rights::write_conditions`] |
+//! | a watch, or a read in several steps | again before its data is sent: [`Rights::refresh`] |
+//!
+//! An allowed write therefore costs no further round trip. Only before it refuses a write does a member catch
+//! up, because the right may just have been granted through another member.
 
-use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 
-use super::passwords::StoredPassword;
-use super::record::{GUEST, ROOT, Role, User, names};
-use super::registry::{Registry, Versioned};
-use crate::base::model::edit::Author;
-use crate::error::excerpt;
+use super::credentials;
+use super::registry::{self, Registry};
+use super::rights::Rights;
+use crate::engine::VERSION_WITH_UNCHANGED;
+use crate::error::Error;
 use crate::http::context::ApiContext;
-use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
-use crate::http::transport::connection::Client;
-use crate::http::v2::error::ApiError;
+use crate::state::tree::Check;
+use crate::store::Store;
 
-/// A user name is cut to this many characters when it is recorded as the author of an edit. A longer name
-/// might not fit into a log record together with the write.
-const AUTHOR_CHARACTERS_MAX: usize = 256;
+/// Maximum number of times that a write is repeated because its sender's user or roles have changed.
+const WRITE_RETRIES_MAX: usize = 10;
 
-/// Credentials of a request, from its `Authorization` header.
-enum RequestCredentials {
-    Absent,
-    User {
-        name: Vec<u8>,
-        password: Vec<u8>,
-    },
-    /// The header is not valid Basic authentication.
-    Malformed,
+/// Maximum total size of the keys in the conditions of a write. The conditions must fit into the spare space
+/// of a log record, even beside the largest value.
+const CONDITION_KEY_BYTES_MAX: usize = 4 << 10;
+
+/// The sender of a request, whose rights can be looked up.
+#[derive(Clone, Copy)]
+pub(in crate::http) struct Requester<'a> {
+    pub(super) context: &'a ApiContext,
+    parts: &'a Parts,
+    #[cfg_attr(not(feature = "v3"), allow(dead_code, reason = "only the v3 API issues tokens"))]
+    accepts_tokens: bool,
 }
 
-/// Who sent a request. Only meaningful while authentication is enabled.
-pub(super) enum Principal {
-    Guest,
-    User(User),
-    /// The credentials are wrong, so the request does not even have the rights of a guest.
-    Refused,
-}
+impl<'a> Requester<'a> {
+    /// Creates a requester that is identified by its password or its client certificate.
+    pub(in crate::http) fn new(context: &'a ApiContext, parts: &'a Parts) -> Self {
+        Self { context, parts, accepts_tokens: false }
+    }
 
-impl Principal {
-    /// Identifies the sender by the password in the request or, if there is none, by the client certificate.
-    pub(super) async fn of(context: &ApiContext, parts: &Parts) -> Self {
-        match credentials(&parts.headers) {
-            RequestCredentials::Malformed => Self::Refused,
-            RequestCredentials::Absent => {
-                certificate_user(&Registry(context.store()), parts).map_or(Self::Guest, Self::User)
-            }
-            RequestCredentials::User { name, password } => {
-                authenticate(context, parts, &name, &password).await.map_or(Self::Refused, Self::User)
-            }
+    /// Creates a requester that may also present a token of the v3 API.
+    #[cfg(feature = "v3")]
+    pub(in crate::http) fn with_tokens(context: &'a ApiContext, parts: &'a Parts) -> Self {
+        Self { context, parts, accepts_tokens: true }
+    }
+
+    /// Returns the rights according to this member's own users and roles, which may be stale.
+    pub(in crate::http) async fn local_rights(self) -> Rights {
+        self.rights_in(Registry::current(self.context.store())).await
+    }
+
+    /// Catches up with the leader, and returns rights that reflect all changes acknowledged before the call.
+    pub(in crate::http) async fn latest_rights(self) -> Result<Rights, Error> {
+        self.context.store().catch_up_with_leader().await?;
+        Ok(self.local_rights().await)
+    }
+
+    /// Verifies the credentials against `registry`, and returns the rights that it grants.
+    pub(in crate::http) async fn rights_in(self, registry: Registry) -> Rights {
+        #[cfg(feature = "v3")]
+        if self.accepts_tokens
+            && let Some(sender) = super::token::identify(self.context, self.parts, &registry)
+        {
+            return Rights::decide(sender, registry);
         }
+        let sender = credentials::identify(self.context, self.parts, &registry).await;
+        Rights::decide(sender, registry)
     }
 
-    /// Returns the author to record for this sender's edits, or `None` if the sender is not a user.
-    fn author(&self) -> Option<Author> {
-        let Self::User(user) = self else { return None };
-        Some(Author::User(user.user.chars().take(AUTHOR_CHARACTERS_MAX).collect()))
+    /// Updates `rights` to this member's current users and roles. Returns false if those have not changed.
+    pub(in crate::http) async fn renew(self, rights: &mut Rights) -> bool {
+        self.renew_in(Registry::current(self.context.store()), rights).await
     }
 
-    /// Lazily loads this sender's roles from the registry, skipping any that do not exist.
-    fn roles(&self, registry: &Registry<'_>) -> impl Iterator<Item = Role> {
-        let (guest, granted) = match self {
-            Self::Guest => (Some(GUEST), &[][..]),
-            Self::User(user) => (None, names(&user.roles)),
-            Self::Refused => (None, &[][..]),
+    /// Updates `rights` to the users and roles in `registry`. Returns false if those have not changed.
+    pub(in crate::http) async fn renew_in(self, registry: Registry, rights: &mut Rights) -> bool {
+        let has_changed = rights.move_to(registry);
+        // A login that still holds is not verified again, so that an open stream outlives its token.
+        if has_changed && rights.check_credentials().is_err() {
+            *rights = Box::pin(self.rights_in(rights.registry().clone())).await;
+        }
+        has_changed
+    }
+
+    /// Runs `check` on `rights`. If it fails, catches up with the leader and runs it once more, so that a
+    /// right counts as soon as any member has acknowledged it.
+    pub(in crate::http) async fn admit<T, E: From<Error>>(
+        self,
+        rights: &mut Rights,
+        mut check: impl FnMut(&Rights) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let refusal = match check(rights) {
+            Err(refusal) if !rights.is_unchecked() => refusal,
+            result => return result,
         };
-        let names = guest.into_iter().chain(granted.iter().map(String::as_str));
-        names.filter_map(|name| registry.role(name.as_bytes())).map(|role| role.record)
-    }
 
-    /// Returns true if this sender's recursive requests require a role pattern that ends in `*`. As in etcd,
-    /// guests are exempt: their requests are checked as if they were not recursive.
-    fn checks_recursion(&self) -> bool {
-        !matches!(self, Self::Guest)
+        self.context.store().catch_up_with_leader().await?;
+        if self.renew(rights).await { check(rights) } else { Err(refusal) }
     }
 }
 
-/// Checks that a request may access the key at `path`, the decoded path after `/v2/keys`. Returns the author
-/// to record if the request is a write by an authenticated user, and `None` otherwise.
-pub(in crate::http) async fn authorize(
-    context: &ApiContext,
-    parts: &Parts,
-    path: &[u8],
-    recursive: bool,
-) -> Result<Option<Author>, ApiError> {
-    let registry = Registry(context.store());
-    if !registry.is_enabled() {
-        return Ok(None);
+impl Rights {
+    /// Whether these rights follow from the current users and roles of this member.
+    pub(in crate::http) fn is_current(&self, store: &Store) -> bool {
+        self.registry().is_same(&Registry::current(store))
     }
 
-    let write = parts.method != Method::GET && parts.method != Method::HEAD;
-    let principal = Principal::of(context, parts).await;
-    let recursive = recursive && principal.checks_recursion();
-    let is_allowed = principal.roles(&registry).any(|role| role.allows(path, write, recursive));
-    if !is_allowed {
-        return Err(ApiError::unauthorized());
+    /// Updates these rights to this member's current users and roles, and returns them.
+    ///
+    /// Call this after reading data and before sending it. The rights are then at least as new as the data.
+    pub(in crate::http) fn refresh(&mut self, store: &Store) -> &Self {
+        self.move_to(Registry::current(store));
+        self
     }
-    Ok(if write { principal.author() } else { None })
-}
 
-/// Whether a request comes from a user with the role `root`. Always true while auth is disabled.
-pub(in crate::http) async fn is_root(context: &ApiContext, parts: &Parts) -> bool {
-    !Registry(context.store()).is_enabled()
-        || matches!(Principal::of(context, parts).await, Principal::User(user) if user.is_root())
-}
-
-/// The write permissions of a request's sender. The roles are loaded once, so that many keys can be checked
-/// cheaply.
-pub(in crate::http) struct WriteRights {
-    roles: Vec<Role>,
-    checks_recursion: bool,
-    pub(in crate::http) user: Option<Author>,
-}
-
-impl WriteRights {
-    /// Returns the permissions of a request, or `None` if it may write no key at all.
-    pub(in crate::http) async fn of(context: &ApiContext, parts: &Parts) -> Option<Self> {
-        let registry = Registry(context.store());
-        if !registry.is_enabled() {
-            return Some(Self { roles: vec![Role::for_all_keys(ROOT)], checks_recursion: false, user: None });
+    /// Returns the conditions to attach to a write that these rights allow. Every member evaluates them when
+    /// it applies the write, so the write fails if the rights have changed earlier in the log.
+    ///
+    /// They are ordinary conditions of a transaction, which members of all versions understand.
+    pub(in crate::http) fn write_conditions(&self, store: &Store) -> Vec<Check> {
+        // A store without a cluster never lags. If authentication is disabled now, the write has arrived
+        // before it was enabled.
+        if self.is_unchecked() && !store.is_member() {
+            return Vec::new();
         }
 
-        let principal = Principal::of(context, parts).await;
-        let may_write = |role: &Role| !names(&role.permissions.kv.write).is_empty();
-        let roles: Vec<_> = principal.roles(&registry).filter(may_write).collect();
-        if roles.is_empty() {
-            return None;
+        let mut conditions = self.dependencies();
+        let mut key_bytes = 0;
+        conditions.retain(|condition| {
+            key_bytes += condition.key.len();
+            key_bytes <= CONDITION_KEY_BYTES_MAX
+        });
+
+        // If the user holds too many roles to list, require that no record changes at all. The oldest members
+        // cannot check that, so until they are upgraded, only the user and its first roles count.
+        if key_bytes > CONDITION_KEY_BYTES_MAX && store.engine().knows_version(VERSION_WITH_UNCHANGED) {
+            return vec![self.registry().all_is_unchanged()];
         }
-        Some(Self { roles, checks_recursion: principal.checks_recursion(), user: principal.author() })
-    }
-
-    /// Whether the request may write the key at `path`, which begins with a slash.
-    pub(in crate::http) fn allow(&self, path: &[u8], recursive: bool) -> bool {
-        self.roles.iter().any(|role| role.allows(path, true, recursive && self.checks_recursion))
+        conditions
     }
 }
 
-/// A client's read and write permissions, loaded once so that many keys can be checked. Unlike in `/v2/keys`,
-/// recursive access requires a pattern that ends in `*` even for guests.
-pub(in crate::http) struct KeyRights {
-    roles: Vec<Role>,
-    user: Option<Author>,
-}
-
-impl KeyRights {
-    /// Returns the permissions of a request, or `None` if its credentials are wrong.
-    pub(in crate::http) async fn of(context: &ApiContext, parts: &Parts) -> Option<Self> {
-        let registry = Registry(context.store());
-        if !registry.is_enabled() {
-            return Some(Self { roles: vec![Role::for_all_keys(ROOT)], user: None });
-        }
-        match Principal::of(context, parts).await {
-            Principal::Refused => None,
-            principal => Some(Self::granted(&principal, &registry)),
-        }
-    }
-
-    pub(super) fn granted(principal: &Principal, registry: &Registry<'_>) -> Self {
-        Self { roles: principal.roles(registry).collect(), user: principal.author() }
-    }
-
-    #[cfg(test)]
-    pub(in crate::http) fn with_patterns(read: &[&str], write: &[&str]) -> Self {
-        let role = serde_json::json!({"permissions": {"kv": {"read": read, "write": write}}});
-        Self { roles: vec![serde_json::from_value(role).unwrap()], user: None }
-    }
-
-    /// Whether the key at `path` may be written (if `write` is set) or read. `path` begins with a slash.
-    pub(in crate::http) fn allow(&self, path: &[u8], write: bool, recursive: bool) -> bool {
-        self.roles.iter().any(|role| role.allows(path, write, recursive))
-    }
-
-    /// Iterates over the key patterns that grant write access (if `write` is set) or read access.
-    #[cfg(any(feature = "ui", feature = "v3"))]
-    pub(in crate::http) fn patterns(&self, write: bool) -> impl Iterator<Item = &str> {
-        let all = self.roles.iter().map(|role| &role.permissions.kv);
-        all.flat_map(move |kv| names(if write { &kv.write } else { &kv.read })).map(String::as_str)
-    }
-
-    /// The authenticated user, if there is one.
-    pub(in crate::http) fn user(&self) -> Option<&Author> {
-        self.user.as_ref()
-    }
-
-    /// Whether the client may write at least one key.
-    pub(in crate::http) fn may_write(&self) -> bool {
-        self.roles.iter().any(|role| !names(&role.permissions.kv.write).is_empty())
+/// Turns the failure of one of the [`Rights::write_conditions`] into [`Error::Busy`]. The original error must
+/// not reach a client, because it contains the record of a user or role.
+pub(in crate::http) fn hide_failed_condition(error: Error) -> Error {
+    match error {
+        Error::CompareFailed { key, .. } if key.starts_with(registry::AUTH_DIRECTORY) => Error::Busy,
+        error => error,
     }
 }
 
-/// Describes the user of a request and its permissions. Returns `None` if the credentials are wrong.
-#[cfg(feature = "ui")]
-pub(in crate::http) async fn whoami(context: &ApiContext, parts: &Parts) -> Option<serde_json::Value> {
-    let rights = KeyRights::of(context, parts).await?;
-    let is_enabled = Registry(context.store()).is_enabled();
-    let principal = if is_enabled { Principal::of(context, parts).await } else { Principal::Guest };
-    let user = if let Principal::User(user) = &principal { Some(user) } else { None };
-    Some(serde_json::json!({
-        "auth": is_enabled,
-        "user": user.map(|user| &user.user),
-        "root": !is_enabled || user.is_some_and(User::is_root),
-        "read": Vec::from_iter(rights.patterns(false)),
-        "write": Vec::from_iter(rights.patterns(true)),
-    }))
-}
+/// Counts how often a write was repeated because users or roles had changed.
+#[derive(Default)]
+pub(in crate::http) struct WriteRetries(usize);
 
-/// Describes the sender of a request for the log, without verifying its password.
-pub(in crate::http) fn describe_sender(context: &ApiContext, parts: &Parts) -> String {
-    let registry = Registry(context.store());
-    let named = |user: User| format!("user {:?}", excerpt(&user.user));
-    let user = match credentials(&parts.headers) {
-        RequestCredentials::Absent => certificate_user(&registry, parts).map_or("a guest".to_owned(), named),
-        // Do not log an unknown user name, because it may be a password typed into the wrong field.
-        RequestCredentials::User { name, .. } => {
-            registry.user(&name).map_or("an unknown user".to_owned(), |user| named(user.record))
-        }
-        RequestCredentials::Malformed => "an unknown user".to_owned(),
-    };
-    match parts.extensions.get::<Client>().and_then(|client| client.address) {
-        Some(address) => format!("{user} at {address}"),
-        None => user,
+impl WriteRetries {
+    /// Counts a retry. Returns false if the limit is reached.
+    pub(in crate::http) fn take(&mut self) -> bool {
+        self.0 += 1;
+        self.0 <= WRITE_RETRIES_MAX
     }
-}
 
-/// Returns the user named in the client's certificate. Unlike etcd, this ignores the names of the CAs that
-/// signed the certificate, because all clients of a CA could otherwise gain the rights of one user.
-///
-/// A proxy passes on its client's user name in the header [`X_SPINNEY_USER`]. That name is accepted only if
-/// it matches the proxy's own certificate, or if the proxy's user has the role `root`.
-fn certificate_user(registry: &Registry<'_>, parts: &Parts) -> Option<User> {
-    let CertificateUser(name) = parts.extensions.get()?;
-    let user = registry.user(name.as_bytes())?.record;
-    match parts.headers.get(X_SPINNEY_USER) {
-        None => Some(user),
-        Some(client) if client.as_bytes() == name.as_bytes() => Some(user),
-        Some(client) if user.is_root() => registry.user(client.as_bytes()).map(|client| client.record),
-        Some(_) => None,
+    /// Whether a write that ended with `result` should be checked and submitted again. If so, `rights` have
+    /// been renewed. A retry is safe, because a write that fails with [`Error::Busy`] was not applied.
+    pub(in crate::http) async fn should_retry<T>(
+        &mut self,
+        result: &Result<T, Error>,
+        requester: Requester<'_>,
+        rights: &mut Rights,
+    ) -> bool {
+        matches!(result, Err(Error::Busy)) && self.take() && requester.renew(rights).await
     }
-}
-
-/// Returns the user called `name` if the password is correct.
-pub(super) async fn authenticate(
-    context: &ApiContext,
-    parts: &Parts,
-    name: &[u8],
-    password: &[u8],
-) -> Option<User> {
-    let Versioned { record, modified } = Registry(context.store()).user(name)?;
-    let stored = StoredPassword { user: &record.user, modified, hash: &record.password };
-    let is_correct = context.passwords().verify(parts.extensions.get(), stored, password).await;
-    is_correct.then_some(record)
-}
-
-fn credentials(headers: &HeaderMap) -> RequestCredentials {
-    match headers.get(AUTHORIZATION).map(|value| value.as_bytes()) {
-        None | Some(b"") => RequestCredentials::Absent,
-        Some(value) => parse_basic(value).unwrap_or(RequestCredentials::Malformed),
-    }
-}
-
-/// Parses `Basic BASE64`, which encodes `name:password`.
-fn parse_basic(value: &[u8]) -> Option<RequestCredentials> {
-    let (scheme, encoded) = value.split_at_checked(6)?;
-    if !scheme.eq_ignore_ascii_case(b"Basic ") {
-        return None;
-    }
-    let decoded = STANDARD.decode(encoded).ok()?;
-    let colon = decoded.iter().position(|&byte| byte == b':')?;
-    let name = decoded[..colon].to_vec();
-    let password = decoded[colon + 1..].to_vec();
-    Some(RequestCredentials::User { name, password })
 }

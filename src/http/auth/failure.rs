@@ -2,6 +2,8 @@
 
 use axum::http::StatusCode;
 
+use super::administration::RecordContended;
+use super::rights::Denial;
 use crate::error::Error;
 use crate::http::transport::response::{self, ApiResponse};
 use crate::http::v2::error::ApiError;
@@ -10,6 +12,8 @@ use crate::http::v2::error::ApiError;
 pub(super) enum AuthError {
     /// The request was refused.
     Refused { status: StatusCode, message: Vec<u8> },
+    /// The sender does not hold the role `root`.
+    Unauthorized,
     /// The store returned an error.
     Store(ApiError),
 }
@@ -27,6 +31,7 @@ impl AuthError {
     pub(super) fn into_response(self) -> ApiResponse {
         match self {
             Self::Refused { status, message } => response::message(status, message),
+            Self::Unauthorized => response::message(StatusCode::UNAUTHORIZED, "Insufficient credentials"),
             Self::Store(error) => response::json(error.status, error.body()),
         }
     }
@@ -35,5 +40,24 @@ impl AuthError {
 impl From<Error> for AuthError {
     fn from(error: Error) -> Self {
         Self::Store(error.into())
+    }
+}
+
+impl From<Denial> for AuthError {
+    fn from(_: Denial) -> Self {
+        Self::Unauthorized
+    }
+}
+
+impl From<RecordContended> for AuthError {
+    fn from(_: RecordContended) -> Self {
+        Self::auth(StatusCode::CONFLICT, "Changed by another request at the same time; try again.")
+    }
+}
+
+/// The v2 API does not tell a client why it was refused.
+impl From<Denial> for ApiError {
+    fn from(_: Denial) -> Self {
+        Self::unauthorized()
     }
 }

@@ -5,21 +5,29 @@
 //! given the role `guest`. The role `root` allows everything. Nothing is checked until authorization is
 //! enabled.
 //!
-//! Start reading in `access.rs`, which decides whether a request is allowed.
+//! Start reading in `rights.rs`, which decides whether a request is allowed. `access.rs` makes sure that the
+//! decision does not rest on stale users and roles.
 //!
 //! ```text
-//!   request ─► access: enabled? ─► user and password ─► roles: patterns of keys
-//!   /v2/auth/… ─► users, roles, enable ─► registry ─► the store, in a directory that no client can access
+//!   request ─► credentials, token ─► Sender ─┬─► Rights ─► allowed? conditions for a write
+//!   a view of the store ─────────► Registry ─┘
+//!   /v2/auth, v3's Auth service ─► Administrator ─► the store, in a directory that no client can access
 //! ```
 //! Users and roles are JSON values in the store, so they are replicated and part of backups. Passwords are
 //! stored as Argon2 hashes; [`passwords`](crate::http::auth::passwords) verifies them.
 
 mod access;
+mod administration;
+mod credentials;
+mod edits;
 mod enable;
 mod failure;
 pub(crate) mod passwords;
+#[cfg(feature = "v3")]
+pub(in crate::http) mod ranges;
 mod record;
 mod registry;
+mod rights;
 mod roles;
 #[cfg(feature = "v3")]
 pub(in crate::http) mod token;
@@ -34,10 +42,18 @@ use super::context::ApiContext;
 use crate::compat::json_reader::{FromJson, JsonValue};
 use crate::http::transport::request_body::BodyError;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
-#[cfg(feature = "ui")]
-pub(super) use access::whoami;
-pub(in crate::http) use access::{KeyRights, WriteRights, authorize, describe_sender, is_root};
+pub(in crate::http) use access::{Requester, WriteRetries, hide_failed_condition};
+pub(in crate::http) use administration::Administrator;
+#[cfg(feature = "v3")]
+pub(in crate::http) use administration::{RecordChanges, RecordContended};
+pub(in crate::http) use credentials::describe_sender;
 use failure::AuthError;
+#[cfg(feature = "v3")]
+pub(in crate::http) use record::{ROOT, Role, User};
+#[cfg(feature = "v3")]
+pub(in crate::http) use registry::RecordKind;
+pub(in crate::http) use registry::{AUTH_DIRECTORY, Registry};
+pub(in crate::http) use rights::{Access, Denial, Rights};
 
 /// Resource below `/v2/auth`.
 enum AuthResource<'a> {
@@ -91,22 +107,39 @@ pub(super) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], bod
         return response;
     }
 
-    // Anyone may ask whether authorization is enabled. Everything else requires the role `root`.
-    let is_public = matches!(resource, AuthResource::Enable) && parts.method == Method::GET;
-    if !is_public && !is_root(context, parts).await {
-        return response::message(StatusCode::UNAUTHORIZED, "Insufficient credentials");
-    }
-
-    let result = match resource {
-        AuthResource::Enable => enable::handle(context, &parts.method).await,
-        AuthResource::Users => users::list(context),
-        AuthResource::Roles => roles::list(context),
-        AuthResource::User(name) => users::handle(context, &parts.method, name, body).await,
-        AuthResource::Role(name) => roles::handle(context, &parts.method, name, body).await,
+    let mut response = match respond(context, parts, resource, body).await {
+        // etcd sends this error without the `X-Etcd-Cluster-Id` header.
+        Err(AuthError::Unauthorized) => return AuthError::Unauthorized.into_response(),
+        result => result.unwrap_or_else(AuthError::into_response),
     };
-    let mut response = result.unwrap_or_else(AuthError::into_response);
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     response
+}
+
+async fn respond(
+    context: &ApiContext,
+    parts: &Parts,
+    resource: AuthResource<'_>,
+    body: &mut Body,
+) -> Result<ApiResponse, AuthError> {
+    // Anyone may ask whether authorization is enabled. Everything else requires the role `root`.
+    let is_read = parts.method == Method::GET;
+    if is_read && matches!(resource, AuthResource::Enable) {
+        return Ok(enable::status(&Registry::current(context.store())));
+    }
+
+    // A read shows this member's own records, so that it works without a quorum.
+    let requester = Requester::new(context, parts);
+    let rights = if is_read { requester.local_rights().await } else { requester.latest_rights().await? };
+    let administrator = Administrator::new(requester, rights)?;
+
+    match resource {
+        AuthResource::Enable => enable::handle(administrator, &parts.method).await,
+        AuthResource::Users => users::list(administrator.registry()),
+        AuthResource::Roles => roles::list(administrator.registry()),
+        AuthResource::User(name) => users::handle(context, administrator, &parts.method, name, body).await,
+        AuthResource::Role(name) => roles::handle(context, administrator, &parts.method, name, body).await,
+    }
 }
 
 /// Reads a user or a role from the body of a request.

@@ -11,56 +11,56 @@ use crate::compat::json_reader::{FromJson, JsonValue, TypeMismatch};
 use crate::compat::json_writer;
 
 /// Name of the role with all permissions, and of the user that always has it.
-pub(super) const ROOT: &str = "root";
+pub(in crate::http) const ROOT: &str = "root";
 
 /// Name of the role for requests without credentials.
 pub(super) const GUEST: &str = "guest";
 
 /// A list of names. As in etcd's JSON, an absent list is `null`, not an empty list.
-pub(super) type Names = Option<Vec<String>>;
+pub(in crate::http) type Names = Option<Vec<String>>;
 
 /// A user. In a request, `password` is the password; in the store, it is the hash.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub(super) struct User {
-    pub(super) user: String,
+pub(in crate::http) struct User {
+    pub(in crate::http) user: String,
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(super) password: String,
-    pub(super) roles: Names,
+    pub(in crate::http) password: String,
+    pub(in crate::http) roles: Names,
     #[serde(skip_serializing)]
-    pub(super) grant: Names,
+    pub(in crate::http) grant: Names,
     #[serde(skip_serializing)]
-    pub(super) revoke: Names,
+    pub(in crate::http) revoke: Names,
 }
 
 /// A named set of key permissions that can be granted to users.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub(super) struct Role {
-    pub(super) role: String,
-    pub(super) permissions: Permissions,
+pub(in crate::http) struct Role {
+    pub(in crate::http) role: String,
+    pub(in crate::http) permissions: Permissions,
     /// In a request, the patterns to add to the role. In a stored role, this never contains patterns. But as
     /// in etcd, an empty `grant` that was sent when the role was created is stored and shown until the next
     /// update.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) grant: Option<Permissions>,
+    pub(in crate::http) grant: Option<Permissions>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) revoke: Option<Permissions>,
+    pub(in crate::http) revoke: Option<Permissions>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub(super) struct Permissions {
-    pub(super) kv: Patterns,
+pub(in crate::http) struct Permissions {
+    pub(in crate::http) kv: Patterns,
 }
 
 /// Patterns of the keys that may be read and written. A pattern that ends in `*` matches all keys with that
 /// prefix. Other patterns match one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub(super) struct Patterns {
-    pub(super) read: Names,
-    pub(super) write: Names,
+pub(in crate::http) struct Patterns {
+    pub(in crate::http) read: Names,
+    pub(in crate::http) write: Names,
 }
 
 impl User {
@@ -72,8 +72,12 @@ impl User {
     }
 
     /// Whether this user has the role `root`.
-    pub(super) fn is_root(&self) -> bool {
-        names(&self.roles).iter().any(|role| role == ROOT)
+    pub(in crate::http) fn is_root(&self) -> bool {
+        self.has_role(ROOT)
+    }
+
+    pub(in crate::http) fn has_role(&self, name: &str) -> bool {
+        names(&self.roles).iter().any(|role| role == name)
     }
 
     /// Returns a copy of this user with the changes in `request` applied. `hash` is the hash of the new

@@ -2,44 +2,33 @@
 //!
 //! ```text
 //!   /_spinney/auth/enabled        true or false
+//!   /_spinney/auth/no-guests      if it is newer than `enabled`, requests without a user get no role
 //!   /_spinney/auth/users/NAME     a user as JSON, the password hashed
 //!   /_spinney/auth/roles/NAME     a role as JSON
 //! ```
 //!
-//! A record is updated by compare-and-swap on its modification index, so concurrent updates are not lost.
+//! This file reads the records, and `administration.rs` changes them.
 
-use std::sync::Arc;
-
-use axum::http::StatusCode;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::failure::AuthError;
 use super::record::{ROOT, Role, User};
-use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::{AUTH_ENABLED, Key};
 use crate::base::node::Node;
 use crate::compat::key_encoding;
 use crate::error::Error;
-use crate::state::tree::{Command, Condition, Delete, Put, PutMode, Value};
+use crate::state::tree::{Check, Expect, newest_and_count};
 use crate::store::Store;
 
-/// Maximum number of attempts to change a record that other requests change at the same time.
-const ATTEMPTS_MAX: usize = 10;
+/// The directory that stores the users, the roles, and the flag that enables authentication.
+pub(in crate::http) const AUTH_DIRECTORY: &str = "/_spinney/auth";
 
-/// The users and roles of a store.
-pub(super) struct Registry<'a>(pub(super) &'a Store);
-
-/// A record and its version.
-pub(super) struct Versioned<T> {
-    pub(super) record: T,
-    /// Index of the record's last change.
-    pub(super) modified: Index,
-}
+/// The marker that the v3 API writes right after it has enabled authentication. It counts only until the flag
+/// is written again, so that members of earlier versions do not have to remove it.
+pub(super) const NO_GUESTS: &str = "/_spinney/auth/no-guests";
 
 #[derive(Clone, Copy)]
-pub(super) enum RecordKind {
+pub(in crate::http) enum RecordKind {
     Users,
     Roles,
 }
@@ -52,156 +41,125 @@ impl RecordKind {
         }
     }
 
-    /// Returns etcd's error about the record called `name`, such as `Role a already exists.`
-    fn failure(self, status: StatusCode, name: &[u8], what: &str) -> AuthError {
-        let kind: &[u8] = match self {
-            Self::Users => b"User ",
-            Self::Roles => b"Role ",
-        };
-        AuthError::auth(status, [kind, name, b" ", what.as_bytes()].concat())
-    }
-
-    pub(super) fn missing(self, name: &[u8]) -> AuthError {
-        self.failure(StatusCode::NOT_FOUND, name, "does not exist.")
-    }
-
     /// Returns the key of the record called `name`.
-    fn key(self, name: &[u8]) -> Result<Key, Error> {
+    pub(in crate::http) fn key(self, name: &[u8]) -> Result<Key, Error> {
+        // Parsing a key drops a trailing slash, so without this check `root/` would be an alias for `root`.
+        if name.is_empty() || name.contains(&b'/') {
+            return Err(Error::InvalidRequest { reason: "a name cannot be empty or contain a slash" });
+        }
         let name = [b"/", name].concat();
         let text = format!("{}{}", self.path(), key_encoding::to_tree(&name));
         Key::parse(&text).map_err(|reason| Error::InvalidKey { text, reason })
     }
 }
 
-impl Registry<'_> {
-    /// Whether authorization is turned on. While it is off, every request is allowed.
-    pub(super) fn is_enabled(&self) -> bool {
-        self.node(&enabled_key()).is_some_and(|node| node.value() == b"true")
+/// The users and roles at one moment. Later changes of the store do not affect it, and it is cheap to clone.
+#[derive(Clone, Default)]
+pub(in crate::http) struct Registry(Option<Node>);
+
+impl Registry {
+    /// Returns the users and roles that this member has applied so far.
+    pub(in crate::http) fn current(store: &Store) -> Self {
+        Self::in_view(store.engine().tree().root())
     }
 
-    pub(super) async fn set_enabled(&self, is_enabled: bool) -> Result<(), Error> {
-        let put = Put { mode: PutMode::Set, ..put(enabled_key(), is_enabled.to_string()) };
-        self.submit(Command::Put(put)).await.map(|_| ())
+    /// Returns the users and roles in the view with this `root`.
+    pub(in crate::http) fn in_view(root: &Node) -> Self {
+        Self(root.descendant(AUTH_DIRECTORY).cloned())
+    }
+
+    /// Whether no record has changed between the two moments. Nodes are copy-on-write, so it is enough to
+    /// compare their addresses.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        match (&self.0, &other.0) {
+            (Some(one), Some(other)) => one.is_same(other),
+            (None, None) => true,
+            _ => false,
+        }
+    }
+
+    /// Whether authorization is turned on. While it is off, every request is allowed.
+    pub(in crate::http) fn is_enabled(&self) -> bool {
+        self.node(AUTH_ENABLED).is_some_and(|node| node.value() == b"true")
+    }
+
+    /// Whether requests without a user get the role `guest`. In etcd's v3 API, that name means nothing
+    /// special, so they do not if authentication was enabled through that API.
+    pub(in crate::http) fn admits_guests(&self) -> bool {
+        self.index_of(NO_GUESTS) <= self.index_of(AUTH_ENABLED)
     }
 
     /// Returns the user called `name`. As in etcd, the user `root` always has the role `root`, so that no
     /// change can lock out the administrator.
-    pub(super) fn user(&self, name: &[u8]) -> Option<Versioned<User>> {
-        let mut user: Versioned<User> = self.record(RecordKind::Users, name)?;
+    pub(super) fn user(&self, name: &[u8]) -> Option<User> {
+        let mut user: User = self.stored(RecordKind::Users, name)?;
         if name == ROOT.as_bytes() {
-            user.record.add_root_role();
+            user.add_root_role();
         }
         Some(user)
     }
 
     /// Returns the role called `name`. The role `root` always exists.
-    pub(super) fn role(&self, name: &[u8]) -> Option<Versioned<Role>> {
+    pub(super) fn role(&self, name: &[u8]) -> Option<Role> {
         if name == ROOT.as_bytes() {
-            return Some(Versioned { record: Role::for_all_keys(ROOT), modified: Index::default() });
+            return Some(Role::for_all_keys(ROOT));
         }
-        self.record(RecordKind::Roles, name)
+        self.stored(RecordKind::Roles, name)
     }
 
-    /// Returns the sorted names of all records of a kind.
-    pub(super) fn names(&self, kind: RecordKind) -> Vec<Vec<u8>> {
-        let directory = Key::parse(kind.path()).expect("the constant is a valid key");
-        let directory = self.node(&directory);
-        let names = directory
-            .iter()
-            .flat_map(Node::children)
-            .map(|node| key_encoding::to_wire(node.name()).into_owned());
-        let mut names: Vec<_> = names.collect();
+    /// Returns a record as it is stored, without the special rules for `root`.
+    pub(in crate::http) fn stored<T: DeserializeOwned>(&self, kind: RecordKind, name: &[u8]) -> Option<T> {
+        serde_json::from_slice(self.node(&kind.key(name).ok()?)?.value()).ok()
+    }
+
+    /// Whether a record called `name` is stored.
+    pub(in crate::http) fn contains(&self, kind: RecordKind, name: &[u8]) -> bool {
+        kind.key(name).is_ok_and(|key| self.node(&key).is_some())
+    }
+
+    /// Returns the sorted names of all records of a kind. As in etcd's v2 API, names that begin with an
+    /// underscore are left out unless `with_hidden` is set.
+    pub(in crate::http) fn names(&self, kind: RecordKind, with_hidden: bool) -> Vec<Vec<u8>> {
+        let Some(records) = self.node(kind.path()).and_then(Node::entries) else { return Vec::new() };
+        let listed = records.iter().filter(|node| with_hidden || !node.name().starts_with('_'));
+        let mut names: Vec<_> = listed.map(|node| key_encoding::to_wire(node.name()).into_owned()).collect();
         names.sort_unstable();
         names
     }
 
-    /// Creates a record. Fails if there is one with the same name.
-    pub(super) async fn add(
-        &self,
-        kind: RecordKind,
-        name: &[u8],
-        record: &impl Serialize,
-    ) -> Result<(), AuthError> {
-        let put = Put { mode: PutMode::Create, ..put(kind.key(name)?, to_json(record)) };
-        match self.submit(Command::Put(put)).await {
-            Err(Error::KeyExists { .. }) => Err(kind.failure(StatusCode::CONFLICT, name, "already exists.")),
-            result => Ok(result.map(drop)?),
-        }
+    /// Returns the index of a record's last change, or 0 if there is no such record.
+    pub(super) fn modified(&self, kind: RecordKind, name: &[u8]) -> Index {
+        kind.key(name).map_or(Index::default(), |key| self.index_of(&key))
     }
 
-    /// Reads a record with `read`, stores the result of `change` in its place, and returns the new record.
-    /// Retries if another request has changed or removed the record in the meantime.
-    pub(super) async fn update<T: Serialize + PartialEq>(
-        &self,
-        kind: RecordKind,
-        name: &[u8],
-        read: impl Fn() -> Option<Versioned<T>>,
-        change: impl Fn(&T) -> Result<T, AuthError>,
-    ) -> Result<T, AuthError> {
-        for _ in 0..ATTEMPTS_MAX {
-            let Versioned { record, modified } = read().ok_or_else(|| kind.missing(name))?;
-            let changed = change(&record)?;
-            if changed == record {
-                let message = match kind {
-                    RecordKind::Users => "User not updated. Use grant/revoke/password to update the user.",
-                    RecordKind::Roles => "Role not updated. Use grant/revoke to update the role.",
-                };
-                return Err(AuthError::auth(StatusCode::BAD_REQUEST, message));
-            }
-
-            let mode = PutMode::Swap(Condition { value: None, index: Some(modified) });
-            match self.submit(Command::Put(Put { mode, ..put(kind.key(name)?, to_json(&changed)) })).await {
-                Ok(_) => return Ok(changed),
-                Err(Error::CompareFailed { .. } | Error::KeyNotFound { .. }) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Err(AuthError::auth(StatusCode::CONFLICT, "Changed by another request at the same time; try again."))
+    /// Returns the condition that authentication has been neither enabled nor disabled since this moment.
+    pub(super) fn enabled_is_unchanged(&self) -> Check {
+        self.key_is_unchanged(Key::from_canonical(AUTH_ENABLED))
     }
 
-    pub(super) async fn remove(&self, kind: RecordKind, name: &[u8]) -> Result<(), AuthError> {
-        let delete = Delete { key: kind.key(name)?, dir: false, recursive: false, condition: None };
-        let missing = match kind {
-            RecordKind::Users => "does not exist",
-            RecordKind::Roles => "doesn't exist.",
-        };
-        match self.submit(Command::Delete(delete)).await {
-            Err(Error::KeyNotFound { .. }) => Err(kind.failure(StatusCode::NOT_FOUND, name, missing)),
-            result => Ok(result.map(drop)?),
-        }
+    /// Returns the condition that a record is still as it is now, or is still missing. Returns `None` if no
+    /// record can have this name.
+    pub(super) fn record_is_unchanged(&self, kind: RecordKind, name: &[u8]) -> Option<Check> {
+        Some(self.key_is_unchanged(kind.key(name).ok()?))
     }
 
-    fn record<T: DeserializeOwned>(&self, kind: RecordKind, name: &[u8]) -> Option<Versioned<T>> {
-        // Parsing a key drops a trailing slash, so without this check `root/` would be an alias for `root`.
-        if name.contains(&b'/') {
-            return None;
-        }
-        let key = kind.key(name).ok()?;
-        let node = self.node(&key)?;
-        let record = serde_json::from_slice(node.value()).ok()?;
-        Some(Versioned { record, modified: node.modified() })
+    /// Returns the condition that no record has changed since this moment. Evaluating it visits all records.
+    pub(super) fn all_is_unchanged(&self) -> Check {
+        let (since, nodes) = self.0.as_ref().map(newest_and_count).unwrap_or_default();
+        Check { key: Key::from_canonical(AUTH_DIRECTORY), expect: Expect::Unchanged { since, nodes } }
     }
 
-    fn node(&self, key: &Key) -> Option<Node> {
-        self.0.read(key).node.ok()
+    fn key_is_unchanged(&self, key: Key) -> Check {
+        Check { expect: Expect::Index(self.index_of(&key)), key }
     }
 
-    async fn submit(&self, command: Command) -> Result<Arc<Change>, Error> {
-        self.0.submit(command).await
+    fn index_of(&self, key: &str) -> Index {
+        self.node(key).map_or(Index::default(), Node::modified)
     }
-}
 
-fn enabled_key() -> Key {
-    Key::parse(AUTH_ENABLED).expect("the constant is a valid key")
-}
-
-fn put(key: Key, value: impl Into<Vec<u8>>) -> Put {
-    let value = Value::new(value.into());
-    Put { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false }
-}
-
-fn to_json(record: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(record).expect("strings and lists of strings are valid JSON")
+    fn node(&self, key: &str) -> Option<&Node> {
+        self.0.as_ref()?.descendant(key.strip_prefix(AUTH_DIRECTORY)?)
+    }
 }
 
 #[cfg(test)]
@@ -212,7 +170,7 @@ mod tests {
     fn a_name_with_a_slash_is_that_of_no_user() {
         let store = Store::in_memory();
         store.set(format!("{}/reader", key_encoding::USERS), r#"{"user": "reader"}"#).unwrap();
-        let registry = Registry(&store);
+        let registry = Registry::current(&store);
         assert!(registry.user(b"reader").is_some());
         for name in [&b"reader/"[..], b"/reader", b"", b"/", b"../users/reader"] {
             assert!(registry.user(name).is_none(), "{}", name.escape_ascii());

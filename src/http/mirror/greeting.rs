@@ -5,7 +5,6 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::login::MirrorLogin;
-use super::requests::confirm;
 use super::rights;
 use crate::base::model::ids::{ClusterId, Index, millis};
 use crate::engine::mirror::protocol::{
@@ -71,8 +70,8 @@ pub(super) async fn greet(
     // Catch up with the leader first, so that the checks below see current users and data.
     let store = context.store();
     let deadline = Instant::now() + Duration::from_millis(hello.timeout_ms).min(WAIT_MAX);
-    let is_confirmed = matches!(timeout_at(deadline, confirm(store)).await, Ok(Ok(())));
-    if login.is_stale(store.index()) {
+    let is_confirmed = matches!(timeout_at(deadline, store.catch_up_with_leader()).await, Ok(Ok(())));
+    if login.is_stale(store) {
         login.renew(context).await?;
     }
     rights::check_prefixes(login.rights(), &hello.prefixes)?;
@@ -85,7 +84,9 @@ pub(super) async fn greet(
 
     // If the mirror's previous connection broke with writes in flight, it asks for a fence to block them.
     let is_fenced = match hello.fence {
-        Some(fence) if is_confirmed && start != InitialSync::Nothing && login.rights().may_write() => {
+        Some(fence)
+            if is_confirmed && start != InitialSync::Nothing && login.rights().check_writer().is_ok() =>
+        {
             timeout_at(deadline, create_fence(store, fence)).await.unwrap_or(false)
         }
         _ => false,

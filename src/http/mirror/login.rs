@@ -6,18 +6,14 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Request};
 
-use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::error::Error;
-use crate::http::auth::{KeyRights, describe_sender};
+use crate::http::auth::{AUTH_DIRECTORY, Requester, Rights, describe_sender};
 use crate::http::context::ApiContext;
 use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
 use crate::http::transport::connection::Client;
 use crate::state::watch::{Watch, WatchRequest};
 use crate::store::Store;
-
-/// The directory that stores the users, the roles, and the flag that enables authentication.
-const AUTH_DIRECTORY: &str = "/_spinney/auth";
 
 pub(super) const WRONG_CREDENTIALS: &str = "the user does not exist, or has another password";
 
@@ -26,7 +22,7 @@ pub(super) struct MirrorLogin {
     /// A copy of the mirror's HTTP request, reduced to the credentials. It is kept so that the password can
     /// be verified again if the user is modified, or if authentication is enabled later.
     credentials: Box<Parts>,
-    rights: KeyRights,
+    rights: Rights,
     /// A watch on the users and roles. It starts before `rights` is read, so that no change is missed.
     changes: Watch,
     /// Whether the watch on users and roles has delivered an event or ended since `rights` was read.
@@ -37,11 +33,20 @@ impl MirrorLogin {
     /// Returns `None` if the credentials of the request are wrong.
     pub(super) async fn new(context: &ApiContext, request: &Parts) -> Option<Self> {
         let changes = watch_users(context.store());
-        let rights = KeyRights::of(context, request).await?;
+        let requester = Requester::new(context, request);
+        let mut rights = requester.local_rights().await;
+
+        // The user may just have been created through another member. Without a leader, there is no way to
+        // find out, and the mirror should not have to wait for its refusal.
+        let (has_leader, _) = context.store().leader_and_version();
+        if rights.check_credentials().is_err() && has_leader {
+            rights = requester.latest_rights().await.ok()?;
+        }
+        rights.check_credentials().ok()?;
         Some(Self { credentials: Box::new(credentials(request)), rights, changes, has_changed: false })
     }
 
-    pub(super) fn rights(&self) -> &KeyRights {
+    pub(super) fn rights(&self) -> &Rights {
         &self.rights
     }
 
@@ -56,12 +61,9 @@ impl MirrorLogin {
         if self.has_changed { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Returns true if the cached rights may be out of date: either the watch on users and roles has reported
-    /// a change, or it has not reached `index` yet.
-    pub(super) fn is_stale(&self, index: Index) -> bool {
-        self.has_changed
-            || self.changes.position().is_none_or(|position| position < index)
-            || !self.changes.receiver().is_empty()
+    /// Returns true if users or roles have changed since the rights were read, or if the store is closed.
+    pub(super) fn is_stale(&self, store: &Store) -> bool {
+        self.has_changed || !self.rights.is_current(store) || self.has_ended()
     }
 
     /// Whether the store is closed.
@@ -69,7 +71,7 @@ impl MirrorLogin {
         self.changes.position().is_none()
     }
 
-    /// Verifies the credentials again, and reloads the user's rights.
+    /// Reloads the user's rights, and verifies the credentials again if the password has changed.
     ///
     /// # Errors
     ///
@@ -79,9 +81,10 @@ impl MirrorLogin {
         // include.
         self.changes = watch_users(context.store());
         self.has_changed = false;
-        let rights = KeyRights::of(context, &self.credentials).await;
-        self.rights = rights.ok_or_else(|| Error::Unauthorized { reason: WRONG_CREDENTIALS.to_owned() })?;
-        Ok(())
+        Requester::new(context, &self.credentials).renew(&mut self.rights).await;
+        self.rights
+            .check_credentials()
+            .map_err(|_| Error::Unauthorized { reason: WRONG_CREDENTIALS.to_owned() })
     }
 }
 

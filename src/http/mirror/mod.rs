@@ -29,7 +29,7 @@
 //! - A position never lies in the middle of a command, and is sent after all changes up to it.
 //! - Before a request is answered, the mirror is sent all changes that the store had applied when the request
 //!   finished. A mirror can therefore read its own writes.
-//! - Once a right is revoked, no later content is sent and no request is started on the basis of that right.
+//! - Once a right is revoked, no later content is sent and no later write is applied on the basis of that right.
 //! - A write is applied only before its deadline, and only while its connection is not fenced.
 //! - `Goodbye` is sent only if every write that was started has been answered.
 

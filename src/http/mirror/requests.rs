@@ -1,23 +1,28 @@
 //! Executes the reads and writes that a mirror sends, and holds their results until they are answered.
+//!
+//! A request normally starts as soon as it arrives. It waits in a queue while this member catches up before
+//! refusing it, and a write returns to that queue if the user's rights have changed before it was applied.
+//! Later requests wait behind it, so that writes are still applied in the order in which the mirror sent them.
 
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::rights::{self, Access};
+use super::rights;
 use crate::base::model::codec;
 use crate::base::model::edit::Author;
 use crate::base::model::event::Change;
 use crate::base::node::Node;
-use crate::engine::Deadline;
 use crate::engine::mirror::protocol::{
     Ask, CACHED_STATES_MAX, ConnectionId, FRAME_BYTES_MAX, Reply, SentEdit,
 };
+use crate::engine::{Deadline, Pending};
 use crate::error::Error;
-use crate::http::auth::KeyRights;
+use crate::http::auth::{Access, Rights, WriteRetries, hide_failed_condition};
 use crate::http::context::ApiContext;
 use crate::settings;
 use crate::state::tree::{Check, Command, Expect, Signed};
@@ -34,18 +39,44 @@ pub(super) struct MirrorRequests<'a> {
     connection: ConnectionId,
     /// Name of the mirror.
     name: String,
+    /// Number of requests that have arrived so far.
+    arrivals: u64,
+    /// The requests that have not started, or must start again, in the order of their arrival.
+    waiting: VecDeque<ReceivedRequest>,
     running: Vec<RunningRequest<'a>>,
     finished: Vec<FinishedRequest>,
-    /// Total size of the frames in which the running requests arrived.
+    /// Total size of the frames in which the waiting and the running requests arrived.
     bytes: usize,
+    /// The conditions on users and roles with which all running writes were submitted.
+    conditions: Vec<Check>,
+    /// The linearizable read for which the queue waits, and the value of `arrivals` when it began.
+    catching_up: Option<(Pending<()>, u64)>,
+    /// This many requests had arrived before this member last caught up. Refusing one of them is final.
+    caught_up_arrivals: u64,
 }
 
 type ReplyFuture<'a> = Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send + 'a>>;
 
-struct RunningRequest<'a> {
+/// A request as the mirror has sent it.
+struct ReceivedRequest {
     number: u64,
+    /// The position of this request among all that have arrived, counted from 1.
+    arrival: u64,
+    arrived_at: Instant,
+    ask: Ask,
     bytes: usize,
-    is_write: bool,
+    timing: TimeLimit,
+    retries: WriteRetries,
+}
+
+impl ReceivedRequest {
+    fn is_write(&self) -> bool {
+        matches!(self.ask, Ask::Write(_) | Ask::Revert(..))
+    }
+}
+
+struct RunningRequest<'a> {
+    request: ReceivedRequest,
     work: ReplyFuture<'a>,
 }
 
@@ -54,6 +85,8 @@ pub(super) struct FinishedRequest {
     pub(super) number: u64,
     pub(super) is_write: bool,
     pub(super) result: Result<Reply, Error>,
+    /// The request, if it is a read. Its rights are checked again before it is answered.
+    read: Option<Ask>,
 }
 
 /// The time limit of a request, both as a duration (for reads) and as a deadline (for writes).
@@ -67,69 +100,131 @@ pub(super) struct TimeLimit {
 
 impl<'a> MirrorRequests<'a> {
     pub(super) fn new(context: &'a ApiContext, connection: ConnectionId, name: String) -> Self {
-        Self { context, connection, name, running: Vec::new(), finished: Vec::new(), bytes: 0 }
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.running.is_empty() && self.finished.is_empty()
-    }
-
-    pub(super) fn is_full(&self) -> bool {
-        self.running.len() + self.finished.len() >= REQUESTS_MAX || self.bytes >= REQUEST_BYTES_MAX
-    }
-
-    /// Whether a request that may change the tree has no answer yet.
-    pub(super) fn has_writes(&self) -> bool {
-        self.running.iter().any(|request| request.is_write)
-            || self.finished.iter().any(|request| request.is_write)
-    }
-
-    /// Starts a request. `bytes` is the size of the frame in which it arrived. A write is submitted before
-    /// this returns, so writes are applied in the order in which the mirror sent them.
-    pub(super) fn start(
-        &mut self,
-        number: u64,
-        ask: Ask,
-        bytes: usize,
-        timing: TimeLimit,
-        rights: &KeyRights,
-    ) {
-        let is_write = matches!(ask, Ask::Write(_) | Ask::Revert(..));
-        match self.prepare(ask, timing, rights) {
-            Ok(work) => {
-                self.running.push(RunningRequest { number, bytes, is_write, work });
-                self.bytes += bytes;
-            }
-            Err(error) => self.finished.push(FinishedRequest { number, is_write: false, result: Err(error) }),
+        Self {
+            context,
+            connection,
+            name,
+            arrivals: 0,
+            waiting: VecDeque::new(),
+            running: Vec::new(),
+            finished: Vec::new(),
+            bytes: 0,
+            conditions: Vec::new(),
+            catching_up: None,
+            caught_up_arrivals: 0,
         }
     }
 
-    /// Checks the rights and the deadline of a request, and returns the future that produces its reply.
-    fn prepare(&self, ask: Ask, timing: TimeLimit, rights: &KeyRights) -> Result<ReplyFuture<'a>, Error> {
-        rights::check_request(rights, &ask)?;
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.running.is_empty() && self.finished.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.waiting.len() + self.running.len() + self.finished.len() >= REQUESTS_MAX
+            || self.bytes >= REQUEST_BYTES_MAX
+    }
+
+    /// Whether a request that may change the tree has started, and has no answer yet.
+    pub(super) fn has_writes(&self) -> bool {
+        self.has_running_writes() || self.finished.iter().any(|request| request.is_write)
+    }
+
+    fn has_running_writes(&self) -> bool {
+        self.running.iter().any(|running| running.request.is_write())
+    }
+
+    /// Starts a request, unless it has to wait. `bytes` is the size of the frame in which it arrived.
+    pub(super) fn start(&mut self, number: u64, ask: Ask, bytes: usize, timing: TimeLimit, rights: &Rights) {
+        self.arrivals += 1;
+        self.bytes += bytes;
+        self.waiting.push_back(ReceivedRequest {
+            number,
+            arrival: self.arrivals,
+            arrived_at: Instant::now(),
+            ask,
+            bytes,
+            timing,
+            retries: WriteRetries::default(),
+        });
+        self.start_waiting(rights);
+    }
+
+    /// Starts or refuses the waiting requests in order, as far as possible. Returns true if anything happened.
+    fn start_waiting(&mut self, rights: &Rights) -> bool {
+        // If the rights are stale, the session is about to renew them, and polls the requests again afterwards.
+        let store = self.context.store();
+        if self.waiting.is_empty() || self.catching_up.is_some() || !rights.is_current(store) {
+            return false;
+        }
+
+        // Writes with older conditions may still return to the queue, and must not be overtaken.
+        let conditions = rights.write_conditions(store);
+        if conditions != self.conditions && self.has_running_writes() {
+            return false;
+        }
+        self.conditions = conditions;
+
+        while let Some(request) = self.waiting.pop_front() {
+            let verdict = rights::check_request(rights, &request.ask);
+
+            // The missing right may just have been granted through another member.
+            if matches!(verdict, Err(Error::Unauthorized { .. }))
+                && request.arrival > self.caught_up_arrivals
+                && let Some(read) = store.linearizable_read()
+            {
+                self.catching_up = Some((read, self.arrivals));
+                self.waiting.push_front(request);
+                break;
+            }
+
+            let left = request.timing.left.saturating_sub(request.arrived_at.elapsed());
+            let timing = TimeLimit { left, ..request.timing };
+            match verdict.and_then(|()| self.prepare(request.ask.clone(), timing, rights)) {
+                Ok(work) => self.running.push(RunningRequest { request, work }),
+                Err(error) => self.refuse(&request, error),
+            }
+        }
+        true
+    }
+
+    /// Answers a request that has not started.
+    fn refuse(&mut self, request: &ReceivedRequest, error: Error) {
+        self.bytes -= request.bytes;
+        self.finished.push(FinishedRequest {
+            number: request.number,
+            is_write: false,
+            result: Err(error),
+            read: None,
+        });
+    }
+
+    /// Checks the deadline of a request, and returns the future that produces its reply. A write is submitted
+    /// before this returns.
+    fn prepare(&self, ask: Ask, timing: TimeLimit, rights: &Rights) -> Result<ReplyFuture<'a>, Error> {
         if timing.left.is_zero() {
             return Err(not_applied(Error::TimedOut));
         }
 
         let context = self.context;
         let store = self.context.store();
-        let author = rights.user().cloned().unwrap_or_else(|| Author::Mirror(self.name.clone()));
+        let author = rights.author().unwrap_or_else(|| Author::Mirror(self.name.clone()));
         let writer = FencedWriter {
             store: store.clone(),
             connection: self.connection,
             author,
+            conditions: self.conditions.clone(),
             deadline: timing.deadline,
         };
 
         Ok(match ask {
             Ask::Write(command) => {
                 store.limit_foreign(&command)?;
-                reply_with_changes(context, writer.submit(command))
+                reply_with_changes(writer.submit(command))
             }
             Ask::Revert(directory, index, note) => {
                 let revert =
                     store.revert_with(Ok(directory), index, note, move |command| writer.submit(command));
-                reply_with_changes(context, on_thread(context, move || revert.wait()))
+                reply_with_changes(on_thread(context, move || revert.wait()))
             }
             Ask::Edits(key) => {
                 let edits = store.edits(key);
@@ -149,16 +244,11 @@ impl<'a> MirrorRequests<'a> {
                 let reply = move || settings::saved_state(&writer.store, &directory, &saved);
                 within(timing, on_thread(context, reply))
             }
-            Ask::Latest => within(timing, async { confirm(store).await.map(|()| Reply::Done) }),
-            Ask::Node(key) => {
-                // Reading a directory requires more rights, but only the read shows whether the key is one.
-                let may_list = rights::check_key(rights, &key, Access::ReadAll);
-                within(timing, async move {
-                    confirm(store).await?;
-                    let node = store.read(&key).node?;
-                    if node.is_dir() { may_list.map(|()| Reply::Node(node)) } else { Ok(Reply::Node(node)) }
-                })
-            }
+            Ask::Latest => within(timing, async { store.catch_up_with_leader().await.map(|()| Reply::Done) }),
+            Ask::Node(key) => within(timing, async move {
+                store.catch_up_with_leader().await?;
+                Ok(Reply::Node(store.read(&key).node?))
+            }),
             Ask::Members(directory) => {
                 within(timing, async move { Ok(Reply::Members(settings::member_states(store, &directory))) })
             }
@@ -168,31 +258,99 @@ impl<'a> MirrorRequests<'a> {
         })
     }
 
-    /// Polls the running requests. Returns `Ready` if there are results to take.
-    pub(super) fn poll_finished(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        self.running.retain_mut(|request| {
-            let Poll::Ready(result) = request.work.as_mut().poll(context) else { return true };
-            self.finished.push(FinishedRequest {
-                number: request.number,
-                is_write: request.is_write,
-                result,
-            });
-            self.bytes -= request.bytes;
-            false
-        });
-        if self.running.is_empty() {
+    /// Polls the running requests, and starts those that no longer have to wait. Returns `Ready` if there are
+    /// results to take.
+    pub(super) fn poll_finished(&mut self, context: &mut Context<'_>, rights: &Rights) -> Poll<()> {
+        loop {
+            self.poll_running(context);
+            self.poll_catching_up(context);
+            if !self.start_waiting(rights) {
+                break;
+            }
+        }
+
+        if self.running.is_empty() && self.waiting.is_empty() {
             self.running.shrink_to_fit();
+            self.waiting.shrink_to_fit();
         }
         if self.finished.is_empty() { Poll::Pending } else { Poll::Ready(()) }
     }
 
+    fn poll_running(&mut self, context: &mut Context<'_>) {
+        let mut results = Vec::new();
+        let ended = self.running.extract_if(.., |running| {
+            let Poll::Ready(result) = running.work.as_mut().poll(context) else { return false };
+            results.push(result);
+            true
+        });
+        let ended: Vec<_> = ended.map(|running| running.request).collect();
+
+        for (request, result) in ended.into_iter().zip(results) {
+            self.finish(request, result);
+        }
+    }
+
+    /// Records the result of a request, or queues a write again if it has failed because rights have changed.
+    fn finish(&mut self, mut request: ReceivedRequest, result: Result<Reply, Error>) {
+        let is_write = request.is_write();
+        let has_failed = |condition| self.context.store().engine().tree().check(condition).is_err();
+        if is_write
+            && matches!(result, Err(Error::Busy))
+            && self.conditions.iter().any(has_failed)
+            && request.retries.take()
+        {
+            let place = self.waiting.partition_point(|other| other.arrival < request.arrival);
+            self.waiting.insert(place, request);
+            return;
+        }
+
+        if is_write && let Err(error) = &result {
+            self.context.stats().count_failed_proposal(error);
+        }
+        self.bytes -= request.bytes;
+        let read = if is_write { None } else { Some(request.ask) };
+        self.finished.push(FinishedRequest { number: request.number, is_write, result, read });
+    }
+
+    fn poll_catching_up(&mut self, context: &mut Context<'_>) {
+        let Some((read, arrivals)) = &mut self.catching_up else { return };
+        let Poll::Ready(result) = Pin::new(read).poll(context) else { return };
+        match result {
+            Ok(()) => self.caught_up_arrivals = *arrivals,
+            Err(error) => {
+                if let Some(request) = self.waiting.pop_front() {
+                    self.refuse(&request, error);
+                }
+            }
+        }
+        self.catching_up = None;
+    }
+
     /// Takes the results that [`MirrorRequests::poll_finished`] has found. The caller has to answer them.
-    pub(super) fn take_finished(&mut self) -> Vec<FinishedRequest> {
+    /// `rights` must be at least as new as those results.
+    pub(super) fn take_finished(&mut self, rights: &Rights) -> Vec<FinishedRequest> {
+        for finished in &mut self.finished {
+            if let Err(refusal) = finished.check_read(rights) {
+                finished.result = Err(refusal);
+            }
+        }
         std::mem::take(&mut self.finished)
     }
 }
 
 impl FinishedRequest {
+    /// Checks that the user may see the result of a read.
+    fn check_read(&self, rights: &Rights) -> Result<(), Error> {
+        match (&self.read, &self.result) {
+            // Reading a directory requires more rights, but only the read shows whether the key is one.
+            (Some(Ask::Node(key)), Ok(Reply::Node(node))) if node.is_dir() => {
+                rights::check_key(rights, key, Access::ReadAll)
+            }
+            (Some(ask), _) => rights::check_request(rights, ask),
+            (None, _) => Ok(()),
+        }
+    }
+
     /// Returns an upper bound on the size of the result. If the result might not fit into a frame, replaces
     /// it with an error and returns 0.
     pub(super) fn limit_size(&mut self) -> usize {
@@ -234,6 +392,8 @@ struct FencedWriter {
     store: Store,
     connection: ConnectionId,
     author: Author,
+    /// The conditions under which the user keeps its rights.
+    conditions: Vec<Check>,
     deadline: Deadline,
 }
 
@@ -245,13 +405,14 @@ impl FencedWriter {
         let mut signed = Signed::from(command);
         signed.transaction.checks.insert(0, Check { key: fence.clone(), expect: Expect::Absent });
         let command = self.store.sign(signed.into(), Some(self.author.clone()), None);
-        let pending = self.store.engine().submit_until(command, self.deadline);
+        let pending =
+            self.store.engine().submit_until(command.only_if(self.conditions.clone()), self.deadline);
         Waiter::new(async move {
             pending.await.map_err(|error| match error {
                 // The fence exists, so the mirror has abandoned this connection. Report a timeout, because
                 // the original error would reveal the internal key.
                 Error::CompareFailed { key, .. } if key == fence => not_applied(Error::TimedOut),
-                error => error,
+                error => hide_failed_condition(error),
             })
         })
     }
@@ -266,11 +427,9 @@ async fn on_thread<T: Send + 'static>(
 }
 
 fn reply_with_changes<'a>(
-    context: &'a ApiContext,
     write: impl Future<Output = Result<Vec<Arc<Change>>, Error>> + Send + 'a,
 ) -> ReplyFuture<'a> {
-    let count = |error: &Error| context.stats().count_failed_proposal(error);
-    Box::pin(async move { write.await.inspect_err(count).map(Reply::Changes) })
+    Box::pin(async move { write.await.map(Reply::Changes) })
 }
 
 /// Wraps `read` so that it fails with a timeout when the request's time is up.
@@ -281,14 +440,6 @@ fn within<'a>(
     Box::pin(
         async move { timeout(timing.left, read).await.unwrap_or_else(|_| Err(not_applied(Error::TimedOut))) },
     )
-}
-
-/// Performs a linearizable read: waits until this member has applied every write committed before the call.
-pub(super) async fn confirm(store: &Store) -> Result<(), Error> {
-    match store.linearizable_read() {
-        Some(read) => read.await,
-        None => Ok(()),
-    }
 }
 
 fn not_applied(cause: Error) -> Error {

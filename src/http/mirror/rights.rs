@@ -1,4 +1,4 @@
-//! Checks that a mirror's user may follow its prefixes and make its requests. This file does no I/O.
+//! Names the rights that a mirror needs for its prefixes and its requests, and words the refusals.
 //!
 //! A mirror sends raw tree commands, which can express more than an HTTP request to `/spinney/v1/txn`. Their
 //! keys are not escaped, so they could address the store's internal directory `/_spinney`. Every key is
@@ -11,29 +11,18 @@ use crate::base::model::key::Key;
 use crate::compat::key_encoding;
 use crate::engine::mirror::protocol::{Ask, Prefixes};
 use crate::error::{Error, excerpt};
-use crate::http::auth::KeyRights;
+use crate::http::auth::{Access, Rights};
 use crate::state::tree::{Check, Command, Expect, OperationRef};
-
-/// The kind of access to a key that a request requires.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Access {
-    Read,
-    /// Reading the key and all keys below it. This requires a role pattern ending in `*`, even for guests.
-    ReadAll,
-    Write,
-    /// Changing the key and all keys below it.
-    WriteAll,
-}
 
 /// Checks that the user may read every key within `prefixes`. Partial access is refused, because keys that
 /// were filtered out would look to the mirror as if they did not exist.
-pub(super) fn check_prefixes(rights: &KeyRights, prefixes: &Prefixes) -> Result<(), Error> {
+pub(super) fn check_prefixes(rights: &Rights, prefixes: &Prefixes) -> Result<(), Error> {
     prefixes.keys().iter().try_for_each(|prefix| check_key(rights, prefix, Access::ReadAll))
 }
 
 /// Checks that the user may make the request `ask`. If the key of an [`Ask::Node`] turns out to be a
 /// directory, the caller must also check [`Access::ReadAll`].
-pub(super) fn check_request(rights: &KeyRights, ask: &Ask) -> Result<(), Error> {
+pub(super) fn check_request(rights: &Rights, ask: &Ask) -> Result<(), Error> {
     match ask {
         Ask::Write(command) => check_command(rights, command),
         Ask::Latest => Ok(()),
@@ -50,7 +39,7 @@ pub(super) fn check_request(rights: &KeyRights, ask: &Ask) -> Result<(), Error> 
     }
 }
 
-fn check_command(rights: &KeyRights, command: &Command) -> Result<(), Error> {
+fn check_command(rights: &Rights, command: &Command) -> Result<(), Error> {
     match command {
         Command::Expire => return Err(Error::InvalidRequest { reason: "only members expire keys" }),
         Command::BeginLineage(_) => {
@@ -77,7 +66,7 @@ fn check_command(rights: &KeyRights, command: &Command) -> Result<(), Error> {
     }
 
     // Even a transaction without operations takes space in the log, so read-only users may not send one.
-    if !rights.may_write() {
+    if rights.check_writer().is_err() {
         return Err(Error::Unauthorized { reason: "the user may not write any key".to_owned() });
     }
 
@@ -93,7 +82,7 @@ fn check_command(rights: &KeyRights, command: &Command) -> Result<(), Error> {
 ///
 /// Read access is enough, because a condition reveals no more than a read. Guards, which validate edits to a
 /// directory, rely on this: they add a condition on the whole directory to a write of a single key.
-fn check_condition(rights: &KeyRights, Check { key, expect }: &Check) -> Result<(), Error> {
+fn check_condition(rights: &Rights, Check { key, expect }: &Check) -> Result<(), Error> {
     let (write, read) = match expect {
         // This condition counts the nodes below its key, which for `/` would include the internal
         // `/_spinney`.
@@ -115,28 +104,19 @@ fn check_condition(rights: &KeyRights, Check { key, expect }: &Check) -> Result<
 /// # Errors
 ///
 /// [`Error::Unauthorized`], with the key and the missing right.
-pub(super) fn check_key(rights: &KeyRights, key: &Key, access: Access) -> Result<(), Error> {
+pub(super) fn check_key(rights: &Rights, key: &Key, access: Access) -> Result<(), Error> {
     let refuse = |reason| Err(Error::Unauthorized { reason });
     if key_encoding::is_own(key) {
         return refuse(format!("{} is reserved for the store itself", key_encoding::RESERVED));
     }
 
-    let is_write = matches!(access, Access::Write | Access::WriteAll);
-    let is_recursive = matches!(access, Access::ReadAll | Access::WriteAll);
-
-    // Role patterns match URL paths, so convert the key back to its path. If no path encodes to this key, use
-    // the key as it is. Otherwise it could be mistaken for a different key that the user may access.
-    let path = key_encoding::to_wire(key);
-    let path = if key_encoding::to_tree(&path) == key.as_str() { &*path } else { key.as_bytes() };
-    // As in `/v2/keys`, a path may end with a slash. So the pattern `/app/*` includes the directory `/app`.
-    let allows = |path: &[u8]| rights.allow(path, is_write, is_recursive);
-    if allows(path) || (!key.is_root() && allows(&[path, b"/"].concat())) {
+    if rights.allows_key(access, key) {
         return Ok(());
     }
 
-    let verb = if is_write { "write" } else { "read" };
+    let verb = if access.is_write() { "write" } else { "read" };
     let key = excerpt(key);
-    if is_recursive {
+    if access.is_recursive() {
         let above = key.trim_end_matches('/');
         refuse(format!(
             "the user may not {verb} {key} with all keys below it: grant {above}/* to one of its roles, with --{verb}"

@@ -24,8 +24,8 @@ use super::{refusals, rights};
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::engine::mirror::protocol::{
-    Answer, Changes, Failure, HEARTBEAT_BUSY, HEARTBEAT_IDLE, Hello, Image, Position, Reply, Request,
-    ToMember, ToMirror,
+    Answer, Changes, Failure, HEARTBEAT_BUSY, HEARTBEAT_IDLE, Hello, Image, Position, Request, ToMember,
+    ToMirror,
 };
 use crate::error::Error;
 use crate::http::context::ApiContext;
@@ -210,7 +210,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
     /// Starts incoming requests. Returns `Ready` when changes, answers or a heartbeat should be sent.
     fn poll_updates(&mut self, task: &mut Context<'_>) -> Poll<Result<(), SessionEnd>> {
         let is_interrupted = self.receive_frames(task)?;
-        let has_answers = self.requests.poll_finished(task).is_ready();
+        let has_answers = self.requests.poll_finished(task, self.login.rights()).is_ready();
         if !has_answers {
             self.end_if_drained()?;
         }
@@ -311,14 +311,14 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             Some(taken) => taken,
             None => (Vec::new(), Box::pin(self.send_image()).await?),
         };
-        self.check_rights(position.index).await?;
+        self.check_rights().await?;
         if self.announcer.is_pending() {
             self.announcer.announce(self.context.store(), self.socket).await?;
         }
 
         // Changes go before answers, so that the mirror has applied a write by the time it sees the result.
         self.send_changes(changes, position).await?;
-        for finished in self.requests.take_finished() {
+        for finished in self.requests.take_finished(self.login.rights()) {
             self.send_answer(finished).await?;
         }
 
@@ -352,10 +352,10 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         Ok(None)
     }
 
-    /// If users or roles may have changed at or before `index`, reloads the rights and checks that the mirror
-    /// may still read its prefixes.
-    async fn check_rights(&mut self, index: Index) -> Result<(), SessionEnd> {
-        if !self.login.is_stale(index) {
+    /// If users or roles have changed, reloads the rights and checks that the mirror may still read its
+    /// prefixes. Call this between reading data and sending it.
+    async fn check_rights(&mut self) -> Result<(), SessionEnd> {
+        if !self.login.is_stale(self.context.store()) {
             return Ok(());
         }
         Box::pin(self.login.renew(self.context)).await?;
@@ -376,7 +376,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             if let Ok(permit) = timeout(HEARTBEAT_BUSY, &mut turn).await {
                 return Ok(permit.ok());
             }
-            self.check_rights(Index::default()).await?;
+            self.check_rights().await?;
             poll_fn(|task| Poll::Ready(self.receive_frames(task))).await?;
             self.end_if_drained()?;
             if !self.requests.is_empty() {
@@ -404,7 +404,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             }
         };
 
-        self.check_rights(position.index).await?;
+        self.check_rights().await?;
         // The lineage (the origin of the data) may have changed, if this member has installed a snapshot.
         self.announcer.announce(store, self.socket).await?;
 
@@ -471,9 +471,9 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
     async fn send_answer(&mut self, mut finished: FinishedRequest) -> io::Result<()> {
         let memory = self.context.memory().reserve_response(finished.limit_size());
         let result = match finished.result {
-            // When memory is short, only the read of a node is refused. The result of a write must be sent,
+            // When memory is short, only reads are refused. The result of a write must be sent,
             // because the mirror could not otherwise tell that the write was applied.
-            Ok(Reply::Node(_)) if memory.is_err() => Err(Error::Busy),
+            Ok(_) if memory.is_err() && !finished.is_write => Err(Error::Busy),
             result => result,
         };
         let answer = Answer { number: finished.number, result: result.map_err(Failure::from) };

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 
-use crate::http::auth;
+use crate::http::auth::{Access, Requester};
 use crate::http::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::v2::error::ApiError;
@@ -33,12 +33,14 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8]) -> 
 async fn body(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<Vec<u8>, ApiError> {
     let is_outline =
         parts.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "outline=true"));
-    auth::authorize(context, parts, path, !is_outline).await?;
+    let access = if is_outline { Access::Read } else { Access::ReadAll };
+    let mut rights = Requester::new(context, parts).local_rights().await;
+    rights.check_v2_path(access, path)?;
     let key = parse_key(path)?;
 
     let body = if is_outline {
         let mut outline = Outline::read(&context.store().view(), &key);
-        if auth::authorize(context, parts, path, true).await.is_err() {
+        if rights.refresh(context.store()).check_v2_path(Access::ReadAll, path).is_err() {
             // The user may not read the keys below this one, so reveal only whether the key itself is secret.
             let secrets = if outline.is_secret(&key) { BTreeSet::from([key]) } else { BTreeSet::new() };
             outline = Outline { secrets, ..Outline::default() };
@@ -47,5 +49,6 @@ async fn body(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<Vec<u8
     } else {
         serde_json::to_vec(&Overview::read(context.store(), &key))
     };
+    rights.refresh(context.store()).check_v2_path(access, path)?;
     Ok(body.expect("strings and numbers can be encoded"))
 }

@@ -17,7 +17,7 @@ use axum::http::{Method, Response};
 use http_body::{Body as HttpBody, Frame};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-use crate::http::auth;
+use crate::http::auth::Requester;
 use crate::http::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
 use crate::http::v2::error::ApiError;
@@ -39,12 +39,8 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts) -> ApiResponse {
 async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse, ApiError> {
     // Catch up with the leader first, so that the backup contains all acknowledged writes, and the permission
     // check sees the current users.
-    if let Some(latest) = context.store().linearizable_read() {
-        latest.await?;
-    }
-    if !auth::is_root(context, parts).await {
-        return Err(ApiError::unauthorized());
-    }
+    let mut rights = Requester::new(context, parts).latest_rights().await?;
+    rights.check_root()?;
 
     let permit = context.backup_permit()?;
     let (sender, mut pieces) = channel(PIECES_MAX);
@@ -64,6 +60,9 @@ async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse
         Some(Err(error)) => return Err(ApiError::bad_request(300, error.to_string())),
         None => return Err(ApiError::bad_request(300, "the backup has ended before it began")),
     };
+
+    // The backup has taken its view by now, which may be newer than the first check.
+    rights.refresh(context.store()).check_root()?;
 
     let mut response = Response::new(Body::new(BackupBody { first: Some(first), pieces }));
     let headers = response.headers_mut();

@@ -23,8 +23,7 @@ use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::compat::form::Parameters;
-use crate::compat::key_encoding;
-use crate::http::auth::KeyRights;
+use crate::http::auth::{Access, Requester, Rights};
 use crate::http::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::v2::error::ApiError;
@@ -105,8 +104,10 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8]) -> 
 
 async fn respond(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<VerdictBody, ApiError> {
     let query = parse_query(parts, path)?;
-    let rights = KeyRights::of(context, parts).await.ok_or_else(ApiError::unauthorized)?;
-    catch_up(context.store(), query.index).await?;
+    let caught_up = catch_up(context.store(), query.index).await;
+    let mut rights = Requester::new(context, parts).local_rights().await;
+    rights.check_credentials()?;
+    caught_up?;
 
     // A user who may read none of the directories gets the same error whether or not there are any. Otherwise the route
     // would tell strangers where the settings are, and when they were edited.
@@ -119,7 +120,7 @@ async fn respond(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<Ver
     if directories.is_empty() {
         return Ok(VerdictBody::default());
     }
-    wait_for_verdicts(context, &query, &rights).await
+    wait_for_verdicts(context, &query, &mut rights).await
 }
 
 fn parse_query(parts: &Parts, path: &[u8]) -> Result<VerdictQuery, ApiError> {
@@ -154,7 +155,7 @@ async fn catch_up(store: &Store, index: Index) -> Result<(), ApiError> {
 async fn wait_for_verdicts(
     context: &ApiContext,
     query: &VerdictQuery,
-    rights: &KeyRights,
+    rights: &mut Rights,
 ) -> Result<VerdictBody, ApiError> {
     let deadline = Instant::now() + WAIT_MAX;
     // The watch starts before the first computation, so that no report is missed in between.
@@ -179,13 +180,14 @@ async fn wait_for_verdicts(
 async fn readable_verdicts(
     context: &ApiContext,
     query: VerdictQuery,
-    rights: &KeyRights,
+    rights: &mut Rights,
 ) -> Result<VerdictBody, ApiError> {
     // The computation can take milliseconds, which would delay the other connections of this thread.
     let store = context.store().clone();
     let compute = move || settings::verdicts(&store, &query.key, query.previous, query.index);
     let mut verdicts = context.threads().run(compute).await?;
 
+    rights.refresh(context.store()).check_credentials()?;
     let total = verdicts.len();
     verdicts.retain(|verdict| may_read_all(rights, &verdict.directory));
     Ok(VerdictBody { is_incomplete: verdicts.len() < total, verdicts })
@@ -193,11 +195,6 @@ async fn readable_verdicts(
 
 /// Returns true if the user may read every key in `directory`. Seeing a verdict requires this permission,
 /// because the verdict can mention any of those keys.
-fn may_read_all(rights: &KeyRights, directory: &Key) -> bool {
-    // The usual pattern `/app/*` matches `/app/`, but not `/app`.
-    let mut path = key_encoding::to_wire(directory).into_owned();
-    if !directory.is_root() {
-        path.push(b'/');
-    }
-    rights.allow(&path, false, true)
+fn may_read_all(rights: &Rights, directory: &Key) -> bool {
+    rights.allows_key(Access::ReadAll, directory)
 }

@@ -1,7 +1,7 @@
 //! Identifies a user by the common name in the client's TLS certificate.
 //!
 //! ```text
-//!   client ─► TLS: verified certificate ─► CertificateUser, an extension of each request ─► auth::access
+//!   client ─► TLS: verified certificate ─► CertificateUser, an extension of each request ─► auth::credentials
 //!                                            └─► proxy: header X-Spinney-User ─► member
 //! ```
 

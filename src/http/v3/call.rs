@@ -14,8 +14,8 @@ use axum::http::Version;
 use axum::http::request::Parts;
 use tokio::time::sleep;
 
-use super::auth::Rights;
 use super::wire::{self, Code, Encoding, Message, Requests, Responses, Status};
+use crate::http::auth::{Requester, Rights};
 use crate::http::context::{ApiContext, WatchPermit};
 use crate::http::transport::busy_poll::Load;
 use crate::http::transport::connection::{Client, Shutdown};
@@ -51,6 +51,20 @@ pub(super) struct Call {
 impl Call {
     pub(super) fn store(&self) -> &Store {
         self.context.store()
+    }
+
+    pub(super) fn requester(&self) -> Requester<'_> {
+        Requester::with_tokens(&self.context, &self.parts)
+    }
+
+    /// Verifies the caller's credentials, and returns its rights on this member, which may be stale. A token
+    /// that another member has just issued is accepted.
+    pub(super) async fn local_rights(&self) -> Result<Rights, Status> {
+        let mut rights = self.requester().local_rights().await;
+        self.requester()
+            .admit(&mut rights, |rights| rights.check_credentials().map_err(Status::from))
+            .await?;
+        Ok(rights)
     }
 
     /// Reserves `bytes` of memory until the response has been sent. Call this at most once, before building
@@ -179,7 +193,7 @@ impl IncomingCall {
             // A client without any rights may open a stream, so that it can read why its first requests are
             // refused. The stream is closed after a grace period, so that such a client cannot occupy one of
             // the limited permits for waiting calls.
-            let refusal = Rights::of(&call).await.and_then(|rights| rights.check_user()).err();
+            let refusal = call.local_rights().await.and_then(|rights| Ok(rights.check_user()?)).err();
             let grace = call.context.limits().body_timeout / 3;
 
             let interruption = call.interruption()?;

@@ -2,7 +2,7 @@
 
 use super::wire::{Code, Status};
 use crate::error::{Error, ErrorKind};
-use crate::http::auth::token::BadCredentials;
+use crate::http::auth::{Denial, RecordContended};
 use crate::http::transport::memory::BuffersFull;
 use crate::state::replica::HistoryError;
 use crate::state::tree::v3;
@@ -57,12 +57,22 @@ impl From<HistoryError> for Status {
     }
 }
 
-impl From<BadCredentials> for Status {
-    fn from(error: BadCredentials) -> Self {
-        match error {
-            BadCredentials::Password => Self::AUTH_FAILED,
-            BadCredentials::Token => Self::INVALID_AUTH_TOKEN,
+impl From<Denial> for Status {
+    fn from(denial: Denial) -> Self {
+        match denial {
+            Denial::WrongPassword => Self::AUTH_FAILED,
+            Denial::InvalidLogin => Self::INVALID_AUTH_TOKEN,
+            // This particular error tells etcd's clients that authentication has been enabled, so that they
+            // log in.
+            Denial::GuestLacksRight => Self::USER_EMPTY,
+            Denial::UserLacksRight => Self::PERMISSION_DENIED,
         }
+    }
+}
+
+impl From<RecordContended> for Status {
+    fn from(_: RecordContended) -> Self {
+        Self::TOO_MANY_REQUESTS
     }
 }
 

@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 
 use super::Call;
-use super::auth::{Access, Caller, Rights};
 use super::header::header;
-use super::kv::{latest_root, run_or_offload, submit};
+use super::kv::{conditional_command, latest_root, run_or_offload, submit};
 use super::wire::messages::*;
 use super::wire::{Requests, Responses, Status};
+use crate::http::auth::{Access, Registry, Rights};
 use crate::state::tree::v3::{self, Action, Reply};
 use crate::store::v3::PendingV3;
 
@@ -27,32 +27,37 @@ const ELECTIONS_MIN: u32 = 3;
 const RENEWALS_MAX: usize = 64;
 
 pub(super) async fn grant(call: Call, request: LeaseGrantRequest) -> Result<LeaseGrantResponse, Status> {
-    create(&call, &Rights::of(&call).await?, request).await
+    create(&call, &mut call.local_rights().await?, request).await
 }
 
 /// Grants a lease to a caller with these rights.
 pub(super) async fn create(
     call: &Call,
-    rights: &Rights,
+    rights: &mut Rights,
     request: LeaseGrantRequest,
 ) -> Result<LeaseGrantResponse, Status> {
-    // Only clients that may write can create a lease, because it takes space and is useless without a key.
-    rights.check_writer()?;
-    if request.ttl > TTL_SECONDS_MAX {
-        return Err(Status::LEASE_TTL_TOO_LARGE);
-    }
-
     let ttl_min = (ELECTIONS_MIN * call.store().election_timeout()).as_secs_f64().ceil() as i64;
     let id = if request.id == 0 { random_id() } else { request.id };
     let ttl = request.ttl.max(ttl_min).max(1);
-    let reply = submit(call, rights, Action::Grant { id, ttl_s: ttl.unsigned_abs() }).await?;
+    let reply = submit(call, rights, |rights| {
+        // Only clients that may write can create a lease, because it takes space and is useless without a key.
+        rights.check_writer()?;
+        if ttl > TTL_SECONDS_MAX {
+            return Err(Status::LEASE_TTL_TOO_LARGE);
+        }
+        Ok(Action::Grant { id, ttl_s: ttl.unsigned_abs() })
+    })
+    .await?;
     Ok(LeaseGrantResponse { header: header(&call.context, reply.revision), id, ttl })
 }
 
 pub(super) async fn revoke(call: Call, LeaseId { id }: LeaseId) -> Result<HeaderResponse, Status> {
-    let rights = Rights::of(&call).await?;
-    rights.check_writer()?;
-    let reply = submit(&call, &rights, Action::Revoke { id, writable: rights.ranges(Access::Write) }).await?;
+    let mut rights = call.local_rights().await?;
+    let reply = submit(&call, &mut rights, |rights| {
+        rights.check_writer()?;
+        Ok(Action::Revoke { id, writable: rights.ranges(Access::Write) })
+    })
+    .await?;
     Ok(HeaderResponse { header: header(&call.context, reply.revision) })
 }
 
@@ -63,7 +68,7 @@ pub(super) async fn keep_alive(
     mut requests: Requests<LeaseId>,
     responses: Responses<LeaseKeepAliveResponse>,
 ) -> Result<(), Status> {
-    let caller = Caller::of(&call.context, &call.parts).await?;
+    let mut rights = call.local_rights().await?;
     let mut renewals = VecDeque::new();
     let mut is_open = true;
     loop {
@@ -75,12 +80,19 @@ pub(super) async fn keep_alive(
             biased;
             Some(reply) = async { Some(oldest?.await) } => {
                 let (id, _) = renewals.pop_front().expect("it was polled");
-                let Reply { revision, ttl_s, .. } = reply??;
+                let Reply { revision, ttl_s, .. } = match reply? {
+                    // Users or roles have changed since the renewal was checked.
+                    Err(v3::Error::Stale) => {
+                        call.requester().renew(&mut rights).await;
+                        submit(&call, &mut rights, |rights| authorize_renewal(&call, rights, id)).await?
+                    }
+                    reply => reply?,
+                };
                 let header = header(&call.context, revision);
                 responses.send(&LeaseKeepAliveResponse { header, id, ttl: ttl_s.cast_signed() }).await;
             }
             request = requests.next(), if accepts => match request? {
-                Some(LeaseId { id }) => renewals.push_back((id, renew(&call, &caller, id)?)),
+                Some(LeaseId { id }) => renewals.push_back((id, start_renewal(&call, &mut rights, id).await?)),
                 None => is_open = false,
             },
             else => return Ok(()),
@@ -88,28 +100,36 @@ pub(super) async fn keep_alive(
     }
 }
 
-fn renew(call: &Call, caller: &Caller, id: v3::LeaseId) -> Result<PendingV3, Status> {
-    let rights = caller.rights(&call.context)?;
+/// Checks the rights for a renewal and submits it, without waiting until it is applied.
+async fn start_renewal(call: &Call, rights: &mut Rights, id: v3::LeaseId) -> Result<PendingV3, Status> {
+    call.requester().renew(rights).await;
+    let action = call.requester().admit(rights, |rights| authorize_renewal(call, rights, id)).await?;
+    Ok(call.store().submit_v3_command(conditional_command(call, rights, action)))
+}
+
+fn authorize_renewal(call: &Call, rights: &Rights, id: v3::LeaseId) -> Result<Action, Status> {
     rights.check_writer()?;
     rights.check_keys(Access::Write, || call.store().v3_lease_keys(id))?;
-    Ok(call.store().submit_v3(Action::Renew { id }, None))
+    Ok(Action::Renew { id })
 }
 
 pub(super) async fn time_to_live(
     call: Call,
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Status> {
-    let rights = Rights::of(&call).await?;
-    let id = request.id;
+    let root = latest_root(&call).await?;
+    let mut rights = call.requester().rights_in(Registry::in_view(&root)).await;
     rights.check_user()?;
 
-    let root = latest_root(&call).await?;
+    let id = request.id;
     let header = header(&call.context, v3::revision(&root));
     let Some(lease) = v3::lease(&root, id) else {
         return Ok(LeaseTimeToLiveResponse { header, id, ttl: -1, ..LeaseTimeToLiveResponse::default() });
     };
 
     let keys = if request.keys { call.store().v3_lease_keys(id) } else { Vec::new() };
+    // The keys come from the current tree, which may be newer than the view.
+    call.requester().renew(&mut rights).await;
     rights.check_keys(Access::Read, || keys.clone())?;
     call.reserve_response(keys.iter().map(Vec::len).sum()).await?;
 
@@ -123,8 +143,8 @@ pub(super) async fn time_to_live(
 
 /// Lists the leases in the order in which they expire, as etcd does.
 pub(super) async fn list(call: Call, _: Empty) -> Result<LeaseLeasesResponse, Status> {
-    Rights::of(&call).await?.check_user()?;
     let root = latest_root(&call).await?;
+    call.requester().rights_in(Registry::in_view(&root)).await.check_user()?;
     let header = header(&call.context, v3::revision(&root));
     let leases = run_or_offload(&call, true, move |_| {
         let mut leases: Vec<_> = v3::leases(&root).collect();

@@ -5,21 +5,6 @@ use super::wire::{Code, Status};
 /// For each unsupported method: its gRPC name, its JSON path below `/v3/`, and advice on what to do instead.
 #[rustfmt::skip]
 const REFUSED: &[(&str, &str, &str)] = &[
-    ("Auth/AuthEnable", "auth/enable", "use `spinney auth enable`"),
-    ("Auth/AuthDisable", "auth/disable", "use `spinney auth disable`"),
-    ("Auth/UserAdd", "auth/user/add", "use `spinney user add`"),
-    ("Auth/UserGet", "auth/user/get", "use `spinney user get`"),
-    ("Auth/UserList", "auth/user/list", "use `spinney user list`"),
-    ("Auth/UserDelete", "auth/user/delete", "use `spinney user remove`"),
-    ("Auth/UserChangePassword", "auth/user/changepw", "use `spinney user passwd`"),
-    ("Auth/UserGrantRole", "auth/user/grant", "use `spinney user grant`"),
-    ("Auth/UserRevokeRole", "auth/user/revoke", "use `spinney user revoke`"),
-    ("Auth/RoleAdd", "auth/role/add", "use `spinney role add`"),
-    ("Auth/RoleGet", "auth/role/get", "use `spinney role get`"),
-    ("Auth/RoleList", "auth/role/list", "use `spinney role list`"),
-    ("Auth/RoleDelete", "auth/role/delete", "use `spinney role remove`"),
-    ("Auth/RoleGrantPermission", "auth/role/grant", "use `spinney role grant`"),
-    ("Auth/RoleRevokePermission", "auth/role/revoke", "use `spinney role revoke`"),
     ("Cluster/MemberAdd", "cluster/member/add", "use `spinney member add`"),
     ("Cluster/MemberRemove", "cluster/member/remove", "use `spinney member remove`"),
     ("Cluster/MemberUpdate", "cluster/member/update", "use `spinney member update`"),

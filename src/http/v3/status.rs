@@ -2,7 +2,6 @@
 //! methods require no credentials.
 
 use super::Call;
-use super::auth::Rights;
 use super::header::{current_header, header};
 use super::kv::latest_root;
 use super::wire::messages::*;
@@ -63,7 +62,7 @@ pub(super) async fn alarm(call: Call, request: AlarmRequest) -> Result<AlarmResp
 
 /// Succeeds without doing anything. Spinney needs no defragmentation, because snapshots free the log's space.
 pub(super) async fn defragment(call: Call, _: Empty) -> Result<HeaderResponse, Status> {
-    Rights::of(&call).await?.check_write_all()?;
+    call.requester().latest_rights().await?.check_write_all()?;
     Ok(HeaderResponse { header: current_header(&call.context) })
 }
 

@@ -100,6 +100,11 @@ impl Cursor {
     pub fn is_parked(&self) -> bool {
         self.is_parked
     }
+
+    /// The keys whose events this cursor reads.
+    pub fn range(&self) -> &KeyRange {
+        &self.interest.range
+    }
 }
 
 impl Drop for Cursor {

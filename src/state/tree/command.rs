@@ -349,6 +349,21 @@ impl Command {
         }
     }
 
+    /// Returns a command that has the same effect if all `conditions` hold, and fails otherwise. They are
+    /// evaluated before the command's own conditions, so that its error reveals nothing about those.
+    #[cfg(feature = "http")]
+    pub(crate) fn only_if(self, mut conditions: Vec<Check>) -> Self {
+        if conditions.is_empty() {
+            return self;
+        }
+        debug_assert!(self.v3_action().is_none(), "a v3 command carries its conditions itself");
+
+        let mut signed = Signed::from(self);
+        conditions.append(&mut signed.transaction.checks);
+        signed.transaction.checks = conditions;
+        signed.into()
+    }
+
     /// Returns the request if this is a command of etcd's v3 API, and `None` otherwise.
     #[must_use]
     pub fn v3_action(&self) -> Option<&v3::Action> {

@@ -363,8 +363,9 @@ impl Tree {
     /// command would wait for its own cache miss in turn.
     pub fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a Command>) {
         for command in commands {
-            if let Command::Put(Put { key, .. }) | Command::Delete(Delete { key, .. }) = command {
-                black_box(self.path_index.get(key).map(|file| file.value().len()));
+            // A single write with conditions or an author is a transaction, so look at the first operation.
+            if let Some(operation) = command.operations().next() {
+                black_box(self.path_index.get(operation.key()).map(|file| file.value().len()));
             }
         }
     }

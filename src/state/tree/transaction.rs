@@ -50,7 +50,7 @@ impl Tree {
     }
 
     /// Returns [`TreeError::CompareFailed`] unless the condition `check` holds.
-    pub(super) fn check(&self, check: &Check) -> Result<(), TreeError> {
+    pub(crate) fn check(&self, check: &Check) -> Result<(), TreeError> {
         let current = self.get(&check.key).ok();
         let mismatch = match &check.expect {
             Expect::Present => current.is_none().then(Mismatch::default),

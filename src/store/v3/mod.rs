@@ -65,30 +65,35 @@ impl Store {
 
     /// Checks the size limits and submits a v3 write. `author` identifies the user who sent it, if known.
     pub(crate) fn submit_v3(&self, action: Action, author: Option<Author>) -> PendingV3 {
-        match self.v3_command(action, author) {
+        self.submit_v3_command(v3::Command { author, ..action.into() })
+    }
+
+    /// Checks the size limits and submits a v3 write, together with its author and its conditions.
+    pub(crate) fn submit_v3_command(&self, command: v3::Command) -> PendingV3 {
+        match self.limit_v3(command) {
             Ok(command) => self.engine().submit(command),
             Err(error) => Pending::ready(Err(error)),
         }
     }
 
-    /// Like [`Store::submit_v3`], but executes the write on the calling thread if that is faster than
+    /// Like [`Store::submit_v3_command`], but executes the write on the calling thread if that is faster than
     /// queueing it. The caller must be able to block for one disk sync.
     #[cfg(feature = "v3")]
-    pub(crate) fn write_or_submit_v3(&self, action: Action, author: Option<Author>) -> PendingV3 {
-        match self.v3_command(action, author) {
+    pub(crate) fn write_or_submit_v3(&self, command: v3::Command) -> PendingV3 {
+        match self.limit_v3(command) {
             Ok(command) => self.engine().write_or_submit(command),
             Err(error) => Pending::ready(Err(error)),
         }
     }
 
-    fn v3_command(&self, action: Action, author: Option<Author>) -> Result<Command, Error> {
+    fn limit_v3(&self, command: v3::Command) -> Result<Command, Error> {
         if self.engine().is_mirror() {
             return Err(Error::InvalidRequest {
                 reason: "a mirror has no v3 API: enable and use it on a member",
             });
         }
-        self.limits().v3_action(&action)?;
-        Ok(Command::V3(Box::new(v3::Command { author, ..action.into() })))
+        self.limits().v3_action(&command.action)?;
+        Ok(Command::V3(Box::new(command)))
     }
 
     /// Returns a view of this member's local keys, which may be stale. etcd calls this a serializable read.
@@ -113,9 +118,7 @@ impl Store {
     /// while v3 is not enabled.
     #[cfg(feature = "v3")]
     pub(crate) async fn latest_v3_view(&self) -> Result<Option<V3View>, Error> {
-        if let Some(read) = self.linearizable_read() {
-            read.await?;
-        }
+        self.catch_up_with_leader().await?;
         Ok(self.v3_view())
     }
 }

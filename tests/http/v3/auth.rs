@@ -150,6 +150,46 @@ fn a_lease_needs_the_rights_to_its_keys_and_a_compaction_those_to_all() {
     root.call("kv/compaction", json!({"revision": 2})).unwrap();
 }
 
+#[test]
+fn no_stream_delivers_a_change_after_its_right_was_withdrawn() {
+    let server = Protected::start(&["/app/*", "/kept"], &[]);
+    let mut watches = server.amy.stream("watch");
+    for (id, name) in [(1, "/app/secret"), (2, "/kept")] {
+        watches.send(json!({"create_request": merged(key(name), json!({"watch_id": id}))}));
+        assert_eq!(watches.next().unwrap().unwrap()["created"], true);
+    }
+    let [mut v2, mut page] =
+        ["/v2/keys/app/secret?wait=true&stream=true", "/spinney/v1/changes"].map(|target| {
+            let mut client = crate::support::http_client::Client::new(server.address).unwrap();
+            client.send("GET", target, &[("Authorization", &basic("amy:amy"))], None).unwrap();
+            assert_eq!(client.head().unwrap().status, 200);
+            std::iter::from_fn(move || client.chunk().unwrap()).map(|chunk| String::from_utf8(chunk).unwrap())
+        });
+
+    manage(server.address, "roles/app", json!({"role": "app", "revoke": {"kv": {"read": ["/app/*"]}}}));
+    server.root.put_key("/app/secret", "1");
+    let canceled = watches.next().unwrap().unwrap();
+    assert!(canceled["watch_id"] == "1" && canceled["events"].is_null(), "{canceled}");
+    assert!(canceled["cancel_reason"].as_str().unwrap().ends_with("permission denied"));
+    assert!(v2.next().unwrap().contains(r#""errorCode":110"#));
+    assert_eq!(v2.next(), None);
+
+    // The streams continue with the keys that the user may still read.
+    server.root.put_key("/kept", "1");
+    assert_eq!(watches.next().unwrap().unwrap()["events"][0]["kv"]["key"], b64("/kept"));
+    let line = page.find(|line| line.contains("/kept") || line.contains("secret")).unwrap();
+    assert!(!line.contains("secret"), "{line}");
+}
+
+#[test]
+fn a_user_with_more_roles_than_a_write_can_list_may_write() {
+    let server = Protected::start(&[], &["/app/*"]);
+    let roles: Vec<_> = (0..300).map(|number| format!("role{number}")).collect();
+    manage(server.address, "users/amy", json!({"user": "amy", "grant": roles}));
+    server.amy.put_key("/app/a", "1");
+    assert_eq!(call_as(server.address, &basic("amy:amy"), "PUT", "/v2/keys/app/a", None).0, 200);
+}
+
 /// Keys near the bounds of the patterns, and spellings that could lead to the files of other keys.
 #[rustfmt::skip]
 const KEYS: &[&[u8]] = &[

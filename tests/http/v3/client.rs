@@ -281,6 +281,29 @@ fn method(path: &str) -> (&str, Messages) {
         "auth/authenticate" => {
             ("/etcdserverpb.Auth/Authenticate", of::<AuthenticateRequest, AuthenticateResponse>)
         }
+        "auth/enable" => ("/etcdserverpb.Auth/AuthEnable", of::<Empty, HeaderResponse>),
+        "auth/disable" => ("/etcdserverpb.Auth/AuthDisable", of::<Empty, HeaderResponse>),
+        "auth/user/add" => ("/etcdserverpb.Auth/UserAdd", of::<UserAddRequest, HeaderResponse>),
+        "auth/user/get" => ("/etcdserverpb.Auth/UserGet", of::<NameRequest, RolesResponse>),
+        "auth/user/list" => ("/etcdserverpb.Auth/UserList", of::<Empty, UserListResponse>),
+        "auth/user/delete" => ("/etcdserverpb.Auth/UserDelete", of::<NameRequest, HeaderResponse>),
+        "auth/user/changepw" => {
+            ("/etcdserverpb.Auth/UserChangePassword", of::<UserChangePasswordRequest, HeaderResponse>)
+        }
+        "auth/user/grant" => ("/etcdserverpb.Auth/UserGrantRole", of::<UserGrantRoleRequest, HeaderResponse>),
+        "auth/user/revoke" => {
+            ("/etcdserverpb.Auth/UserRevokeRole", of::<UserRevokeRoleRequest, HeaderResponse>)
+        }
+        "auth/role/add" => ("/etcdserverpb.Auth/RoleAdd", of::<NameRequest, HeaderResponse>),
+        "auth/role/get" => ("/etcdserverpb.Auth/RoleGet", of::<RoleRequest, RoleGetResponse>),
+        "auth/role/list" => ("/etcdserverpb.Auth/RoleList", of::<Empty, RolesResponse>),
+        "auth/role/delete" => ("/etcdserverpb.Auth/RoleDelete", of::<RoleRequest, HeaderResponse>),
+        "auth/role/grant" => {
+            ("/etcdserverpb.Auth/RoleGrantPermission", of::<RoleGrantPermissionRequest, HeaderResponse>)
+        }
+        "auth/role/revoke" => {
+            ("/etcdserverpb.Auth/RoleRevokePermission", of::<RoleRevokePermissionRequest, HeaderResponse>)
+        }
         "auth/status" => ("/etcdserverpb.Auth/AuthStatus", of::<Empty, AuthStatusResponse>),
         _ => (path, of::<Empty, Empty>),
     }

@@ -16,6 +16,8 @@ mod cluster;
 mod election;
 mod http2;
 mod kv;
+#[cfg(all(feature = "testing", feature = "connect"))]
+mod lagging_rights;
 mod lease;
 mod lock;
 mod requests;
@@ -23,6 +25,7 @@ mod space;
 mod status;
 #[cfg(feature = "tls")]
 mod tls;
+mod users_and_roles;
 mod watch;
 mod wire;
 

@@ -36,7 +36,6 @@ fn both_apis_show_the_same_cluster_id() {
 fn a_refusal_names_the_command_that_does_the_work() {
     by_both(|_, client| {
         for (grpc, json, command) in [
-            ("/etcdserverpb.Auth/UserAdd", "/v3/auth/user/add", "`spinney user add`"),
             (
                 "/etcdserverpb.Cluster/MemberRemove",
                 "/v3beta/cluster/member/remove",

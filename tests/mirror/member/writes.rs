@@ -132,3 +132,40 @@ fn a_mirror_may_not_send_a_command_of_v3() {
     assert!(error.to_string().contains("a mirror cannot write through the v3 API"), "{error}");
     assert_eq!(v3::revision(&member.store), 1);
 }
+
+#[test]
+fn a_key_to_remove_must_fit_into_a_log_record() {
+    use spinney::internals::tree::Delete;
+
+    let member = Member::of(crate::support::small().open().unwrap(), Limits::default());
+    let Err(Error::TooLarge { limit, .. }) = member.store.delete("a".repeat(1 << 20)) else {
+        panic!("the library refuses the key");
+    };
+    let long = super::key(&format!("/{}", "a".repeat(limit)));
+    let delete = Command::Delete(Delete { key: long, dir: false, recursive: false, condition: None });
+    let error = Wire::mirror(member.address, &[]).ask(Ask::Write(delete)).unwrap_err();
+    assert!(matches!(error, Error::TooLarge { actual, .. } if actual == limit + 1));
+}
+
+#[test]
+fn large_lists_of_edits_share_the_buffers_of_the_server() {
+    let mut limits = Limits::default();
+    limits.buffer_bytes = 400 << 10;
+    let member = Member::of(Store::in_memory(), limits);
+    // The directory is too large for the buffers of a socket, so its answer keeps its reservation.
+    for number in 0..24 {
+        member.store.set(format!("/large/{number}"), vec![7_u8; 500 << 10]).unwrap();
+    }
+    member.store.set("/edited", vec![7_u8; 100 << 10]).unwrap();
+    let mut slow = Wire::mirror(member.address, &[]);
+    slow.submit(Ask::Node(super::key("/large")));
+    crate::support::wait_until("the answer takes all buffers for responses", || {
+        member.get("/metrics").text().contains("\nspinney_http_buffer_bytes 153600\n")
+    });
+
+    let mut other = Wire::mirror(member.address, &[]);
+    let edits = Ask::Edits(super::key("/edited"));
+    assert!(matches!(other.ask(edits.clone()), Err(Error::Busy)));
+    drop(slow);
+    crate::support::wait_until("the buffers are free again", || other.ask(edits.clone()).is_ok());
+}

@@ -14,9 +14,10 @@ use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use super::access::{KeyRights, Principal, authenticate};
+use super::credentials::verify_password;
 use super::record::User;
 use super::registry::Registry;
+use super::rights::{Denial, Sender};
 use crate::base::model::ids::Timestamp;
 use crate::http::context::ApiContext;
 
@@ -27,73 +28,24 @@ const LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 /// The context string for deriving the key that signs tokens. Changing it invalidates all existing tokens.
 const KEY_CONTEXT: &str = "spinney v3 token 1";
 
-/// Authentication has failed. The variant says which kind of credential was rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::http) enum BadCredentials {
-    Password,
-    Token,
-}
-
-/// Verified sender of a request or a stream: a user, or `None` for a guest.
-#[derive(Clone)]
-pub(in crate::http) struct Login(Option<User>);
-
-impl Login {
-    /// Authenticates a request by its token. Without a token, falls back to the methods of the v2 API: Basic
-    /// authentication, a client certificate, or guest access.
-    pub(in crate::http) async fn of(context: &ApiContext, parts: &Parts) -> Result<Self, BadCredentials> {
-        let registry = Registry(context.store());
-        if !registry.is_enabled() {
-            return Ok(Self(None));
-        }
-
-        if let Some(token) = token_of(parts) {
-            let user = verify(token, context.store().now(), |name| Some(registry.user(name)?.record));
-            return user.map(|user| Self(Some(user))).ok_or(BadCredentials::Token);
-        }
-
-        match Principal::of(context, parts).await {
-            Principal::Guest => Ok(Self(None)),
-            Principal::User(user) => Ok(Self(Some(user))),
-            Principal::Refused => Err(BadCredentials::Password),
-        }
-    }
-
-    /// Loads the sender's current rights, or returns `None` while authentication is disabled. Fails if the
-    /// user has been removed or the password has changed since the login.
-    pub(in crate::http) fn rights(&self, context: &ApiContext) -> Result<Option<KeyRights>, BadCredentials> {
-        let registry = Registry(context.store());
-        if !registry.is_enabled() {
-            return Ok(None);
-        }
-
-        let principal = match &self.0 {
-            None => Principal::Guest,
-            Some(verified) => match registry.user(verified.user.as_bytes()) {
-                Some(current) if current.record.password == verified.password => {
-                    Principal::User(current.record)
-                }
-                _ => return Err(BadCredentials::Token),
-            },
-        };
-        Ok(Some(KeyRights::granted(&principal, &registry)))
-    }
-}
-
-/// Whether authentication is enabled.
-pub(in crate::http) fn is_enabled(context: &ApiContext) -> bool {
-    Registry(context.store()).is_enabled()
+/// Identifies the sender of a request by its token. Returns `None` if the request contains no token.
+pub(super) fn identify(context: &ApiContext, parts: &Parts, registry: &Registry) -> Option<Sender> {
+    Some(match verify(token_of(parts)?, context.store().now(), |name| registry.user(name)) {
+        Some(user) => Sender::Verified { name: user.user, hash: user.password },
+        None => Sender::Unproven(Denial::InvalidLogin),
+    })
 }
 
 /// Returns a token for the user called `name`, if the password is correct.
 pub(in crate::http) async fn issue(
     context: &ApiContext,
     parts: &Parts,
+    registry: &Registry,
     name: &str,
     password: &str,
-) -> Result<String, BadCredentials> {
-    let user = authenticate(context, parts, name.as_bytes(), password.as_bytes()).await;
-    Ok(sign(&user.ok_or(BadCredentials::Password)?, context.store().now()))
+) -> Result<String, Denial> {
+    let user = verify_password(context, parts, registry, name.as_bytes(), password.as_bytes()).await;
+    Ok(sign(&user.ok_or(Denial::WrongPassword)?, context.store().now()))
 }
 
 /// Extracts the token from the gRPC metadata `token` or from the `Authorization` header, with or without the

@@ -39,7 +39,7 @@ use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::compat::key_encoding;
 use crate::error::Error;
-use crate::http::auth::WriteRights;
+use crate::http::auth::{Access, Requester, Rights, WriteRetries, hide_failed_condition};
 use crate::http::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
 use crate::http::v2::encode;
@@ -82,24 +82,36 @@ async fn transact(
     body: &mut Body,
 ) -> Result<(Index, Vec<Arc<Change>>), ApiError> {
     // Reject a client that may write nothing before spending memory on its body.
-    let rights = || async { WriteRights::of(context, parts).await.ok_or_else(ApiError::unauthorized) };
-    rights().await?;
+    let store = context.store();
+    let requester = Requester::new(context, parts);
+    let mut rights = requester.local_rights().await;
+    requester.admit(&mut rights, |rights| rights.check_writer().map_err(ApiError::from)).await?;
     let body = context.read_body(body).await?;
 
     let is_stored = parts.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "keys=stored"));
     let to_path: ToPath = if is_stored { key_encoding::to_wire } else { |key| key.as_bytes().into() };
 
     // Look up the permissions again, because they may have changed while the body was arriving.
-    let rights = rights().await?;
-    let options = authorize(&body, to_path, &rights)?;
-    if options.dry_run {
-        dry_run(context, body, to_path).await?;
-        return Ok((context.store().index(), Vec::new()));
-    }
+    requester.renew(&mut rights).await;
+    let mut retries = WriteRetries::default();
+    let (options, changes) = loop {
+        let options = requester.admit(&mut rights, |rights| authorize(&body, to_path, rights)).await?;
+        if options.dry_run {
+            // The outcome reveals current values, so the rights must still hold afterwards.
+            let outcome = dry_run(context, body.clone(), to_path).await;
+            if requester.renew(&mut rights).await {
+                authorize(&body, to_path, &rights)?;
+            }
+            return outcome.map(|()| (store.index(), Vec::new()));
+        }
 
-    let command = prepare(context.store(), &body, to_path)?.into_command()?;
-    let pending = context.store().engine().submit::<Vec<_>>(context.store().sign(command, rights.user, None));
-    let changes = pending.await;
+        let command = prepare(store, &body, to_path)?.into_command()?;
+        let command = store.sign(command, rights.author(), None).only_if(rights.write_conditions(store));
+        let changes = store.engine().submit::<Vec<_>>(command).await.map_err(hide_failed_condition);
+        if !retries.should_retry(&changes, requester, &mut rights).await {
+            break (options, changes);
+        }
+    };
     let changes =
         changes.inspect_err(|error| context.stats().count_failed_proposal(error)).map_err(to_api_error)?;
 
@@ -118,7 +130,9 @@ async fn dry_run(context: &ApiContext, body: Bytes, to_path: ToPath) -> Result<(
 
 /// Validates the JSON, checks the user's permission for each key, and returns the transaction's options. The
 /// parsed operations are not kept, so that an unauthorized request costs almost no additional memory.
-fn authorize(body: &[u8], to_path: ToPath, rights: &WriteRights) -> Result<TxnOptions, ApiError> {
+fn authorize(body: &[u8], to_path: ToPath, rights: &Rights) -> Result<TxnOptions, ApiError> {
+    rights.check_writer()?;
+
     let mut is_allowed = true;
     let mut directory_checks = 0;
     let options = parse(body, |TxnItem { mut key, action }| {
@@ -131,7 +145,8 @@ fn authorize(body: &[u8], to_path: ToPath, rights: &WriteRights) -> Result<TxnOp
         if matches!(action, TxnAction::Unchanged(_)) {
             directory_checks += 1;
         }
-        is_allowed = is_allowed && rights.allow(&to_path(&key), is_recursive);
+        let access = if is_recursive { Access::WriteAll } else { Access::Write };
+        is_allowed = is_allowed && rights.check_v2_path(access, &to_path(&key)).is_ok();
     })?;
 
     if directory_checks > DIRECTORY_CHECKS_MAX {
@@ -139,7 +154,7 @@ fn authorize(body: &[u8], to_path: ToPath, rights: &WriteRights) -> Result<TxnOp
     }
 
     // Advancing the index affects the whole store, so it requires write permission for all keys.
-    if is_allowed && (options.index.is_none() || rights.allow(b"/", true)) {
+    if is_allowed && (options.index.is_none() || rights.check_v2_path(Access::WriteAll, b"/").is_ok()) {
         Ok(options)
     } else {
         Err(ApiError::unauthorized())

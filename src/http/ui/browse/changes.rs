@@ -33,8 +33,7 @@ const TICK: Duration = Duration::from_millis(250);
 /// tell that the server is still running.
 const SILENCE_MAX: Duration = Duration::from_millis(700);
 
-/// A stream ends after this time. Permissions are only checked when a stream starts, so this limits how long
-/// a revoked permission remains usable.
+/// A stream ends after this time, so that a client that has vanished does not keep its permit for long.
 const LIFETIME: Duration = Duration::from_secs(30);
 
 /// Maximum number of changes that one line of the stream reports. If there are more, the client is told to
@@ -93,6 +92,12 @@ impl ChangesBody {
         self.after = after.max(past.last);
         let is_complete = past.first <= after.next() && past.changes.len() <= CHANGES_MAX;
         if !is_complete {
+            return None;
+        }
+
+        // A client that has lost all its rights learns the reason when it reloads.
+        if self.visible.refresh(&self.store).is_err() {
+            self.end = Instant::now();
             return None;
         }
 

@@ -25,7 +25,7 @@ use serde_json::Value;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::node::Node;
 use crate::compat::form::Parameters;
-use crate::http::auth;
+use crate::http::auth::{Access, Requester};
 use crate::http::context::ApiContext;
 use crate::http::route::Browse;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
@@ -64,13 +64,26 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, resource: Browse
         Browse::Locks(path) => read(context, parts, path, locks::list).await,
         Browse::Changes => changes::start(context, parts).await,
         Browse::Cluster => Ok(json(cluster::describe(context).await)),
-        Browse::Whoami => auth::whoami(context, parts).await.map(json).ok_or_else(ApiError::unauthorized),
+        Browse::Whoami => whoami(context, parts).await,
     };
     let mut response = result.unwrap_or_else(|error| context.name_settings_in(error).into_response());
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     // Without this header, a browser would store the values in its disk cache.
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
+}
+
+/// Describes the user of a request and its permissions.
+async fn whoami(context: &ApiContext, parts: &Parts) -> Result<ApiResponse, ApiError> {
+    let rights = Requester::new(context, parts).local_rights().await;
+    rights.check_credentials()?;
+    Ok(json(serde_json::json!({
+        "auth": !rights.is_unchecked(),
+        "user": rights.user().map(|user| &user.user),
+        "root": rights.check_root().is_ok(),
+        "read": Vec::from_iter(rights.patterns(Access::Read)),
+        "write": Vec::from_iter(rights.patterns(Access::Write)),
+    })))
 }
 
 /// Checks the user's permission, looks up the node at `path`, and responds with the JSON that `describe`
@@ -82,7 +95,7 @@ async fn read(
     describe: fn(&BrowseRequest<'_>) -> Result<Value, ApiError>,
 ) -> Result<ApiResponse, ApiError> {
     let key = parse_key(path)?;
-    let visible = Visible::of(context, parts).await?;
+    let mut visible = Visible::of(context, parts).await?;
     if !visible.may_read(&key) && !visible.may_read_some_below(&key) {
         return Err(ApiError::unauthorized());
     }
@@ -104,6 +117,7 @@ async fn read(
             Some(index) => (store.get_at(&key, index)?, index),
             None => (node.ok(), index),
         };
+        visible.refresh(&store)?;
         let Some(node) = node.filter(|node| visible.contains(node)) else {
             return Err(ApiError::new(100, key.as_str(), index));
         };

@@ -5,21 +5,29 @@ use axum::http::request::Parts;
 use crate::base::model::key::Key;
 use crate::base::node::{Children, Node};
 use crate::compat::key_encoding;
-use crate::http::auth::KeyRights;
+use crate::http::auth::{Access, Requester, Rights};
 use crate::http::context::ApiContext;
 use crate::http::v2::error::ApiError;
+use crate::store::Store;
 
 /// Decides which nodes a user may see: the keys that the user may read, and the directories on the way to
 /// them. The store's internal directory `/_spinney` is never visible.
-pub(super) struct Visible(KeyRights);
+pub(super) struct Visible(Rights);
 
 impl Visible {
     /// Looks up what the request's user may see. Fails if the credentials are wrong, or do not allow reading
     /// any key.
     pub(super) async fn of(context: &ApiContext, parts: &Parts) -> Result<Self, ApiError> {
-        let rights =
-            KeyRights::of(context, parts).await.filter(|rights| rights.patterns(false).next().is_some());
-        rights.map(Self).ok_or_else(ApiError::unauthorized)
+        let mut visible = Self(Requester::new(context, parts).local_rights().await);
+        visible.refresh(context.store())?;
+        Ok(visible)
+    }
+
+    /// Applies the current users and roles. Call this after reading nodes and before filtering them. Fails if
+    /// the user may no longer read any key.
+    pub(super) fn refresh(&mut self, store: &Store) -> Result<(), ApiError> {
+        let rights = self.0.refresh(store);
+        Ok(rights.require(rights.allows_any(Access::Read))?)
     }
 
     /// Returns true if the user may see that `node` exists: either it is readable, or it is a directory on
@@ -29,12 +37,12 @@ impl Visible {
     }
 
     pub(super) fn may_read(&self, key: &Key) -> bool {
-        !key_encoding::is_own(key) && self.0.allow(&key_encoding::to_wire(key), false, false)
+        !key_encoding::is_own(key) && self.0.allows_path(Access::Read, &key_encoding::to_wire(key))
     }
 
     /// Whether the user may read every key below `dir`.
     pub(super) fn may_read_all_below(&self, dir: &Key) -> bool {
-        self.0.allow(&with_slash(dir), false, true)
+        self.0.allows_path(Access::ReadAll, &with_slash(dir))
     }
 
     /// Returns true if the user's permissions allow reading at least one key below `dir`, whether or not it
@@ -42,7 +50,8 @@ impl Visible {
     pub(super) fn may_read_some_below(&self, dir: &Key) -> bool {
         let prefix = with_slash(dir);
         let is_below = |pattern: &str| pattern.as_bytes().starts_with(&prefix);
-        !key_encoding::is_own(dir) && (self.may_read_all_below(dir) || self.0.patterns(false).any(is_below))
+        !key_encoding::is_own(dir)
+            && (self.may_read_all_below(dir) || self.0.patterns(Access::Read).any(is_below))
     }
 
     /// Iterates depth-first over the visible nodes below `dir`, yielding each directory before its content.

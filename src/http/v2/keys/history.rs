@@ -10,6 +10,8 @@
 //! These routes take the same parameters and require the same permissions as `/v2/keys`. A revert requires
 //! both write and read permission.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
@@ -17,19 +19,20 @@ use axum::http::{Method, StatusCode};
 use super::listing::{self, ListingScope};
 use super::request::{KeysRequest, ParameterReader, parse_key};
 use super::{parse, success};
+use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::compat::form::Parameters;
 use crate::compat::key_encoding;
 use crate::error::Error;
-use crate::http::auth;
+use crate::http::auth::{Access, Denial, Requester, Rights, WriteRetries, hide_failed_condition};
 use crate::http::context::ApiContext;
 use crate::http::routes::verdict;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::v2::encode;
 use crate::http::v2::error::ApiError;
 use crate::state::watch::Filter;
-use crate::store::Store;
+use crate::store::{Store, Waiter};
 
 /// Default number of edits in a response.
 const EDITS_PER_PAGE: u64 = 100;
@@ -61,24 +64,32 @@ async fn read_history(context: &ApiContext, parts: &Parts, path: &[u8]) -> Resul
     let query = query(parts)?;
     let read = ParameterReader(&query);
     let at = read.number("index", 203)?.map(Index::new);
-    let (KeysRequest::Get { key, scope, linearizable }, _) =
+
+    // The client may have learned the index from another member that is ahead. In that case, catch up first.
+    if at.is_some_and(|at| at > context.store().index()) {
+        context.store().catch_up_with_leader().await?;
+    }
+    let (KeysRequest::Get { key, scope }, mut permission) =
         parse(context, parts, path, &mut Body::empty()).await?
     else {
         return Err(ApiError::bad_request(209, "a history cannot be watched: use /v2/keys with waitIndex"));
     };
 
-    // The client may have learned the index from another member that is ahead. In that case, catch up first.
-    let is_ahead = at.is_some_and(|at| at > context.store().index());
-    if (linearizable || is_ahead)
-        && let Some(latest) = context.store().linearizable_read()
-    {
-        latest.await?;
-    }
+    let response = match at {
+        Some(index) => read_at(context, key, scope, index).await,
+        None => list_changes(context, key, scope, &read),
+    };
+    permission.confirm(context.store())?;
+    response
+}
 
-    if let Some(index) = at {
-        return read_at(context, key, scope, index).await;
-    }
-
+/// Responds with the recorded changes of `key`, or with a page of its edits.
+fn list_changes(
+    context: &ApiContext,
+    key: Key,
+    scope: ListingScope,
+    read: &ParameterReader<'_>,
+) -> Result<ApiResponse, ApiError> {
     let store = context.store();
     let filter = Filter { key, recursive: scope.recursive, hidden: scope.hidden };
     let index = store.index();
@@ -126,35 +137,25 @@ async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<
     let is_dry_run = read.flag("dry_run")?;
     let since = read.number("unchanged_since", 203)?.map(Index::new);
 
-    let user = auth::authorize(context, parts, path, true).await?;
-    // The response reveals the old content, so the user needs read permission as well.
-    let mut reading = parts.clone();
-    reading.method = Method::GET;
-    auth::authorize(context, &reading, path, true).await?;
+    let store = context.store();
+    let requester = Requester::new(context, parts);
+    let mut rights = requester.latest_rights().await?;
+    check_revert(&rights, path)?;
+    let request = RevertRequest { key: parse_key(path)?, index: Index::new(index), note, is_dry_run, since };
 
-    let store = context.store().clone();
-    let key = parse_key(path)?;
-    let is_edited = move |store: &Store, key: &Key| {
-        since.is_some_and(|since| store.view_without_edits(key, since).is_none())
+    let mut retries = WriteRetries::default();
+    let changes = loop {
+        let revert = request.clone().start(store, &rights);
+        let changes = context.threads().run(move || revert.wait()).await?;
+        if !retries.should_retry(&changes, requester, &mut rights).await {
+            break changes;
+        }
+        check_revert(&rights, path)?;
     };
-    let dir = key.clone();
-    let revert = context.store().revert_with(Ok(key.clone()), Index::new(index), note, move |command| {
-        // This check finds edits between `unchanged_since` and now. Later edits are caught by the command
-        // itself, which fails if the key has changed since the command was built.
-        let result = if is_edited(&store, &dir) {
-            Err(Error::Busy)
-        } else if is_dry_run {
-            store.preview_changes(command)
-        } else {
-            store.engine().submit(store.sign(command, user.clone(), None)).wait()
-        };
-        std::future::ready(result)
-    });
-    let changes = context.threads().run(move || revert.wait()).await?;
 
     // `Busy` can also come from the store itself, so check again before reporting a failed comparison.
-    if matches!(changes, Err(Error::Busy)) && is_edited(context.store(), &key) {
-        return Err(ApiError::new(101, key_encoding::to_wire(&key), context.store().index()));
+    if matches!(changes, Err(Error::Busy)) && request.is_outdated(store) {
+        return Err(ApiError::new(101, key_encoding::to_wire(&request.key), store.index()));
     }
 
     let changes = changes.inspect_err(|error| context.stats().count_failed_proposal(error))?;
@@ -168,6 +169,49 @@ async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<
         verdict::add_hint(context.store(), parts, &changes, &mut response);
     }
     Ok(response)
+}
+
+/// Checks the rights for a revert. Its response reveals the old content, so the user must also be allowed to read.
+fn check_revert(rights: &Rights, path: &[u8]) -> Result<(), Denial> {
+    rights.check_v2_path(Access::WriteAll, path)?;
+    rights.check_v2_path(Access::ReadAll, path)
+}
+
+/// The parameters of a request to restore `key` as it was after the change `index`.
+#[derive(Clone)]
+struct RevertRequest {
+    key: Key,
+    index: Index,
+    note: String,
+    is_dry_run: bool,
+    /// The revert fails if the key has been edited after this index.
+    since: Option<Index>,
+}
+
+impl RevertRequest {
+    fn is_outdated(&self, store: &Store) -> bool {
+        self.since.is_some_and(|since| store.view_without_edits(&self.key, since).is_none())
+    }
+
+    /// Prepares the revert, on the condition that `rights` still hold. Waiting for it blocks the thread.
+    fn start(self, store: &Store, rights: &Rights) -> Waiter<Vec<Arc<Change>>> {
+        let author = rights.author();
+        let conditions = rights.write_conditions(store);
+        let writer = store.clone();
+        store.revert_with(Ok(self.key.clone()), self.index, self.note.clone(), move |command| {
+            let command = command.only_if(conditions.clone());
+            // This check finds edits between `unchanged_since` and now. Later edits are caught by the command
+            // itself, which fails if the key has changed since the command was built.
+            let result = if self.is_outdated(&writer) {
+                Err(Error::Busy)
+            } else if self.is_dry_run {
+                writer.preview_changes(command)
+            } else {
+                writer.engine().submit(writer.sign(command, author.clone(), None)).wait()
+            };
+            std::future::ready(result.map_err(hide_failed_condition))
+        })
+    }
 }
 
 fn query(parts: &Parts) -> Result<Parameters<'_>, ApiError> {

@@ -14,8 +14,11 @@
 
 pub(crate) mod history;
 mod listing;
+mod permission;
 mod request;
 mod watch;
+
+use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
 use axum::http::header::CONTENT_TYPE;
@@ -26,11 +29,11 @@ use tokio::time::Instant;
 use super::encode;
 use super::error::{self, ApiError};
 use super::stats::RequestKind;
-use crate::base::model::edit::{Author, Signature};
-use crate::base::model::event::Action;
+use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::Index;
 use crate::compat::form::{self, Parameters};
-use crate::http::auth;
+use crate::error::Error;
+use crate::http::auth::{Access, Requester, WriteRetries, hide_failed_condition};
 use crate::http::context::ApiContext;
 use crate::http::routes::verdict;
 use crate::http::transport::busy_poll::Load;
@@ -41,6 +44,7 @@ use crate::http::transport::response::{
 use crate::http::transport::waiting::Waits;
 use crate::state::tree::{Command, Condition, PutMode};
 use crate::store::ReadResult;
+use permission::PathPermission;
 use request::{KeysRequest, RequestParameters, WatchParams};
 pub(crate) use request::{ParameterReader, parse_key};
 use watch::WatchStart;
@@ -61,7 +65,7 @@ pub(crate) async fn handle(
 
     let started = Instant::now();
     let result = match parse(context, parts, path, body).await {
-        Ok((request, user)) => execute(context, parts, request, user, load).await,
+        Ok((request, permission)) => execute(context, parts, request, permission, load).await,
         Err(error) => Err(error),
     };
 
@@ -83,20 +87,25 @@ pub(crate) async fn handle(
     response
 }
 
-/// Parses a request and checks the user's permission. For a write by an authenticated user, also returns that
-/// user, who is recorded as the author.
-async fn parse(
+/// Parses a request and checks the user's permission. For a linearizable read, the member catches up first.
+async fn parse<'a>(
     context: &ApiContext,
     parts: &Parts,
-    path: &[u8],
+    path: &'a [u8],
     body: &mut Body,
-) -> Result<(KeysRequest, Option<Author>), ApiError> {
+) -> Result<(KeysRequest, PathPermission<'a>), ApiError> {
     let form = read_form(context, parts, path, body).await?;
     let query = parts.uri.query().unwrap_or_default().as_bytes();
     let parameters = Parameters::parse(&form, query).map_err(|cause| ApiError::bad_request(210, cause))?;
     let parameters = RequestParameters::parse(&parts.method, &parameters)?;
-    let user = auth::authorize(context, parts, path, parameters.recursive).await?;
-    Ok((parameters.into_request(path)?, user))
+
+    if parameters.is_linearizable() {
+        context.store().catch_up_with_leader().await?;
+    }
+    let is_write = parts.method != Method::GET && parts.method != Method::HEAD;
+    let access = Access::new(is_write, parameters.recursive);
+    let permission = PathPermission::obtain(Requester::new(context, parts), access, path).await?;
+    Ok((parameters.into_request(path)?, permission))
 }
 
 /// Reads the body if it is a form. Other bodies are ignored, as in etcd.
@@ -117,7 +126,7 @@ async fn read_form(
     // Check permissions before reading a large body, so that unauthorized clients cannot use up buffer
     // memory. Small requests are authorized later, because etcd reports invalid parameters first.
     if !memory::is_small(body) {
-        auth::authorize(context, parts, path, false).await?;
+        PathPermission::obtain(Requester::new(context, parts), Access::Write, path).await?;
     }
     Ok(context.read_body(body).await?)
 }
@@ -126,33 +135,35 @@ async fn execute(
     context: &ApiContext,
     parts: &Parts,
     request: KeysRequest,
-    user: Option<Author>,
+    mut permission: PathPermission<'_>,
     load: Load,
 ) -> Result<ApiResponse, ApiError> {
     match request {
-        KeysRequest::Get { key, scope, linearizable } => {
-            if linearizable && let Some(latest) = context.store().linearizable_read() {
-                latest.await?;
-            }
+        KeysRequest::Get { key, scope } => {
             let ReadResult { node, index, now } = context.store().read(&key);
+            permission.confirm(context.store())?;
             context.stats().count(RequestKind::Get, node.is_ok());
             let body = listing::encode(node?, scope, now);
             Ok(success(context, StatusCode::OK, body, index))
         }
-        KeysRequest::Watch(params) => watch(context, params),
+        KeysRequest::Watch(params) => watch(context, params, permission),
         KeysRequest::Write { command, no_value, note } => {
-            write(context, parts, command, Signature { author: user, note }, no_value, load).await
+            write(context, parts, command, permission, note, no_value, load).await
         }
     }
 }
 
-fn watch(context: &ApiContext, params: WatchParams) -> Result<ApiResponse, ApiError> {
+fn watch(
+    context: &ApiContext,
+    params: WatchParams,
+    permission: PathPermission<'_>,
+) -> Result<ApiResponse, ApiError> {
     let permit = context.watch_permit()?;
     let index = context.store().index();
-    match watch::start(context.store(), index, params, permit, context.event_cache())? {
+    match watch::start(context.store(), index, params, permission, permit, context.event_cache())? {
         WatchStart::Found(change) => Ok(success(context, StatusCode::OK, encode::change(&change), index)),
         WatchStart::Open(body) => {
-            let mut response = success(context, StatusCode::OK, Body::new(body), index);
+            let mut response = success(context, StatusCode::OK, body, index);
             response.extensions_mut().insert(Waits);
             Ok(response)
         }
@@ -163,19 +174,15 @@ async fn write(
     context: &ApiContext,
     parts: &Parts,
     command: Command,
-    signature: Signature,
+    permission: PathPermission<'_>,
+    note: Option<String>,
     no_value: bool,
     load: Load,
 ) -> Result<ApiResponse, ApiError> {
     let kind = kind_of(&command);
     let condition = condition_of(&command).cloned();
 
-    let command = context.store().sign(command, signature.author, signature.note);
-    let pending = match load {
-        Load::SingleClient => context.store().write_or_submit(command),
-        Load::Shared => context.store().submit(command),
-    };
-    let result = pending.await;
+    let result = submit(context, parts, command, permission, note, load).await?;
     context.stats().count_write(kind, &result);
 
     let change = result.map_err(|error| match &condition {
@@ -194,6 +201,43 @@ async fn write(
     let mut response = success(context, status, body, change.index());
     verdict::add_hint(context.store(), parts, &[change], &mut response);
     Ok(response)
+}
+
+/// Submits a write on the condition that its sender keeps its rights, and returns the store's result. If users
+/// or roles have changed, checks the rights again, and retries or fails with the outer error.
+async fn submit(
+    context: &ApiContext,
+    parts: &Parts,
+    command: Command,
+    mut permission: PathPermission<'_>,
+    note: Option<String>,
+    load: Load,
+) -> Result<Result<Arc<Change>, Error>, ApiError> {
+    let store = context.store();
+    let requester = Requester::new(context, parts);
+    let send = |command, author, conditions| {
+        let command = store.sign(command, author, note.clone());
+        match load {
+            Load::SingleClient => store.write_or_submit(command, conditions),
+            Load::Shared => store.submit_if(command, conditions),
+        }
+    };
+
+    let mut retries = WriteRetries::default();
+    loop {
+        let author = permission.rights.author();
+        let conditions = permission.rights.write_conditions(store);
+        // A write without conditions is never repeated, so its value does not have to be copied.
+        if conditions.is_empty() {
+            return Ok(send(command, author, conditions).await);
+        }
+
+        let result = send(command.clone(), author, conditions).await.map_err(hide_failed_condition);
+        if !retries.should_retry(&result, requester, &mut permission.rights).await {
+            return Ok(result);
+        }
+        permission.admit(requester).await?;
+    }
 }
 
 /// Creates a successful JSON response with etcd's headers: `X-Etcd-Index` is set to `index`, and

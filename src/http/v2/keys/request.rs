@@ -22,7 +22,6 @@ pub(super) enum KeysRequest {
     Get {
         key: Key,
         scope: ListingScope,
-        linearizable: bool,
     },
     Watch(WatchParams),
     Write {
@@ -64,6 +63,11 @@ pub(super) struct RequestParameters {
 }
 
 impl RequestParameters {
+    /// Whether the request is a read that must reflect all acknowledged writes.
+    pub(super) fn is_linearizable(&self) -> bool {
+        self.quorum && self.method == Method::GET
+    }
+
     /// Validates the parameters in the same order as etcd, so that a request with several mistakes gets the
     /// same error from both.
     pub(super) fn parse(method: &Method, parameters: &Parameters<'_>) -> Result<Self, ApiError> {
@@ -137,9 +141,8 @@ impl RequestParameters {
                 return Ok(KeysRequest::Watch(WatchParams { key, recursive, stream, since }));
             }
             Method::GET | Method::HEAD => {
-                let linearizable = self.quorum && self.method == Method::GET;
                 let scope = ListingScope { recursive, hidden: self.hidden };
-                return Ok(KeysRequest::Get { key, scope, linearizable });
+                return Ok(KeysRequest::Get { key, scope });
             }
             Method::DELETE => Command::Delete(Delete { key, dir, recursive, condition: self.condition }),
             Method::POST => {

@@ -2,7 +2,7 @@
 //!
 //! A watch is either a *long poll*, which ends after one change, or a *stream*, which stays open. With
 //! `waitIndex`, it first searches the store's history of recent changes. After that, the response body
-//! delivers new changes as they happen.
+//! delivers new changes as they happen, for as long as the client may read them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,6 +13,7 @@ use std::task::{Context, Poll};
 use axum::body::Bytes;
 use http_body::{Body, Frame};
 
+use super::permission::PathPermission;
 use super::request::WatchParams;
 use crate::base::model::event::{Change, Event};
 use crate::base::model::ids::Index;
@@ -39,7 +40,7 @@ pub(super) enum WatchStart {
     /// once.
     Found(Arc<Change>),
     /// The response has to wait for events.
-    Open(WatchBody),
+    Open(axum::body::Body),
 }
 
 /// Starts a watch. `index` is the store's current index, which the response headers report. Fails with etcd's
@@ -48,10 +49,12 @@ pub(super) fn start(
     store: &Store,
     index: Index,
     params: WatchParams,
+    mut permission: PathPermission<'_>,
     permit: WatchPermit,
     event_cache: Arc<EncodedEventCache>,
 ) -> Result<WatchStart, ApiError> {
     let (past, next) = search_history(store, index, &params)?;
+    permission.confirm(store)?;
     if !params.stream
         && let Some(change) = past.front()
     {
@@ -64,15 +67,17 @@ pub(super) fn start(
     let capacity = if stream { STREAM_BUFFER } else { 1 };
     let request = WatchRequest { key, recursive, hidden: false, since: Some(next), capacity };
     let watch = store.begin_watch(request);
-    Ok(WatchStart::Open(WatchBody {
+    Ok(WatchStart::Open(axum::body::Body::new(WatchBody {
         watch,
+        store: store.clone(),
+        permission: permission.into_owned(),
         past,
         large: None,
         stream,
         is_finished: false,
         event_cache,
         _permit: permit,
-    }))
+    })))
 }
 
 /// Searches the history for changes that match the watch, starting at `params.since`. Unless the watch is a
@@ -129,8 +134,10 @@ fn matches_past(change: &Change, params: &WatchParams) -> bool {
 
 /// Response body that sends the events of a watch. When the client disconnects, hyper drops the body, which
 /// ends the watch.
-pub(super) struct WatchBody {
+struct WatchBody {
     watch: Watch,
+    store: Store,
+    permission: PathPermission<'static>,
     /// Changes to send before the next live event. These are matches from the history, or the second copy of
     /// a removal that is sent twice in order to imitate etcd.
     past: VecDeque<Arc<Change>>,
@@ -191,6 +198,11 @@ impl WatchBody {
     }
 
     fn encode(&mut self, event: &Event) -> Bytes {
+        if let Err(denial) = self.permission.confirm(&self.store) {
+            self.is_finished = true;
+            return ApiError::from(denial).body().into();
+        }
+
         match event {
             Event::Change(change) => {
                 self.is_finished = !self.stream;

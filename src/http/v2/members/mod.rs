@@ -18,7 +18,7 @@ use crate::compat::json_writer;
 use crate::compat::peer_urls::peer_urls;
 use crate::consensus::raft::LeaderError;
 use crate::error::Error;
-use crate::http::auth;
+use crate::http::auth::Requester;
 use crate::http::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use data::{MemberChange, all_members, change_members};
@@ -29,17 +29,29 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], bod
     if let Some(response) = response::unless_allowed(&parts.method, "GET,POST,DELETE,PUT") {
         return response;
     }
+    // Return early, because etcd sends a refusal without the `X-Etcd-Cluster-Id` header.
+    if parts.method != Method::GET
+        && let Some(refusal) = refuse_unless_root(context, parts).await
+    {
+        return refusal;
+    }
     let mut response = match parts.method {
         Method::GET => list(context, path, parts.uri.query()),
-        _ if !auth::is_root(context, parts).await => {
-            // Return early, because etcd sends this error without the `X-Etcd-Cluster-Id` header.
-            return response::message(StatusCode::UNAUTHORIZED, "Insufficient credentials");
-        }
         Method::POST => add(context, parts, body).await.unwrap_or_else(|error| error),
         _ => change(context, parts, path, body).await.unwrap_or_else(|error| error),
     };
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     response
+}
+
+/// Returns an error response unless the sender may change the members. Such a change cannot be conditional on
+/// users and roles, so this member catches up before it checks them.
+async fn refuse_unless_root(context: &ApiContext, parts: &Parts) -> Option<ApiResponse> {
+    match Requester::new(context, parts).latest_rights().await {
+        Ok(rights) if rights.check_root().is_ok() => None,
+        Ok(_) => Some(response::message(StatusCode::UNAUTHORIZED, "Insufficient credentials")),
+        Err(error) => Some(error_response(context, &error, context.member_id())),
+    }
 }
 
 fn list(context: &ApiContext, path: &[u8], query: Option<&str>) -> ApiResponse {

@@ -11,11 +11,10 @@ use axum::http::{Method, StatusCode};
 use serde::Deserialize;
 
 use super::data::{MemberChange, Membership, change_members};
-use super::{error_response, list};
+use super::{error_response, list, refuse_unless_root};
 use crate::base::model::ids::MemberId;
 use crate::consensus::raft::LeaderError;
 use crate::error::Error;
-use crate::http::auth;
 use crate::http::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 
@@ -32,10 +31,9 @@ pub(in crate::http) async fn handle(context: &ApiContext, parts: &Parts, body: &
     if let Some(response) = response::unless_allowed(&parts.method, Method::PUT.as_str()) {
         return response;
     }
-    let mut response = if auth::is_root(context, parts).await {
-        transfer(context, body).await.unwrap_or_else(|error| error)
-    } else {
-        response::message(StatusCode::UNAUTHORIZED, "Insufficient credentials")
+    let mut response = match refuse_unless_root(context, parts).await {
+        Some(refusal) => refusal,
+        None => transfer(context, body).await.unwrap_or_else(|error| error),
     };
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     response

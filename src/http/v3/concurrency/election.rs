@@ -1,13 +1,11 @@
 //! etcd's `Election` service, with which clients elect a leader among themselves. This is unrelated to Raft's
 //! elections. Errors use the same messages and status code as in etcd.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use super::queue::{self, Contender};
+use crate::http::auth::{Access, Rights};
 use crate::http::transport::memory::SMALL_BYTES_MAX;
-use crate::http::v3::auth::{Access, Caller, Rights};
 use crate::http::v3::header::header;
 use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Requests, Responses, Status};
@@ -19,17 +17,17 @@ pub(in crate::http::v3) async fn campaign(
     call: Call,
     request: CampaignRequest,
 ) -> Result<CampaignResponse, Status> {
-    let rights = Arc::new(Rights::of(&call).await?);
+    let mut rights = call.local_rights().await?;
     let CampaignRequest { name, lease, value } = request;
-    let mut contender = Contender::join(&call, &rights, name.clone(), lease, value.clone()).await?;
+    let mut contender = Contender::join(&call, &mut rights, name.clone(), lease, value.clone()).await?;
     let own = &contender.own;
     let leader = LeaderKey { name, key: own.key.clone(), rev: own.create_revision, lease: own.lease };
 
     // If this lease was already a candidate, its key still holds the value from the earlier campaign.
     if own.value != value {
-        set_value(&call, &rights, &leader, value).await?;
+        set_value(&call, &mut rights, &leader, value).await?;
     }
-    contender.wait(&call, &rights).await?;
+    contender.wait(&call, &mut rights).await?;
     Ok(CampaignResponse { header: contender.header.clone(), leader })
 }
 
@@ -38,7 +36,7 @@ pub(in crate::http::v3) async fn proclaim(
     request: ProclaimRequest,
 ) -> Result<HeaderResponse, Status> {
     let leader = required(request.leader)?;
-    set_value(&call, &Rights::of(&call).await?, &leader, request.value).await
+    set_value(&call, &mut call.local_rights().await?, &leader, request.value).await
 }
 
 pub(in crate::http::v3) async fn resign(
@@ -68,7 +66,7 @@ pub(in crate::http::v3) async fn observe(
     mut requests: Requests<LeaderRequest>,
     responses: Responses<LeaderResponse>,
 ) -> Result<(), Status> {
-    let caller = Caller::of(&call.context, &call.parts).await?;
+    let mut rights = call.local_rights().await?;
     let name = requests.next().await?.unwrap_or_default().name;
     // Limit the length of the name, because the stream keeps it indefinitely without reserving memory for it.
     if name.len() > SMALL_BYTES_MAX {
@@ -78,8 +76,7 @@ pub(in crate::http::v3) async fn observe(
     let range = queue::range_of(&name);
     loop {
         // Look up the current leader, and watch the candidates from that revision on.
-        let mut response =
-            queue::run(&call, &caller.rights(&call.context)?, kv::single_op_txn(queue::first(&name))).await?;
+        let mut response = queue::run(&call, &mut rights, kv::single_op_txn(queue::first(&name))).await?;
         let mut cursor = call.store().cursor(range.clone(), response.header.revision + 1);
         let mut leader = None;
         if let Some(kv) = queue::pop_key(&mut response) {
@@ -93,7 +90,8 @@ pub(in crate::http::v3) async fn observe(
                 Err(HistoryError::Compacted { .. }) => break,
                 events => events?,
             };
-            caller.rights(&call.context)?.check(Access::Read, &range)?;
+            call.requester().renew(&mut rights).await;
+            rights.check_range(Access::Read, &range)?;
             for (revision, event) in events {
                 // If there were no candidates, the first key to be created becomes the leader.
                 let leader_key = leader.get_or_insert_with(|| event.key().into_owned().into());
@@ -110,7 +108,7 @@ pub(in crate::http::v3) async fn observe(
 /// Updates the value of a candidate's key. Fails if the key has been deleted or recreated since `leader.rev`.
 async fn set_value(
     call: &Call,
-    rights: &Rights,
+    rights: &mut Rights,
     leader: &LeaderKey,
     value: Bytes,
 ) -> Result<HeaderResponse, Status> {

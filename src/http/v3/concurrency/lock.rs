@@ -1,20 +1,18 @@
 //! etcd's `Lock` service. Locking waits until the client's key is first in the queue, and unlocking deletes
 //! it.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use super::queue::Contender;
-use crate::http::v3::auth::Rights;
 use crate::http::v3::wire::Status;
 use crate::http::v3::wire::messages::*;
 use crate::http::v3::{Call, kv};
 
 pub(in crate::http::v3) async fn lock(call: Call, request: LockRequest) -> Result<LockResponse, Status> {
-    let rights = Arc::new(Rights::of(&call).await?);
-    let mut contender = Contender::join(&call, &rights, request.name, request.lease, Bytes::new()).await?;
-    let header = contender.wait(&call, &rights).await?;
+    let mut rights = call.local_rights().await?;
+    let mut contender =
+        Contender::join(&call, &mut rights, request.name, request.lease, Bytes::new()).await?;
+    let header = contender.wait(&call, &mut rights).await?;
     Ok(LockResponse { header, key: contender.own.key.clone() })
 }
 

@@ -1,11 +1,9 @@
 //! The queue of clients that compete for a lock or an election, ordered by when their keys were created.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use crate::base::model::edit::Author;
-use crate::http::v3::auth::{Access, Rights};
+use crate::http::auth::{Access, Rights};
 use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Status};
 use crate::http::v3::{Call, kv, lease};
@@ -33,13 +31,15 @@ impl Contender {
     /// place and its value. If `lease` is 0, a new lease is granted first.
     pub(super) async fn join(
         call: &Call,
-        rights: &Arc<Rights>,
+        rights: &mut Rights,
         name: Bytes,
         mut lease: v3::LeaseId,
         value: Bytes,
     ) -> Result<Self, Status> {
         if lease == 0 {
-            rights.check(Access::Read, &range_of(&name))?;
+            let may_read =
+                |rights: &Rights| rights.check_range(Access::Read, &range_of(&name)).map_err(Status::from);
+            call.requester().admit(rights, may_read).await?;
             lease =
                 lease::create(call, rights, LeaseGrantRequest { ttl: DEFAULT_TTL_SECONDS, id: 0 }).await?.id;
         }
@@ -55,11 +55,11 @@ impl Contender {
         let request = TxnRequest { failure: reads.into(), ..if_created(&key, 0, success) };
 
         let call = call.clone();
-        let rights = Arc::clone(rights);
+        let mut rights = rights.clone();
         // Write in a separate task, which survives if the client disconnects. The task then drops the
         // contender after the write, which takes the key out of the queue again.
         let joining = tokio::spawn(async move {
-            let mut response = run(&call, &rights, request).await?;
+            let mut response = run(&call, &mut rights, request).await?;
             let first = pop_key(&mut response);
             let own = pop_key(&mut response);
             let own = own.expect("the key existed, or the transaction has created it");
@@ -71,7 +71,7 @@ impl Contender {
     }
 
     /// Waits until this contender is first in the queue. Returns the header of the read that confirmed it.
-    pub(super) async fn wait(&mut self, call: &Call, rights: &Rights) -> Result<ResponseHeader, Status> {
+    pub(super) async fn wait(&mut self, call: &Call, rights: &mut Rights) -> Result<ResponseHeader, Status> {
         let KeyValue { key, create_revision, .. } = &self.own;
         let mut header = self.header.clone();
         while self.waiting.is_some() {
@@ -130,7 +130,11 @@ impl Drop for Contender {
 
 /// Runs a transaction as an intermediate step of a long-running call. Unlike [`kv::run`], it releases the
 /// memory reserved for the response right away, instead of holding it until the call ends.
-pub(super) async fn run(call: &Call, rights: &Rights, request: TxnRequest) -> Result<TxnResponse, Status> {
+pub(super) async fn run(
+    call: &Call,
+    rights: &mut Rights,
+    request: TxnRequest,
+) -> Result<TxnResponse, Status> {
     kv::run(&Call { prepaid: Default::default(), ..call.clone() }, rights, request).await
 }
 

@@ -4,8 +4,8 @@
 //! reading at [`run`].
 //!
 //! ```text
-//!   request ─► checks, rights ─┬─► it writes: the log ──┬─► Reply ─► selection ─► reserve memory ─► response
-//!                              └─► it reads: a view ────┘
+//!   request ─┬─► it writes: rights, then the log ─┬─► Reply ─► selection ─► reserve memory ─► response
+//!            └─► it reads: a view, then rights ───┘
 //! ```
 //!
 //! The tree's [`Reply`] refers to views and nodes without copying them, so memory can be reserved before the
@@ -20,11 +20,11 @@ use std::sync::Arc;
 use self::response::ResponseDraft;
 pub(super) use self::response::key_value;
 use super::Call;
-use super::auth::Rights;
 use super::header::header;
 use super::wire::messages::*;
 use super::wire::{Code, Status};
 use crate::base::node::Node;
+use crate::http::auth::{Registry, Rights, WriteRetries};
 use crate::http::context::ApiContext;
 use crate::http::transport::busy_poll::Load;
 use crate::state::tree::v3::{self, Action, Reply};
@@ -41,9 +41,9 @@ pub(super) async fn range(call: Call, request: RangeRequest) -> Result<RangeResp
 }
 
 pub(super) async fn put(call: Call, request: PutRequest) -> Result<PutResponse, Status> {
-    let rights = Rights::of(&call).await?;
+    let mut rights = call.local_rights().await?;
     let lease = request.lease;
-    let result = run(&call, &rights, single_op_txn(RequestOp::Put(request))).await;
+    let result = run(&call, &mut rights, single_op_txn(RequestOp::Put(request))).await;
     // If both the lease and the key are missing, etcd reports the missing lease for a plain `Put`. The
     // transaction above reports the key first, so check the lease here.
     if lease != 0 && result == Err(Status::KEY_NOT_FOUND) {
@@ -67,14 +67,17 @@ pub(super) async fn delete_range(
 }
 
 pub(super) async fn txn(call: Call, request: TxnRequest) -> Result<TxnResponse, Status> {
-    run(&call, &Rights::of(&call).await?, request).await
+    run(&call, &mut call.local_rights().await?, request).await
 }
 
 pub(super) async fn compact(call: Call, request: CompactionRequest) -> Result<HeaderResponse, Status> {
-    let rights = Rights::of(&call).await?;
-    // A compaction discards the history of all keys, so it requires write access to all of them.
-    rights.check_write_all()?;
-    let reply = submit(&call, &rights, Action::Compact { revision: request.revision }).await?;
+    let mut rights = call.local_rights().await?;
+    let reply = submit(&call, &mut rights, |rights| {
+        // A compaction discards the history of all keys, so it requires write access to all of them.
+        rights.check_write_all()?;
+        Ok(Action::Compact { revision: request.revision })
+    })
+    .await?;
     Ok(HeaderResponse { header: header(&call.context, reply.revision) })
 }
 
@@ -84,18 +87,34 @@ pub(super) fn single_op_txn(op: RequestOp) -> TxnRequest {
 }
 
 /// Validates a transaction, checks that `rights` allow it, executes it, and builds its response.
-pub(super) async fn run(call: &Call, rights: &Rights, request: TxnRequest) -> Result<TxnResponse, Status> {
-    let txn = request::admit(&request, rights, call.store())?;
-    let is_long = request::keys_left(&request, call.store(), INLINE_KEYS_MAX).is_none();
-    let writes = txn.writes().next().is_some();
+/// `rights` are renewed if users or roles have changed.
+pub(super) async fn run(
+    call: &Call,
+    rights: &mut Rights,
+    request: TxnRequest,
+) -> Result<TxnResponse, Status> {
+    let admit = |rights: &Rights| {
+        let txn = request::admit(&request, rights, call.store())?;
+        let is_long = request::keys_left(&request, call.store(), INLINE_KEYS_MAX).is_none();
+        Ok::<_, Status>((txn, is_long))
+    };
+    let writes = request::may_write(&request);
 
     // A transaction that may write goes through the log. A read-only one is evaluated on a view.
     let draft = if writes {
-        let reply = submit(call, rights, Action::Txn(txn)).await?;
+        let mut is_long = false;
+        let reply = submit(call, rights, |rights| {
+            let (txn, visits_many_keys) = admit(rights)?;
+            is_long = visits_many_keys;
+            Ok(Action::Txn(txn))
+        })
+        .await?;
         run_or_offload(call, is_long, move |context| ResponseDraft::new(context, &request, reply)).await
     } else {
         let local = if request::is_serializable(&request) { call.store().v3_view() } else { None };
         let root = if let Some(view) = local { view.root } else { latest_root(call).await? };
+        call.requester().renew_in(Registry::in_view(&root), rights).await;
+        let (txn, is_long) = admit(rights)?;
         run_or_offload(call, is_long, move |context| {
             ResponseDraft::new(context, &request, v3::evaluate(&root, &txn)?)
         })
@@ -131,14 +150,33 @@ async fn complete_response(call: &Call, draft: ResponseDraft, is_write: bool) ->
     run_or_offload(call, draft.keys() > INLINE_KEYS_MAX, move |_| Ok(draft.complete())).await
 }
 
-/// Submits `action` with the client as its author, and waits until it is applied. This checks no permissions,
-/// so the handler must have done that already.
-pub(super) async fn submit(call: &Call, rights: &Rights, action: Action) -> Result<Reply, Status> {
-    let pending = match call.load {
-        Load::SingleClient => call.store().write_or_submit_v3(action, rights.author()),
-        Load::Shared => call.store().submit_v3(action, rights.author()),
-    };
-    Ok(pending.await??)
+/// Submits the action that `authorize` returns, and waits until it is applied. `authorize` must check the
+/// rights that the action needs. It is called again if users or roles change before the action is applied.
+pub(super) async fn submit(
+    call: &Call,
+    rights: &mut Rights,
+    mut authorize: impl FnMut(&Rights) -> Result<Action, Status>,
+) -> Result<Reply, Status> {
+    let mut retries = WriteRetries::default();
+    loop {
+        let action = call.requester().admit(rights, &mut authorize).await?;
+        let command = conditional_command(call, rights, action);
+        let pending = match call.load {
+            Load::SingleClient => call.store().write_or_submit_v3(command),
+            Load::Shared => call.store().submit_v3_command(command),
+        };
+        match pending.await? {
+            Err(v3::Error::Stale) if retries.take() => {}
+            Err(v3::Error::Stale) => return Err(Status::TOO_MANY_REQUESTS),
+            result => return Ok(result?),
+        }
+        call.requester().renew(rights).await;
+    }
+}
+
+/// Builds a command that names the caller as its author, and is refused as stale unless `rights` still hold.
+pub(super) fn conditional_command(call: &Call, rights: &Rights, action: Action) -> v3::Command {
+    v3::Command { author: rights.author(), checks: rights.write_conditions(call.store()), ..action.into() }
 }
 
 /// Performs a linearizable read: returns the tree's root once it includes all writes committed before the

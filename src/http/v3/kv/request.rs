@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::http::v3::auth::{Access, Rights};
+use crate::http::auth::{Access, Denial, Rights};
 use crate::http::v3::wire::Status;
 use crate::http::v3::wire::messages::*;
 use crate::state::tree::Value;
@@ -21,7 +21,8 @@ pub(super) fn admit(request: &TxnRequest, rights: &Rights, store: &Store) -> Res
         return Err(Status::TOO_MANY_OPS);
     }
 
-    if !rights.is_unlimited() {
+    if !rights.is_unchecked() {
+        rights.check_credentials()?;
         authorize(request, rights)?;
         // Attaching a key to a lease requires write access to the lease's other keys. Otherwise a client
         // could attach a key that the lease's owner may not delete, and so keep the owner from revoking it.
@@ -110,10 +111,11 @@ fn count_ranges(request: &TxnRequest) -> usize {
 }
 
 /// Checks that `rights` allow every comparison, and every operation in the success and failure branches.
-fn authorize(request: &TxnRequest, rights: &Rights) -> Result<(), Status> {
-    let read = |key: &[u8], range_end: &[u8]| rights.check(Access::Read, &KeyRange::new(key, range_end));
+fn authorize(request: &TxnRequest, rights: &Rights) -> Result<(), Denial> {
+    let read =
+        |key: &[u8], range_end: &[u8]| rights.check_range(Access::Read, &KeyRange::new(key, range_end));
     let write = |key: &[u8], range_end: &[u8], prev_kv| {
-        rights.check(Access::Write, &KeyRange::new(key, range_end))?;
+        rights.check_range(Access::Write, &KeyRange::new(key, range_end))?;
         if prev_kv { read(key, range_end) } else { Ok(()) }
     };
 
@@ -130,6 +132,15 @@ fn authorize(request: &TxnRequest, rights: &Rights) -> Result<(), Status> {
         }
     }
     Ok(())
+}
+
+/// Whether any branch of the transaction contains a put or a deletion.
+pub(super) fn may_write(request: &TxnRequest) -> bool {
+    ops(request).any(|op| match op {
+        RequestOp::Put(_) | RequestOp::DeleteRange(_) => true,
+        RequestOp::Txn(nested) => may_write(nested),
+        RequestOp::Empty | RequestOp::Range(_) => false,
+    })
 }
 
 /// Returns true if the transaction consists of one or more reads that are all marked `serializable`. It can

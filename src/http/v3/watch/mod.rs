@@ -29,10 +29,10 @@ use tokio::time::{self, MissedTickBehavior};
 
 use self::session::{Admitted, WatchSession};
 use super::Call;
-use super::auth::{Access, Caller};
 use super::header::header;
 use super::wire::messages::{ResponseHeader, WatchRequest, WatchResponse};
 use super::wire::{Requests, Responses, Status};
+use crate::http::auth::{Access, Rights};
 use crate::state::tree::v3::KeyRange;
 
 /// How often an idle watch is told the current revision, if it was created with `progress_notify`. etcd uses
@@ -50,7 +50,8 @@ pub(super) async fn watch(
     mut requests: Requests<WatchRequest>,
     responses: Responses<WatchResponse>,
 ) -> Result<(), Status> {
-    let caller = Caller::of(&call.context, &call.parts).await;
+    // Wrong credentials do not end the stream, because etcd's clients expect each watch to be refused.
+    let mut rights = call.requester().local_rights().await;
     let mut session = WatchSession::new(Arc::clone(call.store().revisions()));
     let mut timer = time::interval_at(time::Instant::now() + NOTIFY_INTERVAL, NOTIFY_INTERVAL);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -62,7 +63,7 @@ pub(super) async fn watch(
                     session.notify_progress();
                 } else if let Poll::Ready(Some(request)) = requests.poll_next(context)? {
                     let is_first = session.is_empty();
-                    session.handle(request, |range| admit(&call, &caller, range, is_first));
+                    session.handle(request, |range| admit(&call, &rights, range, is_first));
                 } else {
                     break;
                 }
@@ -70,8 +71,14 @@ pub(super) async fn watch(
             session.poll_responses(context)
         });
 
+        let mut batch = batch.await?;
+
+        // Check the rights after the events were read, so that none is sent that is newer than a revocation.
+        if call.requester().renew(&mut rights).await {
+            session.cancel_forbidden(&mut batch, |range| Ok(rights.check_range(Access::Read, range)?));
+        }
+
         // The session sets only the revision in each header, so fill in the other fields here.
-        let batch = batch.await?;
         let header = header(&call.context, 0);
         for mut response in batch {
             response.header = ResponseHeader { revision: response.header.revision, ..header };
@@ -82,14 +89,9 @@ pub(super) async fn watch(
 
 /// Checks that the client may watch `range`, and takes the permits that limit the number of watches. The
 /// stream itself already holds one permit, which covers its first watch (`is_first`).
-fn admit(
-    call: &Call,
-    caller: &Result<Caller, Status>,
-    range: &KeyRange,
-    is_first: bool,
-) -> Result<Admitted, Status> {
-    let caller = caller.as_ref().map_err(Status::clone)?;
-    caller.rights(&call.context)?.check(Access::Read, range)?;
+fn admit(call: &Call, rights: &Rights, range: &KeyRange, is_first: bool) -> Result<Admitted, Status> {
+    // Refresh a copy, so that the stream still notices the change and checks its other watches.
+    rights.clone().refresh(call.store()).check_range(Access::Read, range)?;
 
     let count = usize::from(!is_first) + (range.key.len() + range.end.len()) / KEY_BYTES_PER_PERMIT;
     let permit = call.context.further_watch_permits(count).ok_or(Status::TOO_MANY_REQUESTS)?;

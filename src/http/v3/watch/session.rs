@@ -169,6 +169,21 @@ impl WatchSession {
         Poll::Pending
     }
 
+    /// Cancels the watches whose ranges `check` refuses, and removes their events from `unsent`.
+    pub(super) fn cancel_forbidden(
+        &mut self,
+        unsent: &mut Vec<WatchResponse>,
+        check: impl Fn(&KeyRange) -> Result<(), Status>,
+    ) {
+        let refusal_of = |watcher: &Watcher| Some((watcher.id, check(watcher.cursor.range()).err()?));
+        let refusals: BTreeMap<_, _> = self.watchers.values().filter_map(refusal_of).collect();
+        unsent.retain(|response| response.events.is_empty() || !refusals.contains_key(&response.watch_id));
+
+        for (id, status) in refusals {
+            self.cancel(WatchResponse { cancel_reason: as_go_error(status), ..response(id, 0) });
+        }
+    }
+
     /// Creates a watch. If it is refused, returns the reason, using etcd's text where etcd has the same
     /// error.
     fn create(

@@ -12,6 +12,7 @@ enums! {
     CompareTarget { Version "VERSION", Create "CREATE", Mod "MOD", Value "VALUE", Lease "LEASE" }
     EventType { Put "PUT", Delete "DELETE" }
     FilterType { NoPut "NOPUT", NoDelete "NODELETE" }
+    PermissionType { Read "READ", Write "WRITE", ReadWrite "READWRITE" }
     AlarmAction { Get "GET", Activate "ACTIVATE", Deactivate "DEACTIVATE" }
     AlarmType { None "NONE", NoSpace "NOSPACE", Corrupt "CORRUPT" }
 }
@@ -119,4 +120,22 @@ messages! {
     AuthenticateRequest { 1 name: String, 2 password: String }
     AuthenticateResponse { 1 header: ResponseHeader, 2 token: String }
     AuthStatusResponse { 1 header: ResponseHeader, 2 enabled: bool, 3 auth_revision "authRevision": u64 }
+    /// Stands in for etcd's `AuthUserGetRequest`, `AuthUserDeleteRequest` and `AuthRoleAddRequest`.
+    NameRequest { 1 name: String }
+    /// Stands in for etcd's `AuthRoleGetRequest` and `AuthRoleDeleteRequest`.
+    RoleRequest { 1 role: String }
+    /// Stands in for etcd's `AuthUserGetResponse` and `AuthRoleListResponse`.
+    RolesResponse { 1 header: ResponseHeader, 2 roles: Vec<String> }
+    UserAddOptions { 1 no_password: bool }
+    UserAddRequest {
+        1 name: String, 2 password: String, 3 options: UserAddOptions, 4 hashed_password "hashedPassword": String,
+    }
+    UserChangePasswordRequest { 1 name: String, 2 password: String, 3 hashed_password "hashedPassword": String }
+    UserGrantRoleRequest { 1 user: String, 2 role: String }
+    UserRevokeRoleRequest { 1 name: String, 2 role: String }
+    UserListResponse { 1 header: ResponseHeader, 2 users: Vec<String> }
+    Permission { 1 kind "permType": PermissionType, 2 key: Bytes, 3 range_end: Bytes }
+    RoleGetResponse { 1 header: ResponseHeader, 2 perm: Vec<Permission> }
+    RoleGrantPermissionRequest { 1 name: String, 2 perm: Option<Permission> }
+    RoleRevokePermissionRequest { 1 role: String, 2 key: Bytes, 3 range_end: Bytes }
 }

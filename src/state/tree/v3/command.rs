@@ -18,8 +18,8 @@ pub struct Command {
     pub action: Action,
     /// Who made the request. It is recorded in the edit log.
     pub author: Option<Author>,
-    /// Conditions that ensure that the nodes have not changed since the guards (the validators of writes)
-    /// approved the request. If one fails, the command is refused as stale.
+    /// Conditions that ensure that the nodes have not changed since the client's rights were checked, and since
+    /// the guards (the validators of writes) approved the request. If one fails, the command is refused as stale.
     pub checks: Vec<Check>,
     /// The [`branches`](super::branches) that the transaction took when the guards (the validators of writes)
     /// approved it. If it would now take others, the command is refused as stale.

@@ -1,4 +1,4 @@
-//! Translates a role's path patterns into the ranges of v3 keys that they grant.
+//! Translates a role's path patterns into the ranges of v3 keys that they grant, and back.
 //!
 //! ```text
 //!   /app/port   that key                  /~/app/port   the key app/port
@@ -15,7 +15,7 @@ use crate::state::tree::v3::KeyRange;
 const RELATIVE: &str = "/~/";
 
 /// Returns the ranges of the keys that `pattern` stands for.
-pub(super) fn ranges_of(pattern: &str) -> Vec<KeyRange> {
+pub(in crate::http) fn ranges_of(pattern: &str) -> Vec<KeyRange> {
     // All keys that sort before or after those starting with `/`. `0` is the character after `/`, and a zero
     // byte as the end of a range means that there is no upper bound.
     let all_relative = || vec![KeyRange::new([0], "/"), KeyRange::new("0", [0])];
@@ -33,4 +33,26 @@ pub(super) fn ranges_of(pattern: &str) -> Vec<KeyRange> {
         // either.
         _ => Vec::new(),
     }
+}
+
+/// Returns the pattern that grants exactly the keys in `range`, or `None` if there is no such pattern. The
+/// range of all keys must be given as the empty prefix.
+pub(in crate::http) fn pattern_of(range: &KeyRange) -> Option<String> {
+    let key = str::from_utf8(&range.key).ok()?;
+    let start = match key.as_bytes() {
+        [] => "/",
+        [b'/', ..] => "",
+        _ => RELATIVE,
+    };
+    let pattern = format!("{start}{key}{}", if range.is_single() { "" } else { "*" });
+
+    // The v2 API matches patterns against the paths of files, in which `_%` begins an escaped name. A pattern
+    // that singles out such names would give access to the files of other keys there.
+    if pattern.contains("/_%") || pattern.ends_with("/_*") {
+        return None;
+    }
+
+    // Translating back rules out everything that means something else as a pattern: a range that is no
+    // prefix, a key that ends in `*` or begins with `/~/`, and the prefixes `/` and `/~`.
+    if ranges_of(&pattern) == std::slice::from_ref(range) { Some(pattern) } else { None }
 }

@@ -1,0 +1,143 @@
+//! Changes users and roles, for `/v2/auth` and for the `Auth` service of the v3 API.
+//!
+//! A handler plans its change as a pure function of the [`Registry`]. The plan is applied as one transaction,
+//! on the condition that neither the records that it relies on nor the administrator's own rights have
+//! changed. Otherwise the handler plans again, so concurrent updates are not lost.
+
+use serde::Serialize;
+
+use super::access::Requester;
+use super::registry::{RecordKind, Registry};
+use super::rights::{Denial, Rights};
+use crate::base::model::key::{AUTH_ENABLED, Key};
+use crate::error::Error;
+use crate::state::tree::{Command, Delete, Operation, Put, PutMode, Transaction, Value};
+use crate::store::Store;
+
+/// Maximum number of attempts to change a record. Some clients send all grants of a role at once, and only
+/// one of those succeeds in each round.
+const ATTEMPTS_MAX: usize = 100;
+
+/// The error of a change that other requests have overtaken in each attempt.
+pub(in crate::http) struct RecordContended;
+
+/// A request whose sender has been found to hold the role `root`.
+pub(in crate::http) struct Administrator<'a> {
+    requester: Requester<'a>,
+    rights: Rights,
+}
+
+impl<'a> Administrator<'a> {
+    /// Fails unless `rights`, which are those of `requester`, allow managing users and roles.
+    pub(in crate::http) fn new(requester: Requester<'a>, rights: Rights) -> Result<Self, Denial> {
+        rights.check_root()?;
+        Ok(Self { requester, rights })
+    }
+
+    /// The users and roles against which the administrator was checked.
+    pub(in crate::http) fn registry(&self) -> &Registry {
+        self.rights.registry()
+    }
+
+    /// Applies the changes that `plan` records, and returns its result. `plan` may be called several times.
+    pub(in crate::http) async fn change<T, E>(
+        mut self,
+        plan: impl Fn(&Registry, &mut RecordChanges) -> Result<T, E>,
+    ) -> Result<T, E>
+    where
+        E: From<Error> + From<Denial> + From<RecordContended>,
+    {
+        let store = self.requester.context.store();
+        for _ in 0..ATTEMPTS_MAX {
+            self.requester.renew(&mut self.rights).await;
+            self.rights.check_root()?;
+
+            // Some changes, such as removing `root`, are allowed only while authentication is disabled.
+            let registry = self.registry();
+            let transaction =
+                Transaction { checks: vec![registry.enabled_is_unchanged()], operations: Vec::new() };
+            let mut changes = RecordChanges { registry: registry.clone(), transaction };
+            let planned = plan(registry, &mut changes)?;
+
+            match changes.apply(store, &self.rights).await {
+                Ok(()) => return Ok(planned),
+                Err(Error::CompareFailed { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(RecordContended.into())
+    }
+}
+
+/// The changes that one request makes to users and roles.
+pub(in crate::http) struct RecordChanges {
+    registry: Registry,
+    transaction: Transaction,
+}
+
+impl RecordChanges {
+    /// Makes the changes conditional on a record that the plan has read, but does not write.
+    pub(in crate::http) fn rely_on(&mut self, kind: RecordKind, name: &[u8]) {
+        self.transaction.checks.extend(self.registry.record_is_unchanged(kind, name));
+    }
+
+    /// Makes the changes conditional on all records, for a plan that has searched them.
+    #[cfg(feature = "v3")]
+    pub(in crate::http) fn rely_on_all(&mut self) {
+        self.transaction.checks.push(self.registry.all_is_unchanged());
+    }
+
+    /// Creates or replaces a record.
+    pub(in crate::http) fn put(
+        &mut self,
+        kind: RecordKind,
+        name: &[u8],
+        record: &impl Serialize,
+    ) -> Result<(), Error> {
+        let json = serde_json::to_vec(record).expect("strings and lists of strings are valid JSON");
+        self.rely_on(kind, name);
+        self.set(kind.key(name)?, json);
+        Ok(())
+    }
+
+    /// Removes a record, which must exist.
+    pub(in crate::http) fn remove(&mut self, kind: RecordKind, name: &[u8]) -> Result<(), Error> {
+        let delete = Delete { key: kind.key(name)?, dir: false, recursive: false, condition: None };
+        self.rely_on(kind, name);
+        self.transaction.operations.push(Operation::Delete(delete));
+        Ok(())
+    }
+
+    pub(in crate::http) fn set_enabled(&mut self, is_enabled: bool) {
+        self.set(Key::from_canonical(AUTH_ENABLED), is_enabled.to_string().into_bytes());
+    }
+
+    /// Enables authentication so that requests without a user get no rights, even if the role `guest` exists.
+    #[cfg(feature = "v3")]
+    pub(in crate::http) fn enable_without_guests(&mut self) {
+        self.set_enabled(true);
+        self.set(Key::from_canonical(super::registry::NO_GUESTS), Vec::new());
+    }
+
+    fn set(&mut self, key: Key, value: Vec<u8>) {
+        let value = Value::new(value);
+        let put = Put { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
+        self.transaction.operations.push(Operation::Put(put));
+    }
+
+    async fn apply(self, store: &Store, rights: &Rights) -> Result<(), Error> {
+        let mut transaction = self.transaction;
+        let mut conditions = rights.write_conditions(store);
+        let command = match transaction.operations.len() {
+            0 => return Ok(()),
+            // A single record may be as large as a value, which can exceed the limit for transactions.
+            1 => {
+                conditions.append(&mut transaction.checks);
+                Command::from(transaction.operations.remove(0))
+            }
+            _ => Command::Transaction(transaction),
+        };
+        store.limit_foreign(&command)?;
+        store.submit_if(command, conditions).await
+    }
+}
