@@ -1,3 +1,8 @@
+//! [`Secret`] wraps a setting, such as a password, to keep it out of logs and error messages.
+//!
+//! The store has to know which keys hold secrets, and has to be able to write their real values. serde offers
+//! no way to pass such information between a type and its serializer or deserializer, so this module uses
+//! thread-local variables.
 //! [`Secret`]: a value that is not printed.
 
 use std::cell::Cell;
@@ -10,11 +15,12 @@ use super::convert::read_error::MISSING;
 /// Text that `Debug` and serializers show instead of a secret.
 pub(crate) const REDACTED: &str = "[secret]";
 
-/// Reason why [`REDACTED`] is neither read nor written.
+/// The error message for an attempt to read or write the placeholder `[secret]` as a setting. Such a value
+/// probably comes from redacted output, and must not replace the real secret.
 pub(super) const REDACTED_ERROR: &str = "[secret] stands for a value that was hidden: write the value itself";
 
-/// Setting that is not printed, such as a password. It deserializes like `T`, and only [`Secret::expose`]
-/// shows it: `Debug` and serializers write `[secret]`.
+/// A setting that must not be printed, such as a password. It deserializes like `T`, and only
+/// [`Secret::expose`] shows it: `Debug` and serializers write `[secret]`.
 ///
 /// Errors name the key of a secret, but not its value.
 ///
@@ -32,12 +38,12 @@ pub(super) const REDACTED_ERROR: &str = "[secret] stands for a value that was hi
 pub struct Secret<T>(T);
 
 impl<T> Secret<T> {
-    /// Creates a secret.
+    /// Wraps `value`, so that `Debug` and serializers show `[secret]` in its place.
     pub const fn new(value: T) -> Self {
         Self(value)
     }
 
-    /// Returns the value.
+    /// Returns the real value of the secret. Take care not to log it.
     pub const fn expose(&self) -> &T {
         &self.0
     }
@@ -56,23 +62,29 @@ impl<T> fmt::Debug for Secret<T> {
 }
 
 thread_local! {
-    /// Whether the current serializer writes to the store.
+    /// True while this thread serializes settings in order to write them to the store. A `Secret` then
+    /// serializes its real value instead of `[secret]`.
     static IS_EXPOSED: Cell<bool> = const { Cell::new(false) };
-    /// Whether a secret is being read, and whether its node is known.
+    /// Whether this thread is currently deserializing a `Secret`, and if so, whether the deserializer has
+    /// identified the key that the value comes from.
     static READING: Cell<Reading> = const { Cell::new(Reading::Nothing) };
-    /// Whether a secret was read whose node is not known.
+    /// True if this thread has deserialized a `Secret` without learning which key it came from. The whole
+    /// enclosing value must then be treated as secret.
     static HAS_UNLOCATED: Cell<bool> = const { Cell::new(false) };
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reading {
     Nothing,
-    /// Secret from a buffer of serde, unless a node turns up.
+    /// A `Secret` is being deserialized, but the key that it comes from is not known yet. It stays unknown if
+    /// serde supplies the value from its own buffer, as it does for flattened and untagged types.
     Unlocated,
     Located,
 }
 
-/// Restores the state from before a secret, also after a panic.
+/// Holds the value that the thread-local `READING` had before a `Secret` began to be deserialized, and
+/// restores it when dropped, even after a panic. If the secret's key was never identified, it also sets
+/// `HAS_UNLOCATED`.
 struct Outer(Reading);
 
 impl Drop for Outer {
@@ -83,7 +95,9 @@ impl Drop for Outer {
     }
 }
 
-/// Whether a secret is being read. The caller knows its node.
+/// Returns true if this thread is currently deserializing a `Secret`. A deserializer calls this when it reads
+/// a key, to learn whether that key must be treated as secret. The call therefore also notes that the
+/// secret's key has been identified.
 pub(super) fn locate() -> bool {
     let is_reading = READING.get() != Reading::Nothing;
     if is_reading {
@@ -92,13 +106,19 @@ pub(super) fn locate() -> bool {
     is_reading
 }
 
-/// Runs `read`. Also returns whether it has read a secret whose node is not known, outside of a further call of this.
+/// Runs `read`, which deserializes a value, and returns its result and a flag. The flag is true if the value
+/// contains a `Secret` whose key in the store could not be identified, so that the caller must treat the
+/// whole value as secret.
+///
+/// Calls can be nested, one for each level of the value. Only the innermost call around such a secret reports
+/// it.
 pub(super) fn with_unlocated<R>(read: impl FnOnce() -> R) -> (R, bool) {
     let outer = HAS_UNLOCATED.take();
     (read(), HAS_UNLOCATED.replace(outer))
 }
 
-/// Runs `serialize` with the values of all secrets. Only the store itself calls this.
+/// Runs `serialize`, during which each `Secret` on this thread serializes its real value instead of
+/// `[secret]`. This is only for converting settings into the store's own representation.
 pub(super) fn exposed<R>(serialize: impl FnOnce() -> R) -> R {
     struct Restore(bool);
     impl Drop for Restore {
@@ -125,10 +145,11 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Secret<T> {
 
         match result {
             Ok(value) => Ok(Self(value)),
-            // serde also calls this function for a field that is missing. That error names the field and contains no value.
-            // Its type is generic here, so only its text identifies it.
+            // Errors are normally replaced, because they may quote the secret. But serde also calls this
+            // function for a missing field, and that error contains no value, so pass it on. The error type
+            // is generic here, so only its text identifies it.
             Err(error) if !has_node && error.to_string() == MISSING => Err(error),
-            // Any other error of `T` may contain the value.
+            // The error from deserializing `T` may quote the secret, so replace it with a fixed message.
             Err(_) => Err(D::Error::custom("the secret has another type, or is redacted")),
         }
     }

@@ -9,16 +9,18 @@ use crate::base::node::Node;
 use crate::engine::Refusal;
 use crate::settings::live::reader::Reader;
 
-/// Maximum number of bad keys that one search replaces in order to find further ones. It is limited because
-/// each replacement deserializes the whole directory again, while a write is waiting to be validated.
+/// serde stops at the first key that it cannot read, so the search for all such keys replaces each one in a
+/// scratch copy and tries again. This limits the number of replacements, because each one deserializes the
+/// whole directory again while a write is waiting to be validated.
 const REPLACEMENTS_MAX: usize = 32;
 
 /// The result of searching a directory for all the keys that cannot be deserialized.
 pub(crate) struct BadKeys {
     /// The bad keys with their reasons, in the order in which the type reads them.
     pub(crate) found: Vec<Refusal>,
-    /// Errors that the search itself may have caused, because they are at, above or below a key that it
-    /// replaced. For example, deleting a bad value leads to "the key is missing".
+    /// Errors that may be side effects of the search. To get past an unreadable key, the search replaces or
+    /// deletes it in a scratch copy, and these errors are at, above or below such a key. For example,
+    /// deleting a bad value leads to "the key is missing".
     pub(crate) doubtful: Vec<Refusal>,
     /// The keys and directories that the search replaced to get past an error. They may have contained
     /// further bad keys that were never examined.
@@ -57,7 +59,8 @@ impl BadKeys {
         }
     }
 
-    /// Whether the search has shown that the type can read `key`.
+    /// Returns true if the settings type can certainly read `key`: the search for unreadable keys ran to its
+    /// end, and found no fault with `key` or a directory above it.
     pub(crate) fn is_known_good(&self, key: &Key) -> bool {
         self.repaired.is_some() && !self.replaced.iter().any(|replaced| key.is_within(replaced))
     }
@@ -71,8 +74,12 @@ pub(crate) fn content_at(directory: &Node, key: &Key) -> Option<Content> {
     directory.descendant(key::below(key, directory.key())?).map(Content::of)
 }
 
-/// Returns `bad_key`, or the nearest directory above it whose replacement would change `scratch`. For example, if a new
-/// entry of a map lacks a field, `good` lacks that field, too, and so the whole entry has to go.
+/// Chooses the key to copy from the valid settings `good` into the working copy `scratch`, in order to get
+/// past a deserialization error at `bad_key`. That is `bad_key` or its nearest ancestor at which the two
+/// trees differ, or `None` if they are equal.
+///
+/// For example, if a new entry of a map lacks a field, `good` lacks that field too, and so the whole entry
+/// has to go.
 fn key_to_replace(bad_key: &Key, scratch: &Node, good: &Node) -> Option<Key> {
     let mut keys = std::iter::successors(Some(bad_key.clone()), Key::parent);
     keys.find(|key| content_at(scratch, key) != content_at(good, key))

@@ -81,21 +81,24 @@ pub(crate) fn read<'de, T: Deserialize<'de>>(node: &'de Node) -> Result<T, Error
         .map(|reading| reading.value)
 }
 
-/// A deserialized value, along with how its type has used the keys.
+/// A deserialized settings value, along with the keys that its type ignored, read as ordinary values, or read
+/// as secrets.
 pub(crate) struct Reading<T> {
     pub(crate) value: T,
     /// The keys that the type has ignored, whether they came from the store, the file or the environment.
     pub(crate) unknown: Vec<Key>,
     /// The stored keys that were read as a single value outside any [`Secret`](crate::settings::Secret). Only
-    /// the values of these keys are known not to be secret, so only they may be recorded.
+    /// the values of these keys are known not to be secret, so only they may be copied into the status record
+    /// that a member publishes.
     pub(crate) plain: HashSet<Key>,
-    /// The keys at which a secret was read. If serde had buffered the secret, the enclosing key is listed
+    /// The keys that were deserialized as a `Secret`. Inside a flattened or untagged type, serde reads from
+    /// its own buffer, so the secret's exact key is unknown. The key of the enclosing value is listed
     /// instead.
     pub(crate) secrets: HashSet<Key>,
 }
 
-/// Merges `layers` and deserializes them as `T`. The names of environment variables match fields regardless
-/// of case, and `_` matches `-`.
+/// Merges the values from the store, the settings file and the environment, and deserializes them as `T`. The
+/// names of environment variables match fields regardless of case, and `_` matches `-`.
 pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Result<Reading<T>, Error> {
     let hints = Hints::new(layers);
     let top = NodeDeserializer { source: Source::new(layers), hints: &hints, depth: 0 };
@@ -108,9 +111,10 @@ pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Resu
         Error::Unreadable { key: key.unwrap_or_else(Key::root), reason }
     })?;
 
-    // If a secret could not be traced to its node, treat no key as safe to record. Values that serde has
-    // buffered are never listed in `plain` anyway, but the secret may also have been parsed out of an
-    // ordinary string, such as embedded JSON.
+    // `plain` lists the keys whose values are certainly not secret, so that a member may copy them into the
+    // status record that it publishes. If a `Secret` was deserialized and we do not know from which key,
+    // leave the list empty. The secret may have been parsed out of any ordinary string, such as one with
+    // embedded JSON.
     let secrets = hints.secrets.take();
     let plain = if secrets.values().any(|is_unlocated| *is_unlocated) {
         HashSet::new()
@@ -138,7 +142,8 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         self.source.node
     }
 
-    /// Makes one attempt to deserialize the node as `V`, using the interpretations chosen so far.
+    /// Makes one attempt to deserialize the node as `V`. Ambiguous text such as `42` is presented as a string
+    /// or as a number, according to what earlier attempts have noted in `self.hints`.
     fn pass<V: Deserialize<'de>>(self) -> Result<V> {
         let (result, has_unlocated) = secret::with_unlocated(|| V::deserialize(self));
         if has_unlocated {
@@ -147,8 +152,8 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         result
     }
 
-    /// Deserializes the node as `V`, a field or element of a larger value. Retries with other interpretations
-    /// of ambiguous values until one fits.
+    /// Deserializes the node as `V`, a field or element of a larger value. The store contains only text, so
+    /// if `V` rejects a value such as `42` as a string, this retries with it as a number, and so on.
     fn read<V: Deserialize<'de>>(self) -> Result<V> {
         self.hints.search(true, || self.pass()).map_err(|error| error.at(self.node().key()))
     }
@@ -177,8 +182,9 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         Ok(self.text(content(self.node())))
     }
 
-    /// Returns a deserializer for `text`, a node's value or name, that applies the interpretation chosen for
-    /// it.
+    /// Returns a deserializer for `text`, which is a node's value or name. If an earlier attempt showed that
+    /// the target type rejects this text as a string, the deserializer presents it as a bool, number or
+    /// similar instead.
     fn text(self, text: &'de str) -> Scalar<'de> {
         match self.hints.choice(text) {
             Some(Choice::Bool(truth)) => Scalar { text: truth.to_string().into(), is_typed: true },
@@ -204,8 +210,8 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         Ok(ChildAccess { rest: children.into_iter().map(entry).collect::<Vec<_>>().into_iter(), value: None })
     }
 
-    /// Like [`Self::access`], for a target type that may be a struct but does not list its fields, such as
-    /// one with `#[serde(flatten)]`.
+    /// Wraps `children` so that serde can read them as a map. This is for a target type that may be a struct
+    /// but does not list its fields, such as one with `#[serde(flatten)]`.
     ///
     /// If a key is set only by an environment variable, we do not know how the type spells that field. So we
     /// offer every possible spelling, each with a placeholder as its value. The type ignores the wrong
@@ -255,8 +261,9 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
 
     /// Records this key as unknown, because the target type does not use it.
     fn ignore(self) {
-        // Unknown keys are reported to others. Key names inside a secret are secret too, so record such a
-        // name only if it is already in the store, and not if it comes from the file or the environment.
+        // The list of ignored keys is published to the cluster, to reveal typos. Key names inside a secret
+        // are secret too, so record such a name only if it is already in the store, and not if it comes from
+        // the file or the environment.
         let key = self.node().key();
         if self.source.stored.is_some() || !secret::locate() {
             self.hints.unknown.borrow_mut().push(key.clone());
@@ -267,15 +274,16 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
 /// Hands the children of a directory to serde, as map entries or list items.
 struct ChildAccess<'de, 'h> {
     rest: std::vec::IntoIter<ChildEntry<'de, 'h>>,
-    /// The child whose name serde has just read, and whose value it reads next. If a probe is present, serde
-    /// receives that placeholder instead of the value.
+    /// The child whose name serde has just read, and whose value it reads next. If a [`Probe`] is present,
+    /// serde receives that dummy value instead, which tests whether the target type has a field of this name.
     value: Option<(NodeDeserializer<'de, 'h>, Option<Probe>)>,
 }
 
 struct ChildEntry<'de, 'h> {
     name: Scalar<'de>,
     child: NodeDeserializer<'de, 'h>,
-    /// A placeholder to offer instead of the child's value, to test whether the target type knows `name`.
+    /// A dummy value that serde receives instead of the child's real one. If the target type rejects it, the
+    /// type has a field called `name`. If the type skips it, the name is unknown.
     probe: Option<Probe>,
 }
 
@@ -345,8 +353,9 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
             };
         }
 
-        // A directory can be a list, an enum or a map. If it is ambiguous and nothing was chosen yet, offer a
-        // placeholder to find out what the target type expects.
+        // serde has not said which type it wants, and a directory can be a list, an enum or a map. Use what
+        // an earlier attempt has found out. If there was none and the directory is ambiguous, pass a dummy
+        // value, because the resulting error reveals what the target type expects.
         match self.hints.choice(content) {
             Some(Choice::Typed) if source.has_list_names() => return self.visit_items(visitor),
             Some(Choice::Variant) => return visitor.visit_map(self.access(source.variants(&[]))?),
@@ -383,8 +392,9 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         if self.node().is_dir() {
             self.visit_items(visitor)
         } else {
-            // Use `file` rather than `scalar`, so that the value is not recorded as free of secrets. A JSON
-            // list can contain secrets, and fields that the target type ignores.
+            // The list is stored as JSON in a single value. `scalar()` would add its key to those known to
+            // contain no secret, so use `file()`, which does not. A JSON list can contain secrets, even in
+            // fields that the target type ignores.
             self.file()?.deserialize_seq(visitor)
         }
     }

@@ -34,7 +34,9 @@ use super::source::{Layers, is_variable_for};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 
-/// The search gives up after this many consecutive deserialization attempts fail without making progress.
+/// When a type rejects a value, deserialization is retried with ambiguous text read in other ways, such as
+/// `42` as a number instead of a string. It gives up after this many consecutive attempts that get no
+/// further.
 ///
 /// When backtracking helps, it does so within the latest few choices. Trying longer would only delay the
 /// error for a value that is really invalid.
@@ -47,7 +49,7 @@ pub(crate) enum Choice {
     Plain,
     /// Present a value as what its text looks like, such as a number or duration, and a directory as a list.
     Typed,
-    /// The bool that a spelling such as `yes` or `0` stands for.
+    /// Present a text such as `yes` or `0` as this bool.
     Bool(bool),
     /// Present a directory as an enum. If the environment, the store and the file name different variants,
     /// the source with the highest priority wins.
@@ -63,15 +65,17 @@ pub(crate) struct Hints<'de> {
     /// The trees being read: the store merged with the file, the environment overrides, and the environment
     /// defaults.
     roots: [Option<&'de Node>; 3],
-    /// Maps the memory address of each node's value and name back to the node. It is built lazily, when the
-    /// target type first refuses something.
+    /// Maps the memory address of each node's value and name back to the node. A serde error contains only
+    /// the rejected string slice, so this is how its node is found. The map is built on first use.
     nodes: OnceCell<HashMap<usize, &'de Node>>,
-    /// The interpretations chosen so far, indexed by the memory address of the value or name.
+    /// How each ambiguous value or name is presented to serde, for example as a string or as a number. The
+    /// key of the map is the memory address of the text.
     choices: RefCell<HashMap<usize, Choice>>,
-    /// The placeholders handed out in the current attempt, indexed by probe number. Each entry holds the
-    /// memory address of the value or name that was replaced, and the choice to make if the target type
-    /// refuses the placeholder. For a directory that choice is `None`, because it depends on what the type
-    /// expected.
+    /// The dummy values (probes) that the current deserialization attempt has passed to serde, in order to
+    /// learn from the errors what the target type expects. They are indexed by probe number.
+    ///
+    /// Each entry holds the memory address of the real value or name, and how the next attempt presents it if
+    /// the type rejects the dummy. For a directory the latter is `None`, because it depends on the error.
     probes: RefCell<Vec<(usize, Option<Choice>)>>,
     /// The keys that the target type has ignored in the current deserialization attempt.
     pub(crate) unknown: RefCell<Vec<Key>>,
@@ -82,11 +86,12 @@ pub(crate) struct Hints<'de> {
     pub(crate) secrets: RefCell<HashMap<Key, bool>>,
 }
 
-/// One decision of the backtracking search: how to interpret the values or names at the given memory
-/// addresses.
+/// One decision in the backtracking search for a way to deserialize ambiguous text: whether the values or
+/// names at these memory addresses are presented as strings, as numbers, and so on.
 struct ChoicePoint {
     addresses: Vec<usize>,
-    /// Choices that were not tried yet.
+    /// The remaining ways to present these values to serde, which are tried if deserialization fails with the
+    /// current one.
     untried: std::vec::IntoIter<Choice>,
 }
 
@@ -96,15 +101,18 @@ impl ChoicePoint {
     }
 }
 
-/// The state of the backtracking search for an interpretation of one value that its target type accepts.
+/// The state of a backtracking search that deserializes one value repeatedly. Each attempt presents ambiguous
+/// text differently, such as `42` as a number instead of a string, until the target type accepts it.
 #[derive(Default)]
 struct ChoiceSearch {
-    /// The decisions that are currently in effect, oldest first.
+    /// The decisions that are currently in effect, oldest first. Each says how an ambiguous value is
+    /// presented to serde, for example as a number instead of a string.
     steps: Vec<ChoicePoint>,
-    /// The failed attempt that got furthest: the number of decisions it had made, and its error. This error
-    /// is reported if the whole search fails.
+    /// The failed deserialization attempt that got furthest: the number of ambiguities that it had resolved,
+    /// and its error. This error is reported if no attempt succeeds.
     furthest: Option<(usize, ReadError)>,
-    /// The number of attempts that have failed since `furthest` was last updated.
+    /// The number of consecutive deserialization attempts that failed without getting further than the best
+    /// attempt so far.
     dead_ends: usize,
 }
 
@@ -121,16 +129,18 @@ impl<'de> Hints<'de> {
         }
     }
 
-    /// Returns the interpretation chosen for `text`, if any. The lookup is by memory address, so `text` must
-    /// be borrowed from a node's value or name.
+    /// Returns how `text` should be presented to serde, for example as a number, or `None` if no earlier
+    /// deserialization attempt has decided that. The lookup is by memory address, so `text` must be borrowed
+    /// from a node's value or name.
     pub(crate) fn choice(&self, text: &str) -> Option<Choice> {
         let choices = self.choices.borrow();
         if choices.is_empty() { None } else { choices.get(&address(text)).cloned() }
     }
 
-    /// Returns a placeholder to offer for the node whose value or name is `text`. If the target type refuses
-    /// the placeholder, the next attempt interprets `text` as `choice`. Returns `None` if all placeholders
-    /// are used up.
+    /// Returns a dummy value to pass to serde in place of the node whose value or name is `text`, in order to
+    /// learn what the target type expects there. If the type rejects the dummy, the next deserialization
+    /// attempt presents `text` as `choice` says. Returns `None` if the numbers that identify dummies are used
+    /// up.
     pub(crate) fn probe(&self, text: &str, choice: Option<Choice>) -> Option<Probe> {
         let mut probes = self.probes.borrow_mut();
         let probe = Probe::new(probes.len())?;
@@ -138,18 +148,22 @@ impl<'de> Hints<'de> {
         Some(probe)
     }
 
-    /// Calls `pass`, which is one deserialization attempt, with different interpretations until it succeeds
-    /// or none are left. Each element of a map or list runs its own search, so that a retry does not have to
-    /// deserialize all settings again.
+    /// Calls `pass`, which tries to deserialize one value, until it succeeds or nothing is left to try. The
+    /// store contains only text, and serde does not always say which type it wants. So if an attempt rejects
+    /// `42` as a string, for example, the next one presents it as a number. An attempt can also pass dummy
+    /// values, to learn from the errors what the type expects.
     ///
-    /// `is_part` is true for such an element. serde may only be buffering it, so if the first attempt
-    /// succeeds without refusals, its placeholders are left for the search of the enclosing value to resolve.
+    /// `is_part` is true for an element of a map or list. Elements are retried on their own, which is cheaper
+    /// than deserializing all settings again. For flattened and untagged types, however, serde only copies
+    /// the element into a buffer, and checks it later. So if an element's first attempt rejects nothing, any
+    /// retries are left to the call for the enclosing value.
     pub(crate) fn search<V>(
         &self,
         is_part: bool,
         mut pass: impl FnMut() -> Result<V, ReadError>,
     ) -> Result<V, ReadError> {
-        // The existing entries of these lists belong to other values, and must survive our retries.
+        // Each deserialization attempt appends to these three lists, and a retry removes what it appended.
+        // Remember their lengths, because the existing entries belong to other values and must stay.
         let probes = self.probes.borrow().len();
         let unknown = self.unknown.borrow().len();
         let plain = self.plain.borrow().len();
@@ -169,7 +183,8 @@ impl<'de> Hints<'de> {
                 (None, Err(error)) => self.note_dead_end(&mut search, error),
             }
 
-            // Discard what this attempt has recorded, and pick the interpretation for the next one.
+            // Deserialization has to be repeated. Forget the keys that this attempt has listed, and change
+            // how the next attempt presents an ambiguous value, for example as a number instead of a string.
             self.unknown.borrow_mut().truncate(unknown);
             self.plain.borrow_mut().truncate(plain);
             self.choose(&mut search)?;
@@ -184,8 +199,9 @@ impl<'de> Hints<'de> {
         }
     }
 
-    /// Applies the next untried choice of the latest decision, first undoing any decisions that have run out
-    /// of choices. If no decision is left, fails with the error of the attempt that got furthest.
+    /// Prepares the next deserialization attempt, by switching the most recently found ambiguous value to its
+    /// next possible form, such as number or string. If all its forms have been tried, backtracks to the
+    /// value before it. If no value is left, fails with the error of the attempt that got furthest.
     fn choose(&self, search: &mut ChoiceSearch) -> Result<(), ReadError> {
         let mut choices = self.choices.borrow_mut();
         while let Some(step) = search.steps.last_mut() {
@@ -203,12 +219,13 @@ impl<'de> Hints<'de> {
         Err(search.furthest.take().expect("a new step has a choice, so a pass has failed").1)
     }
 
-    /// Returns the next decision to make after a deserialization attempt, or `None` if there is nothing new
-    /// to try.
+    /// Decides which values the next deserialization attempt should present to serde in another form, such as
+    /// a number instead of a string. Returns `None` if there is nothing new to try.
     ///
-    /// The decision addresses the first of the `refusals` for which another interpretation exists. Failing
-    /// that, it resolves the attempt's placeholders, whose numbers start at `first_probe`. `error` is set if
-    /// the attempt failed.
+    /// `refusals` lists what the target type rejected in the last attempt, and the first entry that has
+    /// another form is chosen. Otherwise, any dummy values that the attempt passed to test the type are
+    /// replaced by the real content. Their numbers start at `first_probe`. `error` is set if the attempt
+    /// failed.
     fn next_step(
         &self,
         refusals: &[Refusal],
@@ -234,8 +251,9 @@ impl<'de> Hints<'de> {
             return step;
         }
 
-        // No placeholder was refused, so the target type ignores those nodes or accepts anything there. The
-        // next attempt must still replace the placeholders with the real content.
+        // The last attempt may have passed dummy values in place of some nodes, to learn what the target type
+        // expects. The type rejected none of them, so it ignores those nodes or accepts anything there. One
+        // more attempt is still needed, to give it the real content.
         let mut addresses: Vec<_> = probes[first_probe..].iter().map(|(address, _)| *address).collect();
         addresses.dedup();
         if addresses.is_empty() {
@@ -244,14 +262,15 @@ impl<'de> Hints<'de> {
         Some(ChoicePoint::new(addresses, vec![Choice::Plain, Choice::Typed]))
     }
 
-    /// Returns the interpretations to try for the refused string at memory address `at`, or `None` if none
-    /// can help.
+    /// The target type has rejected the string at memory address `at`, because it expected `needed`. Returns
+    /// the forms in which to present that text next, such as a bool or a number, or `None` if none can help.
     fn choices_for_text(&self, at: usize, needed: Needed, error: Option<&ReadError>) -> Option<Vec<Choice>> {
         let node = self.undecided_node(at)?;
         let text = if at == address(content(node)) { content(node) } else { node.name() };
 
-        // If the refusal has ended the pass, the type accepts nothing but a bool here. An untagged enum, in
-        // contrast, drops the error and tries its next variant, which must still get `1` or `no` as it is.
+        // Convert text such as `1` or `no` to a bool only if rejecting it made the whole attempt fail, which
+        // shows that the type accepts nothing else here. An untagged enum, in contrast, drops the error and
+        // tries its next variant, which must still receive the original text.
         let clue = error.and_then(|error| error.clue.as_ref());
         let has_ended_pass = matches!(clue, Some(ErrorClue::Address(refused)) if *refused == at);
         if needed == Needed::Bool
@@ -264,8 +283,9 @@ impl<'de> Hints<'de> {
         if scalar::may_fit(text, needed) { Some(vec![Choice::Typed, Choice::Plain]) } else { None }
     }
 
-    /// Returns the spellings to try for the refused name at memory address `at`. Returns `None` unless the
-    /// name comes from an environment variable and matches one of the `known` fields or variants.
+    /// The target type did not recognize the field or variant name at memory address `at`. Returns the
+    /// spellings to try instead. Returns `None` unless the name comes from an environment variable and
+    /// matches one of the `known` fields or variants.
     fn choices_for_name(&self, at: usize, known: &[&'static str]) -> Option<Vec<Choice>> {
         let node = self.undecided_node(at).filter(|node| at == address(node.name()))?;
         let mut variables = self.roots[1..].iter().flatten().flat_map(|root| root.descendants());
@@ -276,8 +296,8 @@ impl<'de> Hints<'de> {
         Some(vec![Choice::Named(Cow::Borrowed(name)), Choice::Plain])
     }
 
-    /// Returns the node whose value or name is at this memory address, unless an interpretation was already
-    /// chosen for that address.
+    /// Returns the node whose value or name is at this memory address. Returns `None` if there is none, or if
+    /// an earlier deserialization attempt has already decided how to present that text to serde.
     fn undecided_node(&self, address: usize) -> Option<&'de Node> {
         if self.choices.borrow().contains_key(&address) { None } else { self.node(address) }
     }
@@ -314,17 +334,19 @@ impl<'de> Hints<'de> {
     }
 }
 
-/// Returns the interpretations to try for `directory`, best first, based on what the target type expected
-/// when it refused the directory's placeholder, probe `number`.
+/// Returns the forms in which to present `directory` to serde (list, map or enum), best first. The last
+/// attempt passed the dummy value with this `number` in its place, and the errors in `refusals` say what the
+/// target type expected instead.
 ///
-/// An untagged enum refuses the placeholder once per variant. The first variant that could read the directory
+/// An untagged enum rejects the dummy once per variant. The first variant that could read the directory
 /// determines the order.
 fn choices_for_directory(directory: &Node, number: usize, refusals: &[Refusal]) -> Vec<Choice> {
     let is_empty = directory.children().next().is_none();
     let choices = refusals.iter().find_map(|refusal| match *refusal {
         Refusal::Probe(refused, needed) if refused == number => match needed {
             Needed::List => Some(vec![Choice::Typed, Choice::Plain]),
-            // The children look like list items (`0`, `1`, ...), which cannot be the fields of a struct.
+            // Skip a variant that expects a struct. The directory's children look like list items (`0`, `1`,
+            // ...), which cannot be the names of fields.
             Needed::Struct if !is_empty => None,
             Needed::Map | Needed::Struct => Some(vec![Choice::Plain, Choice::Typed]),
             Needed::Variant => Some(vec![Choice::Variant, Choice::Plain, Choice::Typed]),

@@ -8,15 +8,17 @@ use super::read_error::{Names, ReadError, Result};
 use super::scalar::Scalar;
 use crate::settings::secret;
 
-/// The code point that represents probe number 0. It is the start of Unicode's two private use planes.
+/// A probe, which is a numbered dummy value passed to serde, is encoded as the character with the code point
+/// `FIRST + number`. This is the start of Unicode's two private use planes.
 const FIRST: u32 = 0xF_0000;
 
-/// Maximum number of capitals that [`spellings`] tries after the first letter when it guesses a camel case
+/// The name of an environment variable does not show where the words of a camel case field begin. This is the
+/// maximum number of capitals that [`spellings`] tries after the first letter when it guesses a camel case
 /// name. This covers names of up to four words.
 const CAPITALS_MAX: usize = 3;
 
-/// Maximum number of [`spellings`] generated for one name. This is enough for all spellings of a name with 25
-/// letters.
+/// The maximum number of spellings, such as `maxSize` and `MaxSize`, that are tried when matching an
+/// environment variable to a field. This is enough for a name with 25 letters.
 const SPELLINGS_MAX: usize = 5_000;
 
 /// A numbered placeholder that is offered instead of a directory or a field's value, so that serde's error
@@ -28,12 +30,14 @@ const SPELLINGS_MAX: usize = 5_000;
 pub(crate) struct Probe(char);
 
 impl Probe {
-    /// Returns the probe with this number, or `None` if the number is too large to be encoded as a character.
+    /// Creates the dummy value with this number, or `None` if the number is too large to be encoded as a
+    /// character.
     pub(crate) fn new(number: usize) -> Option<Self> {
         char::from_u32(u32::try_from(number).ok()?.checked_add(FIRST)?).map(Self)
     }
 
-    /// If `found`, the unexpected value in a serde error, is a probe, returns its number.
+    /// If `found`, the unexpected value in a serde error, is one of the dummy values that we passed to test
+    /// the target type, returns that dummy's number.
     pub(crate) fn number(found: Unexpected<'_>) -> Option<usize> {
         let character = match found {
             Unexpected::Char(character) => character,
@@ -43,9 +47,9 @@ impl Probe {
         usize::try_from(u32::from(character).checked_sub(FIRST)?).ok()
     }
 
-    /// Fails with an error that identifies this probe. It is used when the target asks for a specific type.
-    /// We cannot leave the refusal to the visitor, because a string visitor would accept the probe's
-    /// character.
+    /// Fails with a type error that contains this dummy value, which tells the caller that the target type
+    /// really reads the field. We cannot leave the error to serde's visitor, because the dummy is a `char`,
+    /// and a string visitor would accept it.
     fn refuse<T>(self) -> Result<T> {
         secret::locate();
         Err(ReadError::invalid_type(Unexpected::Char(self.0), &"a value"))

@@ -23,7 +23,7 @@ pub(crate) type Name = &'static str;
 pub(crate) type Names = &'static [&'static str];
 
 /// A deserialization error. Creating one for a wrong type or an unknown name also records a [`Refusal`], so
-/// that the next attempt can interpret the value differently.
+/// that the next attempt can present the value differently, for example as a number instead of a string.
 #[derive(Debug)]
 pub(crate) struct ReadError {
     pub(crate) reason: String,
@@ -36,9 +36,11 @@ pub(crate) struct ReadError {
 /// What serde reveals about the value that caused an error. It is used to work out that value's key.
 #[derive(Debug)]
 pub(crate) enum ErrorClue {
-    /// The memory address of the refused string.
+    /// The memory address of the string that the target type rejected. The string is borrowed from a node, so
+    /// the address identifies that node.
     Address(usize),
-    /// The refused number, in decimal.
+    /// The number that the target type rejected, in decimal. Its key is found by looking for a node with this
+    /// text.
     Number(String),
     /// The name of a field that is missing or duplicated.
     Field(&'static str),

@@ -19,18 +19,19 @@ thread_local! {
 /// A value or name that the type being deserialized did not accept.
 #[derive(Clone, Copy)]
 pub(crate) enum Refusal {
-    /// A string was refused. Holds its memory address, and what the type expected instead.
+    /// The target type rejected a string. Holds the string's memory address, which identifies its node, and
+    /// what the type expected instead.
     Text(usize, Needed),
-    /// A [`Probe`](super::probe::Probe) placeholder was refused. Holds its number, and what the type expected
-    /// instead.
+    /// The target type rejected a [`Probe`](super::probe::Probe), a dummy value that was passed to find out
+    /// what it expects. Holds the probe's number, and what the type expected.
     Probe(usize, Needed),
     /// A field or variant name was unknown. Holds its memory address, and the names that the type accepts.
     Name(usize, &'static [&'static str]),
 }
 
 impl Refusal {
-    /// Runs the deserialization attempt `pass`, and returns its result along with the refusals that it
-    /// reported.
+    /// Runs the deserialization attempt `pass`, and returns its result along with the values and names that
+    /// the target type rejected during it.
     pub(crate) fn during<T>(pass: impl FnOnce() -> T) -> (T, Vec<Self>) {
         let replace = |new| REFUSALS.with_borrow_mut(|refusals| mem::replace(&mut **refusals, new));
         let outer = replace(Vec::new());
@@ -38,7 +39,8 @@ impl Refusal {
         (result, replace(outer))
     }
 
-    /// Records this refusal for the enclosing call of [`Refusal::during`] on this thread.
+    /// Adds this rejected value to the thread-local list that [`Refusal::during`] returns, so that the next
+    /// deserialization attempt can present the value differently.
     pub(crate) fn report(self) {
         REFUSALS.with_borrow_mut(|refusals| refusals.push(self));
     }

@@ -32,7 +32,8 @@ pub(crate) fn content<T: Serialize>(value: &T) -> Written {
     secret::exposed(|| ContentSerializer::Typed.part(value))
 }
 
-/// Like [`content()`], but also sets [`Leaf::is_secret`] on each value that is part of a secret.
+/// Serializes `value` into files and directories, including the real values of its secrets, and sets
+/// [`Leaf::is_secret`] on each value that is part of a secret.
 pub(crate) fn content_with_marked_secrets<T: Serialize>(value: &T) -> Written {
     let mut content = content(value)?;
     mark_secrets(&mut content, ContentSerializer::Typed.part(value).ok().as_ref());
@@ -116,8 +117,9 @@ enum ContentSerializer {
 }
 
 impl ContentSerializer {
-    /// Serializes `value` in the mode that suits its type. serde reports both `()` and a JSON `null` as a
-    /// unit, so the type's name is the only way to tell them apart.
+    /// Serializes `value`, which may be a field or item of a larger value. A `()` must become an empty value,
+    /// whereas the `null` of a dynamic type such as `serde_json::Value` must become a missing key. serde
+    /// reports both as a unit, so the type's name is the only way to tell them apart.
     fn part<T: Serialize + ?Sized>(self, value: &T) -> Written {
         let name = std::any::type_name::<T>().trim_start_matches('&');
         let is_untyped =

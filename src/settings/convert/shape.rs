@@ -43,7 +43,7 @@ pub(crate) enum Kind {
     Enum(Names),
     Map,
     List,
-    /// Key that the type does not know.
+    /// The settings type has no field for this key, and skips it.
     Ignored,
     /// Data whose structure cannot be discovered, such as a tuple, or a value that serde buffers before it
     /// picks a type.
@@ -54,8 +54,9 @@ pub(crate) enum Kind {
 /// Returns what `T` expects at `path`, which is a list of node names such as `["limits", "rate"]`.
 pub(crate) fn trace<T: DeserializeOwned>(path: &[&str]) -> Shape {
     let shape = Cell::default();
-    // Tracing ends with an error, which a custom `Deserialize` implementation might unwrap. That must not
-    // crash the program, so catch the panic, and skip tracing in builds where panics abort.
+    // `Tracer` runs the type's `Deserialize` code only to see what it asks for, and then stops it with an
+    // error, which a custom `Deserialize` implementation might unwrap. That must not crash the program, so
+    // catch the panic, and skip tracing in builds where panics abort.
     if cfg!(panic = "unwind") {
         let _ = catch_unwind(AssertUnwindSafe(|| T::deserialize(Tracer { path, shape: &shape })));
     }
@@ -64,15 +65,16 @@ pub(crate) fn trace<T: DeserializeOwned>(path: &[&str]) -> Shape {
 
 /// A deserializer that leads a type along a path, and records what the type asks for at the end.
 struct Tracer<'de> {
-    /// The names that still have to be followed.
+    /// The rest of the path: the names of the fields or entries that lead from here to the key whose expected
+    /// type we want to know.
     path: &'de [&'de str],
-    /// Receives the result of the trace.
+    /// Receives the result: a description of what the Rust type expects at the end of the path.
     shape: &'de Cell<Shape>,
 }
 
 impl<'de> Tracer<'de> {
-    /// Records `kind` and the visitor type `V` as the result, and returns an error to abort the
-    /// deserialization.
+    /// Records that the Rust type expects `kind` at the path being examined, and uses the visitor `V` there.
+    /// That is all we wanted to know, so this returns an error to abort the deserialization.
     fn end<V, T>(self, kind: Kind) -> Result<T> {
         let kind = if secret::locate() { Kind::Secret } else { kind };
         self.shape.set(Shape { kind, visitor: std::any::type_name::<V>(), ..self.shape.get() });

@@ -106,8 +106,10 @@ impl<'de> Source<'de> {
     /// `known` lists the target type's fields or variants. It supplies the spelling of names that are set
     /// only by environment variables.
     pub(crate) fn children(self, known: &[&'static str]) -> Vec<(&'de str, Self)> {
-        // The type ignores `log_level` if its field is `log-level`. The variable `LOG_LEVEL` matches both, and must
-        // reach the field. Otherwise, a typo in the store would switch the variable off.
+        // Detect stored keys that differ from a field only in case or in `-` and `_`, such as `log_level` for
+        // the field `log-level`. The type ignores such a key. The environment variable `LOG_LEVEL` matches
+        // both spellings, and must be attached to the field. Otherwise, a typo in the store would disable the
+        // variable.
         let is_misspelt =
             |name: &str| !known.contains(&name) && known.iter().any(|field| is_variable_for(name, field));
 
@@ -152,7 +154,8 @@ impl<'de> Source<'de> {
         children
     }
 
-    /// Returns the children that a type of this `kind` reads.
+    /// Returns this directory's children with their names, selected and ordered as they are for deserializing
+    /// a struct, enum, map or list, according to `kind`.
     pub(crate) fn entries(self, kind: Kind) -> Vec<(&'de str, Self)> {
         match kind {
             Kind::Struct(fields) => self.children(fields),

@@ -19,8 +19,9 @@ use crate::settings::layers::environment::Environment;
 pub(crate) struct EditPlan<'a> {
     /// The environment variables that override the store.
     pub(crate) environment: Option<&'a Environment>,
-    /// Returns the settings value that would result if the given stored directory had the given children
-    /// instead. Returns `None` if the settings could not be deserialized then.
+    /// A callback for trying out a change. It takes a directory within the stored settings and new children
+    /// for it, and returns the settings value that the program would then read. Returns `None` if
+    /// deserialization would fail.
     pub(crate) read_with: &'a dyn Fn(&Content, Children) -> Option<Content>,
     /// The whole settings value before the edit, in serialized form.
     pub(crate) before: &'a Content,
@@ -65,8 +66,9 @@ impl EditPlan<'_> {
             (Some(Content::Directory(before)), Some(Content::Directory(after))) => {
                 self.directory(key, place, before, after)
             }
-            // The type skips an empty collection when serializing, but would read a missing key as a
-            // non-empty default. So store an empty directory.
+            // The edited value omits this key, but an earlier attempt showed that leaving it out of the store
+            // reads back wrongly. This happens if the type skips an empty collection when serializing, and
+            // has a non-empty default for it. So store an empty directory.
             (_, None) if is_pinned => Ok(Some(Content::Directory(Children::new()))),
             _ if is_unchanged && has_layer => Ok(place.stored.cloned()),
             (None, Some(Content::Directory(after))) if place.stored.is_some() => {
@@ -160,8 +162,10 @@ impl EditPlan<'_> {
                     .is_some_and(|read| read.difference(self.before).is_none())
             };
             let can_be_renamed = keeps_value(false, true);
-            // An unknown key can also be renamed without effect, if it happens to hold the field's default.
-            // But unlike an alias, it can both exist next to `name` and be removed without effect.
+            // Renaming `other` to `name` without changing the settings value suggests that it is a serde
+            // alias. But a key that the type ignores also passes that test, if it happens to hold the field's
+            // default. Unlike an alias, such a key can both exist next to `name` and be removed without
+            // effect.
             let is_unknown = || keeps_value(true, true) && keeps_value(false, false);
             can_be_renamed && !is_unknown()
         };
@@ -172,8 +176,8 @@ impl EditPlan<'_> {
     }
 
     /// Returns what the store should contain for the list at `key`. This is always the complete list, because
-    /// it replaces any list from the file or the environment defaults. Each item keeps its stored keys, even
-    /// if it moves to another position.
+    /// it replaces any list from the file or the environment defaults. Stored keys that the type does not
+    /// know stay with their item, even if it moves to another position.
     fn list(
         &self,
         key: &Key,
@@ -206,7 +210,8 @@ impl EditPlan<'_> {
             return Ok(Content::List(after.to_vec()));
         }
 
-        // Each item starts from what was stored at its former position.
+        // Build each item of the edited list from what the store contains at the item's position before the
+        // edit, so that keys which the type does not know move along with their item.
         let mut items = Vec::new();
         for (n, (after, former)) in after.iter().zip(positions).enumerate() {
             let stored = match former {
@@ -228,8 +233,9 @@ impl EditPlan<'_> {
             return Ok(Content::numbered(items));
         }
 
-        // The length is unchanged, so keep the stored names. Also keep any extra stored items, because a
-        // newer version of the program may use a longer tuple.
+        // The edit did not change the number of items in the Rust value, so reuse the items' node names
+        // instead of renumbering them. The store may contain more items than the Rust type reads, for example
+        // if a newer version of the program uses a longer tuple. Keep those too.
         items.extend(stored[before.len()..].iter().map(|(_, item)| (*item).clone()));
         Ok(Content::Directory(stored.iter().map(|(name, _)| (*name).to_owned()).zip(items).collect()))
     }
@@ -259,8 +265,9 @@ pub(crate) fn are_single_items<'a>(names: impl Iterator<Item = &'a str>, in_file
     last >= numbers.len() && (in_file..last).all(|number| numbers.contains(&number))
 }
 
-/// Refuses to copy the list at `key` from `variables` to the store if that would lose a value, such as a field
-/// with `skip_serializing`. `before` are the serialized items, and `positions` names those that the edit keeps.
+/// Editing a list that comes from environment `variables` copies it into the store at `key`. This fails if
+/// the copy would lose a value, such as a field with `skip_serializing`. `before` contains the serialized
+/// items before the edit, and `positions` lists those that the edit keeps.
 fn check_variables_are_kept(
     key: &Key,
     variables: &Node,

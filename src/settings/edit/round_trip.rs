@@ -20,8 +20,9 @@ use crate::settings::convert::json;
 use crate::settings::convert::ser::TEXT;
 use crate::settings::layers::environment::Environment;
 
-/// Maximum number of keys that one edit may store explicitly only because their default would give the wrong
-/// value. Finding each such key requires deserializing the settings again.
+/// After planning an edit, we check that the settings would read back as edited. If a key would get a wrong
+/// default, the plan is repeated with that key stored explicitly ("pinned"). This limits the number of such
+/// keys, because each one requires deserializing the settings again.
 const PINS_MAX: usize = 100;
 
 /// The error message for a value that would deserialize to something other than what was written.
@@ -57,7 +58,8 @@ impl SettingsEdit<'_> {
             rewrites_lists: false,
         };
 
-        // A missing directory is read as an empty one, so the defaults of its keys apply already.
+        // If the settings directory does not exist, plan the edit as if it were empty, because that is how it
+        // is deserialized. Its fields already take their own defaults, so the edit need not store them.
         let is_directory = self.before.as_directory().is_some();
         let empty = Content::Directory(Children::new());
         let top = KeyContents {
@@ -147,8 +149,9 @@ impl SettingsEdit<'_> {
         let secrets =
             |content| Content::leaves(content).filter(|(_, leaf)| leaf.is_secret && !leaf.bytes.is_empty());
         for (path, leaf) in secrets(planned) {
-            // Find the source that the secret may come from. A string can be matched byte for byte. Other
-            // types may be spelt differently there, such as `1m` for `60s`, so assume that they match.
+            // Find out whether this secret may come from the settings file or the environment. A string can
+            // be searched for byte for byte. Other types may be spelt differently there, such as `1m` for
+            // `60s`, so to be safe, assume that they do come from there.
             let Some((_, layer)) =
                 layers.iter().find(|(layer, _)| leaf.kind != TEXT || contains_value(layer, leaf))
             else {

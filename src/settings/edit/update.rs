@@ -89,8 +89,8 @@ impl<T: Send + Sync + 'static> Live<T> {
 
 impl<T: Send + Sync + 'static> Shared<T> {
     /// Runs `edit` and writes the result, while this member's other writes to the directory wait. This
-    /// happens on the guard thread, which validates those writes. A panic in `edit` is passed back to the
-    /// caller.
+    /// happens on the thread that validates such writes one at a time. A panic in `edit` is passed back to
+    /// the caller.
     async fn update_in_turn(
         self: &Arc<Self>,
         store: &Store,

@@ -125,8 +125,8 @@ fn refuse_at(dir: &Key, path: Option<String>, reason: &str) -> Result<(), Error>
 pub(crate) enum Depends {
     /// Check only the keys that the write changes.
     OnChangedKeys,
-    /// Also check the keys that appear to hold the desired value already, because the local data may be
-    /// stale.
+    /// Also require that nobody has changed the keys that the write skips because they already hold the
+    /// desired value. The local data may be stale, so they may really hold another value.
     OnAllKeys,
 }
 
@@ -140,8 +140,8 @@ pub(crate) struct Changes {
     keys: Vec<Key>,
     /// The files that need no write, because they already hold the desired value.
     kept: Vec<Key>,
-    /// The keys of locks or leases that prevented a deletion. There is one for each node that should have
-    /// been deleted, but is or contains such a key.
+    /// A write of settings never deletes a key that belongs to a lock or lease. For each file or directory
+    /// that had to stay for this reason, this lists one such key.
     spared: Vec<Key>,
 }
 

@@ -24,8 +24,9 @@ pub(super) fn check<T>(reader: &Reader<T>, before: &Node, after: &Node) -> Resul
     }
 }
 
-/// Looks for new gaps in the lists at and below one key. `in_file` is the settings file's content at that
-/// key.
+/// Fails if the edit from `before` to `after` leaves a new gap in the item numbers of a stored list, which an
+/// item from the settings file would then fill. Checks one key and everything below it. `in_file` is the
+/// file's content at that key.
 fn check_below(in_file: &Content, before: &Node, after: &Node) -> Result<(), Refusal> {
     if let Content::List(items) = in_file {
         let is_mixed = |list: &Node| are_single_items(list.children().map(Node::name), items.len());

@@ -33,8 +33,9 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Starts a guard for typed settings. The caller keeps `active` updated with the directory content that
-    /// its active value was read from.
+    /// Starts rejecting writes through this store that would make the typed settings in `dir` invalid. The
+    /// caller keeps `active` set to the directory content that the program currently runs with, because a
+    /// return to that content is always allowed.
     pub(super) fn for_settings<T: 'static>(
         store: &Store,
         dir: &Key,
@@ -124,7 +125,8 @@ impl Store {
                 catch_panic(&key, || check(content).map_err(|reason| Refusal { key: key.clone(), reason }))
             };
             let check_edit = move |before: Option<&Node>, after: Option<&Node>| match check_content(after) {
-                // If the directory is bad already, edits must be able to repair it step by step.
+                // The directory fails the check after this edit, but it also did before. Accept the edit, so
+                // that the directory can be repaired step by step.
                 Err(_) if check_content(before).is_err() => Ok(()),
                 result => result,
             };

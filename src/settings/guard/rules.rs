@@ -12,8 +12,9 @@ use crate::settings::convert::content::Content;
 use crate::settings::live::directory;
 use crate::settings::live::reader::Reader;
 
-/// Checks an edit that turns the directory `before` into `after`, on a replica whose values were read from
-/// `active`.
+/// Decides whether a write that turns the settings directory `before` into `after` may be stored. It fails if
+/// the write adds a mistake. `active` is the content that this process currently runs with, and restoring it
+/// is always allowed.
 pub(in crate::settings) fn check_edit<T>(
     reader: &Reader<T>,
     before: &Node,
@@ -24,8 +25,8 @@ pub(in crate::settings) fn check_edit<T>(
     #[cfg(feature = "settings-file")]
     let result = result.and_then(|()| super::lists::check(reader, before, after));
 
-    // Returning to the values that the replica runs with is the way out of any problem, so it is never
-    // refused.
+    // Always accept an edit that restores the values that this process currently runs with, so that an
+    // operator can undo any mistake.
     if result.is_err() && has_same_content(after, active) {
         return Ok(());
     }
@@ -54,8 +55,9 @@ fn check_values<T>(reader: &Reader<T>, before: &Node, after: &Node, active: &Nod
         }
     }
 
-    // A struct that validates itself can report its error only once `BadKeys` has substituted good values for
-    // its unreadable fields. Such errors are listed as doubtful. Refuse them too if the key was good before.
+    // `doubtful` lists the errors that appeared near an unreadable key after `BadKeys` had replaced that key
+    // in a scratch copy. They can be real: a struct that validates itself does so only once all its fields
+    // are readable. So refuse the edit if such an error is at a key that was valid before.
     if let Some(bad) = bad_after.doubtful.into_iter().find(|bad| bad_before.is_known_good(&bad.key)) {
         return Err(bad);
     }

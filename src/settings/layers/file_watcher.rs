@@ -171,7 +171,7 @@ struct ReaderThread {
     observer: Weak<PathObserver>,
     events: Receiver<Activity>,
     /// The latest write, close or replacement of the file. It indicates whether a writer may still be at
-    /// work.
+    /// work. In that case the text may be incomplete.
     last: Activity,
 }
 

@@ -9,12 +9,13 @@ use crate::base::model::key::{self, Key};
 use crate::settings::convert::names;
 use crate::settings::live::reader::Reader;
 
-/// The prefix that marks a key in a status report as coming from the settings file or the environment. No
-/// such directory exists in the store.
+/// A process reports the keys that its settings type ignores, to reveal typos. Those from the settings file
+/// or the environment get this prefix, to distinguish them from stored keys. No such directory exists in the
+/// store.
 const REPORTED_BELOW: &str = "/_spinney/unknown";
 
-/// Stands in for the variable's name when a reported key comes from the settings file. It cannot collide with
-/// a real variable, because their names always contain `__`.
+/// The report about an unused key names its source, which is either an environment variable or this word for
+/// the settings file. The two cannot collide, because the variables' names always contain `__`.
 const FILE: &str = "file";
 
 /// A key that the file or an environment variable sets.
@@ -46,7 +47,8 @@ impl LocalKey {
         found
     }
 
-    /// Encodes the source and the key as one key, such as `/_spinney/unknown/APP__PROT/app/prot`.
+    /// For the report of keys that the settings type ignores, encodes this key and the variable or file that
+    /// sets it as a single key, such as `/_spinney/unknown/APP__PROT/app/prot`.
     ///
     /// This avoids adding a field to the status report, which would break version 0.3: a mirror sends several
     /// reports in a row, and 0.3 would stop reading at the first unexpected byte, and so miss which keys are
@@ -57,7 +59,9 @@ impl LocalKey {
         Key::parse(&format!("{REPORTED_BELOW}/{source}{}", self.key)).ok()
     }
 
-    /// Reverses [`LocalKey::encode`]. Returns `None` for an ordinary key of the store.
+    /// Splits a reported key such as `/_spinney/unknown/APP__PROT/app/prot` into the settings key and the
+    /// variable or file that sets it. This reverses [`LocalKey::encode`]. Returns `None` for an ordinary key
+    /// of the store.
     pub(crate) fn decode(encoded: &Key) -> Option<Self> {
         let (source, path) = key::below(encoded, REPORTED_BELOW)?.split_once('/')?;
         let variable = if source == FILE { None } else { Some(names::decode(source).into_owned()) };

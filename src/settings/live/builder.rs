@@ -105,8 +105,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// environment variables into account. If the directory already contains bad keys, you can repair them
     /// one at a time, but new mistakes are still refused.
     ///
-    /// The guard cannot stop an edit made through another process. Such an edit is stored, but if replicas
-    /// with a guard then refuse it, the web page and `spinney --verify` undo it.
+    /// The guard cannot stop an edit made through another process. Such an edit is stored, but if processes
+    /// that use this option then refuse to apply it, the web page and `spinney --verify` undo it.
     pub fn guard(mut self) -> Self {
         self.has_guard = true;
         self
@@ -167,7 +167,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         parse: impl Fn(&str) -> Result<V, E> + Send + Sync + 'static,
     ) -> Self {
         let parse = move |text: &str| {
-            // Some parsers quote the text from the second line on, and it can contain secrets.
+            // Keep only the first line of the parser's error message. Some parsers quote the file in the
+            // following lines, and the file can contain secrets.
             let reason = |error: E| error.to_string().lines().next().unwrap_or_default().to_owned();
             let value = parse(text).map_err(reason)?;
             let content = ser::content_of_file(&value).map_err(|error| error.to_string())?;

@@ -84,7 +84,8 @@ type RecordWrite = Option<Pending<Arc<Change>>>;
 /// The value that settings start with.
 pub(crate) struct FirstValue<T> {
     pub(crate) snapshot: CheckedValue<T>,
-    /// If the current `content` is bad, the reason why. `snapshot` then holds earlier values.
+    /// Why the directory's current content is invalid, or `None` if it is valid. If it is invalid, the
+    /// settings start with earlier values, which are in `snapshot`.
     pub(crate) problem: Option<Problem>,
     /// The content of the directory at `index`. The settings watch for changes after that index.
     pub(crate) content: Node,
@@ -97,14 +98,16 @@ pub(crate) struct Shared<T> {
     pub(crate) store: WeakStore,
     pub(crate) reader: Arc<Reader<T>>,
     pub(crate) current: ArcSwap<CheckedValue<T>>,
-    /// The directory content that the active value was read from. The guard compares edits with it.
+    /// The directory content that the program's current value was read from. It is shared with the guard that
+    /// validates writes, which always allows a return to this content.
     active_content: Arc<Mutex<Node>>,
     progress: Mutex<FollowProgress>,
     /// How many times the settings file has been reloaded successfully since the start.
     file_changes: AtomicU64,
     #[cfg(feature = "settings-file")]
     file_watcher: OnceLock<FileWatcher>,
-    /// Refuses bad edits at this member, if the settings have a guard.
+    /// Rejects writes through this process that would make the settings invalid. It is `None` unless the
+    /// program called `SettingsBuilder::guard`.
     guard: Option<Guard>,
     /// The key at which these settings publish their status for other replicas.
     record_key: OwnRecordKey,
@@ -117,7 +120,8 @@ pub(crate) struct Shared<T> {
 struct FollowProgress {
     /// The newest version of the content that was read, whether it was accepted or refused.
     seen: ValueVersion,
-    /// The last index at which the directory is known to have contained the active values.
+    /// The last store index at which the directory is known to have contained the values that the program
+    /// currently runs with.
     active_until: Index,
     /// Why the newest content of the store was refused, or `None` if it is active.
     problem: Option<Problem>,
@@ -146,8 +150,8 @@ impl FollowProgress {
 }
 
 impl<T: Send + Sync + 'static> Live<T> {
-    /// Makes `first` the active value, and starts watching the directory and the settings file. Returns the
-    /// handle, and the pending write that announces the value to other replicas.
+    /// Makes `first` the value that the program sees, and starts watching the directory and the settings
+    /// file. Returns the handle, and the pending write that announces the value to other replicas.
     pub(crate) fn start(
         store: &Store,
         dir: Key,
@@ -280,7 +284,8 @@ fn log_problem(problem: &Problem) {
     );
 }
 
-/// Logs the unknown keys of an encoded [`KeyReport`], except those that the report `before` already listed.
+/// Logs a warning for each key that is set but that the settings type ignores. `report` and `before` are the
+/// current and the previous encoded [`KeyReport`]. Keys that `before` already listed are not logged again.
 #[cfg(feature = "tracing")]
 fn log_unknown(report: &[u8], before: &[u8]) {
     if report == before {
@@ -358,7 +363,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
             }
         };
 
-        // Other replicas are told about a refusal too, but local waiters are woken only for a new value.
+        // Publish this process's status whether it accepted or refused the edit. Tasks that wait for updates
+        // are woken only if there is a new value.
         let recorded = self.publish(store, &progress);
         let wakers = if has_changed { std::mem::take(&mut progress.wakers) } else { BTreeMap::new() };
         drop(progress);
@@ -373,7 +379,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
         let has_guard = self.guard.is_some();
         let problem = progress.any_problem();
 
-        // A mirror writes no record. It caches the values for its next start, and reports to its member.
+        // Unlike a member, a mirror does not write its status to the store. It sends the status to the member
+        // that it is connected to, and caches the values for its own next start.
         #[cfg(feature = "connect")]
         if let Some(mirror) = store.engine().mirror() {
             let content = if directory::is_missing(&current.node) {
@@ -448,8 +455,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
         #[cfg(feature = "tracing")]
         log_problem(&problem);
         let mut progress = self.progress.lock();
-        // Report the problem at the index of the active value. With a later index, other replicas would think
-        // that an edit in the store had been refused.
+        // Give the error about the settings file the store index of the value in use. Other processes take an
+        // error with a later index to mean that an edit in the store was refused.
         progress.file_problem = Some(Problem { index: self.current.load().version.index, ..problem });
         let recorded = self.publish(&store, &progress);
         drop(progress);
@@ -495,8 +502,9 @@ impl<T> Drop for Shared<T> {
             return mirror.report(&self.record_key.key(&store), &self.dir, None);
         }
 
-        // Keep the problem in the record. If the next process runs into the same problem, the record allows
-        // it to start with the values that this one used.
+        // Mark this member's status record in the store as ended, but keep in it the reason for refusing the
+        // current settings, if any. If the program restarts and hits the same error, that allows it to start
+        // with the earlier values that this process used.
         let progress = self.progress.get_mut();
         let record = self.current.load().record(progress.problem.take(), false).ended();
         drop(record.submit(&store, &self.dir, &self.record_key.key(&store), &progress.keys));
@@ -519,8 +527,9 @@ impl<T: Send + Sync + 'static> DirectoryFollower<T> {
             return;
         }
 
-        // The directory held the active values right up to this change. A resync event allows no such
-        // conclusion, because it does not say when the first missed change happened.
+        // If no edit is being refused, the directory contained the values in use right up to this change. An
+        // event without a change means that the watch has missed some changes, so it does not tell us how
+        // long those values lasted.
         if progress.problem.is_none() && event.change().is_some() {
             progress.active_until = Index::new(event.index().get() - 1);
         }

@@ -83,14 +83,17 @@ pub(crate) struct CheckedValue<T> {
     pub(crate) node: Node,
     /// The keys in the store, the file and the environment that the type does not use.
     pub(crate) unknown: Vec<Key>,
-    /// The keys that are known not to be secret. Only their values may be copied into a [`Record`].
+    /// The keys that are known not to be secret. Only their values may be copied into the status [`Record`]
+    /// that this member publishes in the store.
     plain: HashSet<Key>,
     /// The keys that the type has read as secrets.
     pub(crate) secrets: HashSet<Key>,
 }
 
 impl<T> CheckedValue<T> {
-    /// Builds the record that tells other members that this value is active here.
+    /// Builds the status record that tells other members that this process runs with this value. `problem` is
+    /// its reason for refusing a newer edit, and `has_guard` says whether it validates writes before they are
+    /// stored.
     pub(crate) fn record(&self, problem: Option<Problem>, has_guard: bool) -> Record {
         Record::new(&self.node, &self.plain, self.version.index, problem, has_guard)
     }

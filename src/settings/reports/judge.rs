@@ -19,7 +19,8 @@ use crate::settings::convert::names;
 use crate::state::watch::Watch;
 use crate::store::{Store, View};
 
-/// A verdict counts all replicas that are not known to have stopped.
+/// The processes that are counted when telling a client how many have applied or refused its edit: all that
+/// are not known to have stopped.
 const COUNTED: &[Presence] = &[Presence::Running, Presence::Unknown];
 
 /// Reports whether the replicas have applied or refused a client's edit. Returns one verdict for each
@@ -33,14 +34,17 @@ pub(crate) fn verdicts(store: &Store, key: &Key, previous: Option<Index>, index:
     let pending = mirror_reporter::pending_directories(store);
     let mut verdicts = verdicts_with(store, key, previous, index, |dir| Fleet::read(store, dir, None));
 
-    // A verdict can still change if the first reports of some mirrors have not been written to the store yet.
+    // If mirrors have just begun to use a directory, their status may still be only in this member's memory.
+    // The counts of who applied or refused the edit are then not final.
     for verdict in &mut verdicts {
         verdict.is_final &= !pending.contains(&verdict.directory);
     }
     verdicts
 }
 
-/// Does the same as [`verdicts`], with the reports that `read_fleet` returns for a directory.
+/// Counts how many processes have applied or refused an edit, for each affected settings directory. This
+/// implements [`verdicts`]. It obtains the processes' status reports from `read_fleet`, so that tests can
+/// decide which of them count as running.
 pub(crate) fn verdicts_with(
     store: &Store,
     key: &Key,
@@ -57,7 +61,8 @@ pub(crate) fn verdicts_with(
     let mut verdicts = Vec::new();
     let mut a_guard_may_accept = false;
     for dir in directories.into_iter().filter(|dir| written.may_touch(dir)) {
-        // Read the reports before the timeline, so that the timeline contains every edit that they refer to.
+        // Read the processes' status reports first and the directory's history second, so that the history
+        // contains every edit that the reports refer to.
         let fleet = read_fleet(&dir);
         let mut timeline = Timeline::read(store, &dir, written.previous, store.index());
         if timeline.known_since >= written.index && key.is_within(&dir) {
@@ -81,8 +86,9 @@ pub(crate) fn verdicts_with(
     // directory, because reverting it requires the fewest permissions.
     let innermost = verdicts.iter().rposition(|verdict| verdict.take_back);
     for (position, verdict) in verdicts.iter_mut().enumerate() {
-        // Keep the edit if some replica with a guard may have accepted it. When guards disagree, a deploy is
-        // probably under way, and the edit is meant for the new version.
+        // Do not tell the client to undo its edit if some process that validates writes (has a guard) may
+        // have accepted it. When such processes disagree, a deploy is probably under way, and the edit is
+        // meant for the new version of the program.
         verdict.take_back = innermost == Some(position) && !a_guard_may_accept;
     }
     verdicts
@@ -101,7 +107,8 @@ fn restorable_index(store: &Store, dir: &Key, active: Index) -> Option<Index> {
     timeline.next_edit(active).map(|edit| edit.previous)
 }
 
-/// The range of changes that a client has written and wants a verdict on.
+/// The range of changes that a client has written, and for which it asks whether the running programs have
+/// applied or refused them.
 struct ClientEdit {
     /// The index just before the first change.
     previous: Index,
@@ -134,7 +141,8 @@ impl ClientEdit {
     /// its history.
     fn may_touch(&self, dir: &Key) -> bool {
         let Some(edit) = &self.transaction else { return true };
-        // The edit log leaves out the changes of keys with a TTL.
+        // The edit log leaves out changes to keys with a TTL. If it lists fewer changes than the transaction
+        // used indexes, one of the missing changes may have affected `dir`.
         let is_complete = edit.changes.len() as u64 == self.index.get() - self.previous.get();
         !is_complete || edit.changes.iter().any(|change| change.key().is_nested_with(dir))
     }
@@ -187,8 +195,9 @@ fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, timeline: &Timeline) ->
         } else if let Some(problem) = standing.refusal().filter(|problem| problem.index >= index) {
             verdict.refusing += group.count;
 
-            // Blame this edit if the replicas had applied everything before it, or if it wrote the bad key.
-            // Otherwise the problem comes from an older edit.
+            // These processes refuse the current settings. Blame the client's edit if they had applied
+            // everything before it, or if it wrote the key that they reject. Otherwise the error comes from
+            // an older edit.
             let was_up_to_date = timeline.state_number(standing.active) >= timeline.state_number(previous);
             let wrote_bad_key = problem.key != *dir && edits.iter().any(|edit| edit.touches(&problem.key));
             let is_older = !was_up_to_date && !wrote_bad_key;
@@ -232,7 +241,8 @@ fn add_warnings(verdict: &mut Verdict, edits: &[DirectoryEdit], overview: &Overv
             && view.get(key).is_ok()
             && edits.iter().any(|edit| edit.touches(key))
         {
-            // An entry with zero mirrors stands for the member itself, which is one replica.
+            // Count the processes on which an environment variable overrides the key. Each entry stands for
+            // that many mirrors, or for one member if `mirrors` is 0.
             let count = replicas.iter().map(|entry| entry.mirrors.max(1)).sum();
             verdict.overridden.insert(key.clone(), count);
         }
@@ -270,7 +280,8 @@ pub(crate) fn directories_near(store: &Store, key: &Key) -> Vec<Key> {
     directories.into_iter().filter(|dir| dir.is_nested_with(key)).collect()
 }
 
-/// Returns a watch that gets an event whenever a report about any settings is written.
+/// Returns a watch that gets an event whenever a member publishes which settings it or its mirrors have
+/// applied or refused.
 pub(crate) fn watch_reports(store: &Store) -> Result<Watch, Error> {
     store.watch(RECORDS).recursive().start()
 }

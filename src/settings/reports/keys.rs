@@ -18,20 +18,22 @@ use crate::settings::layers::unknown::LocalKey;
 use crate::settings::live::directory;
 use crate::settings::live::reader::{CheckedValue, Reader};
 
-/// The first byte of an encoded key report, which identifies its format. The numbers 1 and 2 are taken by the
-/// record that contains the report.
+/// The first byte of an encoded [`KeyReport`], which identifies its format. It starts at 3 because members'
+/// status records, which are stored in the same directory, use 1 and 2.
 const FORMAT: u8 = 3;
 
-/// The maximum total length of the keys in each list of a report. Reports must stay small, because a member
-/// writes one after each edit.
+/// A process reports which keys its settings type reads, ignores and treats as secret. This limits the total
+/// length of the keys in each of those lists. Reports must stay small, because a member writes one after each
+/// edit.
 const LISTED_BYTES_MAX: usize = 16 << 10;
 
-/// The maximum total length of the reported unknown keys from the settings file and the environment. They are
-/// limited separately, so that a large file shared by several programs cannot crowd out a typo in the store.
+/// A process reports the keys that its settings type ignores, to reveal typos. This limits the total length
+/// of those from the settings file and the environment. They have their own limit, so that a large file
+/// shared by several programs cannot crowd out a typo in the store.
 const LOCAL_BYTES_MAX: usize = 4 << 10;
 
-/// The maximum number of paths for which one report asks the settings type what it expects there. Each such
-/// query is called a trace.
+/// To list the keys that a settings type reads, we run its `Deserialize` code once per path and observe what
+/// it asks for. Each run is called a trace. This limits the number of traces for one list.
 const TRACES_MAX: usize = 10_000;
 
 /// When suggesting a correction for a misspelt name, only this many of its leading bytes are compared.
@@ -59,8 +61,9 @@ pub(crate) struct KeyReport {
 }
 
 impl KeyReport {
-    /// Builds and encodes the report for the `active` value. Unknown keys are taken from `newest`, the
-    /// directory's latest content, because a misspelt key may be the reason why that content was refused.
+    /// Encodes a report of the keys that the settings type reads and ignores, based on `active`, the value
+    /// that the program runs with. Ignored keys are taken from `newest`, the directory's latest content,
+    /// because a misspelt key may be the reason why that content was refused.
     pub(crate) fn encode<T>(reader: &Reader<T>, active: &CheckedValue<T>, newest: &Node) -> Vec<u8> {
         let mut report = KeyWalk::run(reader, active, &active.node);
         if !newest.is_same(&active.node) {
@@ -70,11 +73,12 @@ impl KeyReport {
         codec::encode(&(FORMAT, report))
     }
 
-    /// Prepares the report for encoding by moving the entries of `unknown_local` into `unknown`. Entries
-    /// beyond the size limit are dropped.
+    /// The encoded report has only one list of keys that the settings type ignores. This moves the ignored
+    /// keys from the settings file and the environment (`unknown_local`) into that list (`unknown`), with a
+    /// prefix that names their source. Entries beyond the size limit are dropped.
     fn pack_local_keys(&mut self) {
-        // Give environment variables priority, because a shared file can contain many keys meant for other
-        // programs.
+        // Not all ignored keys may fit into the report. Put those from environment variables first, because a
+        // shared settings file can contain many keys meant for other programs.
         let mut local_keys = Vec::from_iter(std::mem::take(&mut self.unknown_local));
         local_keys.sort_by_key(|(local, _)| local.variable.is_none());
 
@@ -90,7 +94,8 @@ impl KeyReport {
         }
     }
 
-    /// Reverses [`KeyReport::pack_local_keys`].
+    /// An encoded report has a single list of the keys that the settings type ignores. After decoding, this
+    /// moves those that come from the settings file or the environment back into `unknown_local`.
     fn unpack_local_keys(&mut self) {
         for (key, nearest) in std::mem::take(&mut self.unknown) {
             match LocalKey::decode(&key) {
@@ -136,9 +141,11 @@ struct KeyWalk<'a, T> {
     /// recursive type.
     visitors: Vec<&'static str>,
     report: KeyReport,
-    /// The total length of the keys found so far for `report.origins`.
+    /// The total length of the keys that the settings type was found to read so far. It is tracked to limit
+    /// the size of the report.
     origin_bytes: usize,
-    /// The total length of the keys found so far for `report.unknown`.
+    /// The total length of the stored keys that the settings type was found to ignore so far. It is tracked
+    /// to limit the size of the report.
     unknown_bytes: usize,
     /// How many times the type has been asked what it expects at a path. Limited by [`TRACES_MAX`].
     traces: usize,
@@ -152,7 +159,8 @@ enum KeyList {
 }
 
 impl<'a, T> KeyWalk<'a, T> {
-    /// Builds the report for `node`, the settings directory in the store.
+    /// Lists the keys that the settings type reads, ignores and treats as secret. `node` is the settings
+    /// directory in the store, and `active` is the value that the program runs with.
     fn run(reader: &Reader<T>, active: &CheckedValue<T>, node: &Node) -> KeyReport {
         let content = reader.with_file(node);
         let source = Source::new(reader.layers(node, &content));
@@ -213,7 +221,8 @@ impl<'a, T> KeyWalk<'a, T> {
             self.visitors.pop();
         }
 
-        // Only leaves are listed with their origin.
+        // Report where a value comes from (store, file, environment or default) only for keys without listed
+        // children, because the children of a directory can come from different sources.
         if !has_listed_child
             && let Some(key) = key
             && self.reserve(key, KeyList::Origins)
@@ -230,8 +239,9 @@ impl<'a, T> KeyWalk<'a, T> {
 
     /// Whether the current path holds a secret. `kind` is what the type expects there.
     fn is_secret(&self, kind: Kind, source: Option<Source<'_>>) -> bool {
-        // `kind` does not reveal a secret that is parsed out of a string, or out of content that serde
-        // buffers. But deserializing the active value has noted the key that encloses such a secret.
+        // Asking the type what it expects (`kind`) misses a `Secret` that is parsed out of a string, or that
+        // lies in a flattened or untagged type. So also consult the keys at which secrets were found when the
+        // current value was really deserialized.
         let secrets = &self.active.secrets;
         match (kind, source) {
             (Kind::Secret, _) => true,
@@ -249,7 +259,8 @@ impl<'a, T> KeyWalk<'a, T> {
         let known = match kind {
             Kind::Value => return false,
             Kind::Struct(names) | Kind::Enum(names) => names,
-            // Probe a collection with the sample name "0", which is valid both as text and as a number.
+            // A map or list has no fixed names. To find out the type of its entries, ask about a made-up
+            // entry "0", which is valid both as text and as a number.
             Kind::Map | Kind::List => &["0"],
             _ => &[],
         };
@@ -286,8 +297,9 @@ impl<'a, T> KeyWalk<'a, T> {
             self.path.push(name);
             let shape = (self.reader.trace)(&self.path);
 
-            // A struct with `deny_unknown_fields` fails on an unknown name instead of ignoring it, so the
-            // name shows up as opaque.
+            // Detect a key that a struct with `deny_unknown_fields` does not know. Such a struct fails
+            // instead of skipping the key, so asking what it expects there yields `Opaque` (no information)
+            // instead of `Ignored`.
             let is_denied =
                 is_struct && shape.kind == Kind::Opaque && !known.contains(&&*names::decode(name));
             if shape.kind != Kind::Ignored && !is_denied {

@@ -24,10 +24,11 @@ pub struct Applied {
     pub member: String,
     /// The number of mirrors that this row summarizes, or 0 if the row describes the member itself. A row for
     /// mirrors shows their smallest index and their newest problem, and `has_guard` is true only if all of
-    /// them use a guard.
+    /// them validate writes before they are stored.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub mirrors: u64,
-    /// Index of the member's active value. All changes up to it are included.
+    /// The store index at which the member read the settings that it runs with. They include all changes up
+    /// to this index.
     pub index: Index,
     /// Reason why the member does not apply the newest edit.
     pub problem: Option<Problem>,
@@ -118,9 +119,9 @@ pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), 
             return Ok(());
         }
 
-        // Put a TTL on the records that lag behind, so that a member that never reports again cannot block
-        // this call forever. Local records are exempt, because this member knows that it still follows those
-        // settings.
+        // Put a TTL on the status records of members that have not applied the edit, so that a member that
+        // never reports again cannot block this call forever. This member's own records are exempt, because
+        // it knows that it still follows those settings.
         behind.retain(|stored| stored.member != store.engine().identity().member);
         for stored in behind {
             match stored.let_expire(&store, &dir).await {
@@ -144,7 +145,8 @@ fn records_behind(store: &Store, dir: &Key, index: Index) -> Result<Vec<StoredRe
             continue;
         }
 
-        // A problem from before `index` is not a refusal of this edit, which the member has yet to read.
+        // Fail only if the member's error refers to this edit or a later one. An older error means that the
+        // member has yet to read this edit.
         if let Some(problem) = &stored.record.problem
             && problem.index >= index
         {
@@ -184,8 +186,8 @@ pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
         let Some((member, is_reachable)) = name_and_reachability(store, stored.member) else { continue };
         let Record { index, problem, has_guard, .. } = stored.record;
         match members.iter_mut().find(|(id, _)| *id == stored.member) {
-            // A program can follow the same directory more than once. Merge those records into one row, in
-            // which an edit counts as applied only when all of them include it.
+            // A member writes one status record for each `Live` value that follows the directory. Merge them
+            // into one row, in which an edit counts as applied only when all of them include it.
             Some((_, state)) => {
                 state.index = state.index.min(index);
                 state.problem = state.problem.take().or(problem);
@@ -208,9 +210,10 @@ pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
     rows
 }
 
-/// Marks the records left by this member's earlier processes as ended. If `is_good` says that the current
-/// settings are valid, also deletes the records of members that have left the cluster. Call this only when
-/// the local view of the membership is up to date.
+/// Tidies the status records that members publish about the settings in `dir`. Those left over from this
+/// member's earlier runs are marked as ended, so that nobody waits for them. If `is_good` says that the
+/// current settings are valid, also deletes the records of members that have left the cluster. Call this only
+/// when the local view of the membership is up to date.
 pub(crate) fn clean_up_records(store: &Store, dir: &Key, is_good: bool) {
     for stored in record::read_all(store, dir) {
         if name_and_reachability(store, stored.member).is_some() {

@@ -24,29 +24,31 @@ use crate::error::Error;
 use crate::settings::Problem;
 use crate::store::{Service, Store};
 
-/// The minimum pause between two rounds of summary writes. Without it, frequent reports could push all other
-/// changes out of the watch history.
+/// A member writes summaries of its mirrors' status reports to the store, in rounds. This is the minimum
+/// pause between two rounds. Without it, frequent reports could push all other changes out of the watch
+/// history.
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The maximum number of summaries written in one round. Directories take turns, so even a read-only user who
-/// sends reports about many directories causes at most 40 summary writes per second.
+/// A member writes one summary of its mirrors' status per settings directory, in up to five rounds per
+/// second. This is the maximum number of summaries per round. Directories take turns, so even a read-only
+/// user who sends reports about many directories causes at most 40 summary writes per second.
 const WRITES_PER_ROUND_MAX: usize = 8;
 
-/// Maximum number of directories about which one mirror reports.
+/// The maximum number of settings directories for which a member accepts status reports from one mirror.
 const DIRECTORIES_PER_MIRROR_MAX: usize = 64;
 
-/// The maximum length of each text in a mirror's report: the directory's key, and the key and reason of a
-/// problem.
+/// The maximum length of each text in a mirror's report: the directory's key, and the key and message of the
+/// error if the mirror refuses an edit.
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
 /// Receives the settings reports from one mirror's connection. Dropping it removes that mirror from the
-/// summaries.
+/// status that this member publishes about its mirrors.
 pub(crate) struct MirrorReporter<'a> {
     store: &'a Store,
     name: Arc<str>,
     prefixes: &'a Prefixes,
-    /// The store's summary writer, and the number that it assigned to this connection. `None` until the first
-    /// report.
+    /// The shared object that collects all mirrors' status reports and writes summaries of them to the store,
+    /// and the number that it assigned to this connection. `None` until the first report.
     writer: Option<(Arc<SummaryWriter>, u64)>,
     /// The directories whose settings the mirror currently follows.
     directories: BTreeSet<Key>,
@@ -57,8 +59,9 @@ impl<'a> MirrorReporter<'a> {
         Self { store, name: name.as_str().into(), prefixes, writer: None, directories: BTreeSet::new() }
     }
 
-    /// Records a report, and never waits for a write. A report is ignored if it is beyond the limits, is
-    /// about a directory that is not mirrored, or claims an index that the store has not reached.
+    /// Records in memory which settings the mirror has applied or refused. A background thread writes that to
+    /// the store later. A report is ignored if it is beyond the limits, is about a directory that is not
+    /// mirrored, or claims an index that the store has not reached.
     pub(crate) fn report(&mut self, Report { directory, state }: Report) {
         if state.as_ref().is_some_and(|state| state.index > self.store.index()) {
             return;
@@ -86,16 +89,16 @@ impl<'a> MirrorReporter<'a> {
         writer.report(directory, *connection, state);
     }
 
-    /// Truncates a mirror's report to the size limits. If the key of its problem is too long, `directory` is
-    /// named instead.
+    /// Truncates a mirror's status report to the size limits. If the report blames an invalid key whose name
+    /// is too long, `directory` is blamed instead.
     fn shortened(
         &self,
         Followed { index, mut problem, has_guard, keys }: Followed,
         directory: &Key,
     ) -> MirrorReport {
         if let Some(Problem { key, index, reason }) = &mut problem {
-            // Cap the index at the store's current one. Otherwise, a single report could refuse all future
-            // edits.
+            // The mirror says that it refuses the settings up to `index`. Cap that at the store's current
+            // index. Otherwise, a single report could make all future edits appear refused.
             *index = self.store.index().min(*index);
             let end = (0..=TEXT_BYTES_MAX).rfind(|end| reason.is_char_boundary(*end));
             *reason = reason[..end.unwrap_or_default()].to_owned();
@@ -117,36 +120,40 @@ impl Drop for MirrorReporter<'_> {
     }
 }
 
-/// Returns the directories that mirrors of this member have just begun to follow, and whose first summary has
-/// not been written to the store yet.
+/// Returns the settings directories that mirrors of this member have just begun to follow. The status of
+/// those mirrors is still only in memory, so readers of the store cannot see them yet.
 pub(crate) fn pending_directories(store: &Store) -> BTreeSet<Key> {
     let Some(reports) = store.running_service::<SummaryService>() else { return BTreeSet::new() };
     let table = reports.0.table.lock();
     table.tallies.iter().filter(|(_, tally)| !tally.is_announced).map(|(dir, _)| dir.clone()).collect()
 }
 
-/// Ties a [`SummaryWriter`] to the lifetime of a store. All HTTP servers of the store share this one writer,
-/// because they would otherwise overwrite each other's summaries.
+/// Ties the [`SummaryWriter`], which publishes the status of the settings on this member's mirrors, to the
+/// lifetime of a store. All HTTP servers of the store share this one writer, because they would otherwise
+/// overwrite each other's summaries.
 struct SummaryService(Arc<SummaryWriter>);
 
 /// Collects the reports of all mirrors of this member, and writes their summaries from a background thread.
 struct SummaryWriter {
     /// A background handle to the store, which does not keep it open.
     store: Store,
-    /// The moment from which the times in the tallies are measured.
+    /// The moment at which this writer was created. All times in its schedule of writes are durations since
+    /// then.
     origin: Moment,
     table: Mutex<TallyTable>,
     /// Wakes the background thread when the time of the next write changes, or when it has to stop.
     changed: Condvar,
 }
 
-/// The state that the connections share with the thread that writes summaries.
+/// The mirrors' latest status reports for each settings directory. The mirrors' connections add to this
+/// table, and a background thread writes summaries of it to the store.
 #[derive(Default)]
 struct TallyTable {
     tallies: BTreeMap<Key, Tally>,
     /// A counter that gives each reporting connection a unique number.
     connections: u64,
-    /// The thread that writes the summaries. It is `None` while there are no tallies.
+    /// The thread that writes summaries of the mirrors' reports to the store. It is `None` while no settings
+    /// directory is tracked.
     thread: Option<JoinHandle<()>>,
     is_closed: bool,
 }
@@ -193,10 +200,11 @@ impl SummaryWriter {
         table.connections
     }
 
-    /// Adds a mirror's report to the tally of `dir`, and starts the background thread if necessary. A `state`
-    /// of `None` withdraws the mirror's report.
+    /// Remembers the status that the mirror on `connection` reports for the settings in `dir`, and starts the
+    /// thread that writes it to the store, if necessary. A `state` of `None` withdraws the mirror's report.
     fn report(self: &Arc<Self>, dir: Key, connection: u64, state: Option<MirrorReport>) {
-        // Directories that do not exist may fill only half of the table, which leaves room for real ones.
+        // A member tracks mirrors' reports for a limited number of directories. Accept a directory that does
+        // not exist only while less than half of that limit is used, to leave room for real ones.
         let limit = if self.store.get(&dir).is_ok() { DIRECTORIES_MAX } else { DIRECTORIES_MAX / 2 };
         let now = self.now();
         let mut table = self.table.lock();
@@ -220,7 +228,8 @@ impl SummaryWriter {
         }
     }
 
-    /// Tells the background thread to stop, and returns the remaining tallies.
+    /// Tells the background thread to stop. Removes and returns the mirrors' reports for each settings
+    /// directory, so that the caller can make the final writes.
     fn stop(&self) -> BTreeMap<Key, Tally> {
         let mut table = self.table.lock();
         table.is_closed = true;
@@ -228,14 +237,15 @@ impl SummaryWriter {
         std::mem::take(&mut table.tallies)
     }
 
-    /// The main loop of the background thread. It writes summaries as they become due, and exits when no
-    /// directory is tracked any more.
+    /// The main loop of the background thread. It writes a summary of the mirrors' reports for each settings
+    /// directory when one is due, and exits when no directory is tracked any more.
     fn run(&self) {
         let mut table = self.table.lock();
         let mut pause_end = Duration::ZERO;
 
-        // A finished tally is removed only after the pause between rounds. Otherwise, a mirror that keeps
-        // connecting and disconnecting would start a new thread each time.
+        // This thread exits when no directory is left in the table. A directory without mirrors is removed
+        // only after the pause that follows each round of writes. Otherwise, a mirror that keeps connecting
+        // and disconnecting would start a new thread each time.
         let due = |tally: &Tally| if tally.is_done() { Duration::ZERO } else { tally.due };
         while let Some(due) = table.tallies.values().map(due).min() {
             let now = self.now();
@@ -255,13 +265,14 @@ impl SummaryWriter {
         }
     }
 
-    /// Writes the summaries of `dirs` that need it, and waits for the results.
+    /// For each settings directory in `dirs`, brings the stored summary of the mirrors' reports up to date.
+    /// Waits for the writes to finish.
     fn write(&self, dirs: &[Key], now: Duration) {
         let member = self.store.engine().identity().member;
         let mut submitted = Vec::new();
         for dir in dirs {
-            // Hold the lock while `prepare` reads the edits, so that no report about a newer edit can arrive
-            // in between.
+            // `prepare` reads the directory's history, which must cover every edit that the mirrors' reports
+            // mention. Hold the lock meanwhile, so that no report about a newer edit can arrive.
             let mut table = self.table.lock();
             let Some(tally) = table.tallies.get_mut(dir) else { continue };
             let writes = MirrorWrites::prepare(&self.store, dir, tally, now);

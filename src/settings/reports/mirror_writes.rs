@@ -29,32 +29,38 @@ pub(crate) const DIRECTORIES_MAX: usize = 256;
 /// holding the tally's lock, so that incoming reports never wait for a commit.
 pub(crate) struct MirrorWrites {
     timeline: Timeline,
-    /// The newest index that a mirror has applied, if it still has to be saved in the directory's mark.
+    /// The index of the newest settings that a mirror has applied, or `None` if it is already saved. It goes
+    /// into the directory's mark, a permanent key that keeps processes from starting with older settings.
     applied: Option<Index>,
-    /// The indexes of the earlier states that mirrors still run with because they refuse an edit. A copy of
-    /// each is saved.
+    /// The indexes of the earlier settings that mirrors still run with because they refuse an edit. A copy of
+    /// each version is saved, so that a mirror that restarts can use it too.
     kept: Vec<Index>,
     summary: Option<SummaryWrite>,
 }
 
-/// [`MirrorWrites`] whose summary has been submitted, but may not be committed yet.
+/// The writes that publish the status of a member's mirrors for one settings directory, while the last of
+/// them is still waiting to be committed.
 pub(crate) struct SubmittedWrites {
     summary: Option<Pending<Vec<Arc<Change>>>>,
     outcome: WriteOutcome,
 }
 
-/// The result of [`MirrorWrites`].
+/// Says whether a member succeeded in storing the status of its mirrors for one settings directory: the
+/// summary of their reports, and the newest index that they have applied. It determines what has to be
+/// retried.
 pub(crate) struct WriteOutcome {
-    /// The applied index that the directory's mark now covers. `None` if there was nothing to save, or if the
-    /// write failed.
+    /// The index that is now permanently recorded as applied by a mirror. `None` if there was nothing to
+    /// record, or if the write failed.
     marked: Option<Index>,
-    /// False if the writes deleted the summary because no mirrors were left.
+    /// False if no mirror used the settings any more, so that the member deleted its stored summary of their
+    /// status.
     had_mirrors: bool,
     has_failed: bool,
 }
 
 impl MirrorWrites {
-    /// Advances `tally` to the time `now`, and returns the writes that it requires.
+    /// Returns the writes that are due at `now` to publish the mirrors' reports about `dir`, which are
+    /// collected in `tally`. Also schedules the next writes in `tally`.
     pub(crate) fn prepare(store: &Store, dir: &Key, tally: &mut Tally, now: Duration) -> Self {
         let index = store.index();
         let timeline = Timeline::read(store, dir, tally.oldest_active().unwrap_or(index), index);
@@ -62,12 +68,16 @@ impl MirrorWrites {
         Self { timeline, applied: tally.unmarked, kept: tally.kept_states(), summary }
     }
 
-    /// Writes the mark and the copies if necessary, which is rare, and then submits the summary of `member`
-    /// without waiting for it. This lets the caller submit the summaries of several directories, so that they
-    /// share a commit.
+    /// Submits the summary of the status of `member`'s mirrors without waiting for it, so that the summaries
+    /// of several directories can share a commit.
+    ///
+    /// Before that, it occasionally blocks to store the newest index that a mirror has applied, and copies of
+    /// the earlier settings that mirrors still run with.
     pub(crate) fn submit(self, store: &Store, dir: &Key, member: MemberId) -> SubmittedWrites {
-        // Write the mark before the summary. Once a client has been told that its edit is applied, no
-        // replica may start with older values, even if this member crashes and its summary expires.
+        // Record the newest applied index permanently (the mark) before writing the summary, from which
+        // clients learn that mirrors have applied an edit. Once a client has been told that its edit is
+        // applied, no replica may start with older values, even if this member crashes and its summary
+        // expires.
         let mut marked = self.applied;
         if let Some(applied) = self.applied {
             let mut raise = std::pin::pin!(mark::raise(store, dir, applied));
@@ -77,8 +87,9 @@ impl MirrorWrites {
         }
 
         for kept in self.kept {
-            // An error can be ignored, because the next round retries, and the edit log keeps the state for
-            // much longer than that.
+            // Save a copy of the earlier settings that these mirrors still run with. An error can be ignored,
+            // because the next round of writes retries, and the edit log retains those settings for much
+            // longer than that.
             let _ = copies::save(store, dir, &self.timeline, kept);
         }
 
@@ -103,7 +114,7 @@ impl MirrorWrites {
 }
 
 impl SubmittedWrites {
-    /// Blocks until the write of the summary has succeeded or failed.
+    /// Blocks until the write of the summary of the mirrors' status has succeeded or failed.
     pub(crate) fn wait(mut self) -> WriteOutcome {
         self.outcome.has_failed |= self.summary.is_some_and(|summary| summary.wait().is_err());
         self.outcome
@@ -111,8 +122,8 @@ impl SubmittedWrites {
 }
 
 impl WriteOutcome {
-    /// Updates `tally` with the outcome of the writes, allowing for reports that arrived while they were in
-    /// progress.
+    /// Tells `tally`, which collects the mirrors' reports, what has been written to the store, and schedules
+    /// a retry if a write failed. Reports that arrived during the writes remain to be written.
     pub(crate) fn record_in(self, tally: &mut Tally, now: Duration) {
         if tally.unmarked <= self.marked {
             tally.unmarked = None;
@@ -126,7 +137,8 @@ impl WriteOutcome {
     }
 }
 
-/// Submits the summary and the counts in one transaction, both with a TTL.
+/// Submits one transaction that stores the summary of `member`'s mirrors and the number of mirrors with each
+/// status. Both keys get a TTL, so that they disappear if the member crashes.
 fn put_summary(
     store: &Store,
     dir: &Key,
@@ -137,7 +149,8 @@ fn put_summary(
     let key = Summary::key(dir, member);
     keep_secrets(store, dir, &format!("{key}-secrets"), &summary);
 
-    // If the summary does not fit into one value, drop its key reports.
+    // If the summary of the mirrors' status exceeds the size limit of a value, drop its lists of the keys
+    // that the mirrors read and ignore.
     let bytes_max = store.engine().config().value_bytes;
     if summary.encode().len() > bytes_max {
         summary.keys = vec![(summary.mirrors, Vec::new())];
@@ -158,8 +171,9 @@ fn renew_summary(store: &Store, dir: &Key, member: MemberId) -> Pending<Vec<Arc<
     transaction.submit()
 }
 
-/// Deletes the summary, but writes or renews the counts. This is used when all mirrors are connected but have
-/// stopped reporting.
+/// Used when all of `member`'s mirrors are connected but have stopped reporting on edits. Deletes the summary
+/// of their status, so that nobody waits for them. Writes or renews their `counts`, so that clients still see
+/// how many did not answer.
 fn put_only_counts(store: &Store, dir: &Key, member: MemberId, counts: Counts) -> Pending<Vec<Arc<Change>>> {
     let summary_key = Summary::key(dir, member);
     let mut transaction = store.txn();
@@ -177,8 +191,8 @@ fn put_only_counts(store: &Store, dir: &Key, member: MemberId, counts: Counts) -
     transaction.submit()
 }
 
-/// Submits the deletion of the summary and the counts that `member` has written about `dir`. If that fails,
-/// they expire.
+/// Submits the deletion of the two keys in which `member` publishes its mirrors' status for the settings in
+/// `dir`. If that fails, they expire.
 pub(crate) fn delete_summary(store: &Store, dir: &Key, member: MemberId) -> Pending<Arc<Change>> {
     let key = Summary::key(dir, member);
     drop(store.remove(&key).submit());

@@ -63,8 +63,9 @@ pub(crate) async fn applied<T: Send + Sync + 'static>(
         }
     }
 
-    // The member's summary may not include this mirror yet. The caller expects the local value to be up to
-    // date too, so update and check it here.
+    // The member has confirmed the edit for the mirrors whose status it has published, but this mirror may
+    // not be among them yet. The caller expects the local value to be up to date too, so update and check it
+    // here.
     live.0.catch_up(store, &store.view());
     let edit = super::members::last_change(store, &live.0.dir, index);
     if let Some(problem) = live.problem()

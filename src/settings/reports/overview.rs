@@ -25,7 +25,8 @@ pub(crate) struct Overview {
     /// The keys in the store that no replica reads, each with the most similar key that a replica does read,
     /// if any.
     pub(crate) unknown: BTreeMap<Key, Option<Key>>,
-    /// Keys in files and environment variables that no replica knows. Version 0.3 does not send them.
+    /// The keys that settings files and environment variables set, but that no process reads, such as
+    /// misspelt ones. Version 0.3 does not send this field.
     pub(crate) unknown_local: Vec<UnknownLocalKey>,
     /// The replicas that have not reported which keys they read. They might read any key.
     pub(crate) unreported: Vec<Replicas>,
@@ -33,12 +34,13 @@ pub(crate) struct Overview {
     pub(crate) is_truncated: bool,
 }
 
-/// A key of a file or an environment variable that no replica knows.
+/// A key that a settings file or an environment variable sets, but that no process reads, for example because
+/// it is misspelt.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct UnknownLocalKey {
     #[serde(flatten)]
     pub(crate) local: LocalKey,
-    /// The most similar key that the type knows.
+    /// A suggested correction: the most similar key that the settings type does read, if any.
     pub(crate) nearest: Option<Key>,
     /// The replicas whose file or environment contains the key.
     pub(crate) replicas: Vec<Replicas>,
@@ -55,7 +57,8 @@ pub(crate) struct Replicas {
 
 #[cfg(feature = "http")]
 impl Overview {
-    /// Combines the key reports of all replicas that follow `dir`.
+    /// Builds the overview of the settings in `dir` from what each process has reported: which keys it reads,
+    /// where their values come from, and which keys it ignores.
     pub(crate) fn read(store: &Store, dir: &Key) -> Self {
         let mut overview = Self { members: members::members(store, dir), ..Self::default() };
         let view = store.view();
@@ -75,13 +78,15 @@ impl Overview {
         overview
     }
 
-    /// Merges the key reports of `replicas` into the overview.
+    /// Adds the keys that the processes in `replicas` read and ignore, according to their `reports`, to the
+    /// overview.
     fn add_reports(&mut self, replicas: &Replicas, reports: Vec<KeyReport>) {
         if reports.is_empty() {
             replicas.add_to(&mut self.unreported);
         }
 
-        // The set removes duplicates, so that the replicas are counted once per key and origin.
+        // A process sends one report for each Rust type that reads the directory. Remove duplicates, so that
+        // it is counted once for each key and source of the value.
         let origins: BTreeSet<_> = reports.iter().flat_map(|report| &report.origins).collect();
         for (key, origin) in origins {
             let by_origin = self.keys.entry(key.clone()).or_default();
@@ -100,7 +105,8 @@ impl Overview {
         }
     }
 
-    /// Removes from the lists of unknown keys every key that `group`, which follows `dir`, may be reading.
+    /// The overview should list a key as unknown only if no process reads it. This removes the keys that the
+    /// processes in `group`, which use the settings in `dir`, may be reading.
     fn remove_keys_known_to(&mut self, group: &ReportingReplicas, dir: &Key) {
         self.unknown.retain(|key, _| !Outline::are_nested(key, dir) || group.ignores(key));
 
@@ -115,7 +121,8 @@ impl Overview {
     /// Adds the keys that `replicas` found in their settings file or environment but do not read. Keeps
     /// `unknown_local` sorted.
     fn add_unknown_local(&mut self, replicas: &Replicas, reports: &[KeyReport]) {
-        // Replicas count once for a key, even if several of their types report it.
+        // A process can read the directory as several Rust types, each with its own report. Count the process
+        // once per ignored key, even if several reports list that key.
         let keys: BTreeSet<_> = reports.iter().flat_map(|report| report.unknown_local.keys()).collect();
         for local in keys {
             let nearest = reports.iter().find_map(|report| report.unknown_local.get(local)?.clone());
@@ -148,12 +155,14 @@ impl Replicas {
     }
 }
 
-/// A member, or several of its mirrors that sent identical key reports, together with those reports.
+/// A member, or several of its mirrors that read and ignore the same settings keys, together with their lists
+/// of those keys.
 #[cfg(feature = "http")]
 struct ReportingReplicas {
     replicas: Replicas,
     is_reachable: bool,
-    /// One report for each Rust type as which the replicas read the directory.
+    /// The keys that these processes read and ignore. A program can deserialize the same directory into
+    /// several Rust types, and there is one report per type.
     reports: Vec<KeyReport>,
 }
 
@@ -173,7 +182,8 @@ impl ReportingReplicas {
     }
 }
 
-/// Reads the key reports of the members that follow `dir`, and then of the mirrors.
+/// Returns which keys of `dir` each process has reported to read and ignore: first for the members, and then
+/// for their mirrors.
 #[cfg(feature = "http")]
 fn groups(store: &Store, dir: &Key) -> Vec<ReportingReplicas> {
     let records = record::read_all(store, dir);

@@ -41,27 +41,31 @@ use crate::store::Store;
 /// The directory in which members publish the status of their settings. HTTP clients cannot reach it.
 pub(crate) const RECORDS: &str = "/_spinney/settings";
 
-/// The hidden key under which the encoded [`KeyReport`] is appended to a record's values.
+/// A member's status record contains its settings as pairs of key and value. The [`KeyReport`], which lists
+/// the keys that the member reads and ignores, is appended as one more pair with this hidden key.
 ///
 /// A new field would have required a new record format. Version 0.2 skips records in unknown formats, so it
 /// would neither wait for the member nor use its values. An extra hidden key, however, is simply ignored.
 const KEYS: &str = "/_spinney/keys";
 
-/// The format of a normal record, which contains values and whose member still follows the settings.
+/// The format number of a normal status record: its member still follows the settings, and it contains the
+/// values that the member runs with.
 const FORMAT: u8 = 1;
 
-/// The format of a record whose member no longer follows the settings. The record is kept so that the next
-/// start can use its values. Earlier versions skip this format.
+/// The format number of a status record whose member no longer follows the settings. The record is kept so
+/// that the next start can use its values. Earlier versions skip this format.
 const FORMAT_ENDED: u8 = 2;
 
-/// Replaces [`FORMAT`] if the values are too large to be stored. A separate number makes earlier versions
-/// skip the record, which they would otherwise take to describe an empty directory.
+/// The format number of a running member's status record that omits the values of the settings, because they
+/// are too large. A separate number makes earlier versions skip the record, which they would otherwise take
+/// to describe an empty directory.
 const FORMAT_WITHOUT_VALUES: u8 = 4;
-/// Replaces [`FORMAT_ENDED`] if the values are too large to be stored.
+/// The format number of a status record whose member no longer follows the settings, and which omits their
+/// values because they are too large.
 const FORMAT_ENDED_WITHOUT_VALUES: u8 = 5;
 
-/// The TTL for reports that should disappear unless they are written again, such as a summary of mirrors, or
-/// the record of a member that has stopped reporting.
+/// The TTL for status reports that should disappear unless they are written again: a member's report on its
+/// mirrors' settings, and the report of a member that has stopped responding to edits.
 pub(crate) const EXPIRY: Duration = Duration::from_secs(30);
 
 /// What one member publishes about the settings in one directory: its active values, and why it refuses newer
@@ -79,8 +83,8 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// Creates a record of the directory `values`. Only the keys in `plain` keep their values. All other
-    /// values are redacted, because they may be secret.
+    /// Creates the status record of a member that runs with the settings directory `values`, read at `index`.
+    /// Only the keys in `plain` keep their values. All other values are redacted, because they may be secret.
     pub(crate) fn new(
         values: &Node,
         plain: &HashSet<Key>,
@@ -131,7 +135,8 @@ impl Record {
         matches!(self.format, FORMAT | FORMAT_ENDED)
     }
 
-    /// Returns the encoded [`KeyReport`], or an empty slice if the record contains none, as in version 0.2.
+    /// Returns the encoded [`KeyReport`], which lists the settings keys that the member reads and ignores, or
+    /// an empty slice if the record contains none, as in version 0.2.
     #[cfg(any(feature = "http", feature = "client"))]
     pub(crate) fn keys(&self) -> &[u8] {
         match self.values.last() {
@@ -140,9 +145,11 @@ impl Record {
         }
     }
 
-    /// Submits a write of this record about `dir` to `key`, with the encoded key report `keys` attached. The
-    /// result must fit into one value of the store. If necessary, the record's values are dropped, and the
-    /// key report is reduced to its list of secrets.
+    /// Submits a write that stores this status record about the settings in `dir` at `key`. It attaches
+    /// `keys`, the encoded lists of keys that the member reads, ignores and treats as secret.
+    ///
+    /// Everything must fit into one value of the store. If necessary, the values of the settings are left
+    /// out, and only the list of secret keys is attached.
     pub(crate) fn submit(mut self, store: &Store, dir: &Key, key: &str, keys: &[u8]) -> Pending<Arc<Change>> {
         let limit = store.engine().config().value_bytes;
         if codec::encoded_len(&self) > limit {
@@ -150,8 +157,9 @@ impl Record {
             self.values.clear();
         }
 
-        // Attaching the report also costs its key and some length prefixes. The prefixes are shorter than the
-        // key, so reserving twice the key's length is enough.
+        // Work out how much space is left for `keys`. They are appended to the record under the name `KEYS`,
+        // which costs that name and some length prefixes. The prefixes are shorter than the name, so twice
+        // its length is enough.
         let space = limit.saturating_sub(codec::encoded_len(&self) + 2 * KEYS.len());
         let keys =
             if keys.len() > space { KeyReport::of_secrets(KeyReport::secrets(keys)) } else { keys.to_vec() };
@@ -161,8 +169,9 @@ impl Record {
 
         let value = codec::encode(&self);
         if value.len() > limit {
-            // Even without values, the record is too large. Delete the previous record, which is now stale,
-            // and save the applied index in the directory's mark instead.
+            // Even without the settings' values, this status record is too large to store. Delete the
+            // previous one, which is now stale. Save only the applied index, in the permanent key (the mark)
+            // that keeps processes from starting with older settings.
             drop(mark::submit(store, dir, self.index));
             return store.remove(key).submit();
         }
@@ -170,8 +179,9 @@ impl Record {
     }
 }
 
-/// Reserves the key at which one [`Live`](crate::settings::Live) writes its record, until this is dropped. A
-/// mirror writes no record, and uses the key only to tell its reports apart.
+/// Reserves the key at which one [`Live`](crate::settings::Live) writes its status record (which settings it
+/// has applied or refused), until this is dropped. A mirror writes no record, and uses the key only to tell
+/// its reports apart.
 pub(crate) struct OwnRecordKey {
     directory: String,
     /// The part of the key after the member's id: empty, `-1`, `-2` and so on. The id itself is not stored
@@ -181,12 +191,14 @@ pub(crate) struct OwnRecordKey {
     /// for the second, and so on.
     #[cfg_attr(not(feature = "connect"), expect(dead_code, reason = "only the cache of a mirror needs it"))]
     pub(crate) number: u32,
-    /// The record keys currently reserved by all settings of this store, with the member's id left out.
+    /// The keys at which the running `Live` values of this store publish their status, with the member's id
+    /// left out. The set is shared, so that no two of them choose the same key.
     in_use: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl OwnRecordKey {
-    /// Reserves the first key that no other settings of this store use.
+    /// Reserves a key at which a new `Live` value for `dir` can publish its status. If this store already
+    /// follows `dir`, the key gets the first free suffix: `-1`, `-2` and so on.
     pub(crate) fn reserve(store: &Store, dir: &Key) -> Self {
         let in_use = Arc::clone(store.engine().settings_records());
         let directory = directory_of(dir);
@@ -211,7 +223,8 @@ impl Drop for OwnRecordKey {
     }
 }
 
-/// A [`Record`] read from the store, with the node that holds it and the member that wrote it.
+/// A member's published status of its settings, as read from the store, with the node that holds it and the
+/// member that wrote it.
 pub(crate) struct StoredRecord {
     pub(crate) node: Node,
     pub(crate) member: MemberId,
@@ -219,7 +232,8 @@ pub(crate) struct StoredRecord {
 }
 
 impl StoredRecord {
-    /// Returns `None` if `node` is not a record, or is in a format that this version does not know.
+    /// Decodes the status record that a member has published about its settings. Returns `None` if `node`
+    /// holds something else, or a format that this version does not know.
     pub(crate) fn decode(node: &Node) -> Option<Self> {
         let member = node.name().split('-').next()?;
         let member = MemberId::new(u64::from_str_radix(member, 16).ok()?);
@@ -239,8 +253,8 @@ impl StoredRecord {
         !self.record.has_ended() && !self.is_abandoned(store)
     }
 
-    /// Whether the record belongs to the local member but to none of its running settings, for example
-    /// because an earlier process wrote it.
+    /// Returns true if this member wrote the status record, but no running `Live` value maintains it any
+    /// more, for example because it dates from before a restart.
     fn is_abandoned(&self, store: &Store) -> bool {
         let is_local = self.member == store.engine().identity().member;
         let (directory, name) = self.node.key().rsplit_once('/').unwrap_or_default();
@@ -265,25 +279,28 @@ impl StoredRecord {
             return Ok(());
         }
 
-        // Save the record's index in the directory's mark first, so that no replica starts with older values
-        // after the record has expired.
+        // The status record shows which settings its member has applied. Before letting it expire, save that
+        // index in a permanent key (the directory's mark), so that no process starts with older settings
+        // afterwards.
         match mark::raise(store, dir, self.record.index).await {
-            // A full store cannot create the mark. Carry on anyway, or the caller would wait forever for a
-            // member that is gone.
+            // The store is full, so the applied index cannot be saved. Let the status record expire anyway,
+            // or the caller would wait forever for a member that is gone.
             Ok(()) | Err(Error::NoSpace { .. }) => {}
             Err(error) => return Err(error),
         }
 
         let renewal = store.put(self.node.key()).ttl(EXPIRY).refresh().if_index(self.node.modified());
         match renewal.submit().await {
-            // The member has written its record meanwhile.
+            // The condition failed because the member has rewritten its status record meanwhile. So it is
+            // alive, and the record needs no TTL.
             Err(error) if error.index().is_some() => Ok(()),
             result => result.map(drop),
         }
     }
 }
 
-/// Returns all members' records about `dir`: the local member's first, and then the others, newest first.
+/// Returns all members' status records about the settings in `dir`: the local member's first, and then the
+/// others, newest first.
 pub(crate) fn read_all(store: &Store, dir: &Key) -> Vec<StoredRecord> {
     let local = store.engine().identity().member;
     let nodes = store.list(directory_of(dir)).unwrap_or_default();
@@ -299,7 +316,8 @@ pub(crate) fn had_no_leader(error: &Error) -> bool {
     matches!(**cause, Error::NoLeader | Error::TimedOut | Error::NotConnected { .. })
 }
 
-/// Returns the directory of the records about the settings in `dir`.
+/// Returns the internal directory in which members publish which edits of the settings in `dir` they and
+/// their mirrors have applied.
 pub(crate) fn directory_of(dir: &Key) -> String {
     format!("{RECORDS}/{}", names::encode(dir))
 }

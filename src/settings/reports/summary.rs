@@ -19,24 +19,27 @@ use crate::base::node::Node;
 use crate::settings::Problem;
 use crate::store::Store;
 
-/// The name of a summary's node is this prefix, followed by the member's id.
+/// Each member stores a summary of its mirrors' settings status in a node whose name is this prefix, followed
+/// by the member's id.
 const NAME_PREFIX: &str = "mirrors-";
 
 /// The first byte of an encoded summary, which identifies its format.
 const FORMAT: u8 = 2;
 
-/// State of the settings of one directory on the mirrors of one member.
+/// What a member publishes about its mirrors that use one settings directory: how many there are, which edits
+/// all of them have applied, and why some refuse an edit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Summary {
     pub(crate) mirrors: u64,
     /// The index of the oldest active value among the mirrors. All of them have applied the edits up to it.
     pub(crate) index: Index,
-    /// Whether all of the mirrors refuse bad edits.
+    /// Whether every one of the mirrors validates its own writes to the settings before they are stored.
     pub(crate) has_guard: bool,
-    /// The newest few problems, newest first.
+    /// The errors of up to a few mirrors that refuse an edit of the settings, newest first.
     pub(crate) problems: Vec<MirrorProblem>,
-    /// The distinct encoded [`KeyReport`](super::keys::KeyReport)s, each preceded by the number of mirrors
-    /// that sent it. The bytes are empty if the report was dropped to save space.
+    /// Which keys the mirrors read and ignore. Each entry is a number of mirrors, and the encoded
+    /// [`KeyReport`](super::keys::KeyReport) that they all sent. The bytes are empty if the report was
+    /// dropped to save space.
     pub(crate) keys: Vec<(u64, Vec<u8>)>,
 }
 
@@ -50,7 +53,7 @@ pub(crate) struct MirrorProblem {
 }
 
 impl Summary {
-    /// Returns the key of the summary that `member` writes about `dir`.
+    /// Returns the key at which `member` publishes its mirrors' status for the settings in `dir`.
     #[cfg(feature = "http")]
     pub(crate) fn key(dir: &Key, member: MemberId) -> String {
         format!("{}/{NAME_PREFIX}{member}", record::directory_of(dir))
@@ -61,7 +64,7 @@ impl Summary {
         codec::encode(&(FORMAT, self))
     }
 
-    /// Returns the member whose summary has this name.
+    /// Extracts the member's id from a node name of the form `mirrors-ID`. Returns `None` for any other name.
     pub(crate) fn member_of(name: &str) -> Option<MemberId> {
         u64::from_str_radix(name.strip_prefix(NAME_PREFIX)?, 16).ok().map(MemberId::new)
     }
@@ -74,7 +77,7 @@ impl Summary {
         Some((member, summary))
     }
 
-    /// Returns the summaries of all members about `dir`.
+    /// Returns each member's summary of its mirrors' status for the settings in `dir`.
     pub(crate) fn read_all(store: &Store, dir: &Key) -> Vec<(MemberId, Self)> {
         store.list(record::directory_of(dir)).unwrap_or_default().iter().filter_map(Self::decode).collect()
     }
@@ -86,7 +89,8 @@ impl Summary {
         self.problems.iter().find(refuses).map(|first| self.with_mirror_names(first))
     }
 
-    /// Returns the newest problem.
+    /// Returns the most recent reason why a mirror refuses an edit, prefixed with the names of the mirrors
+    /// that give it. Returns `None` if no mirror reports an error.
     pub(crate) fn problem(&self) -> Option<Problem> {
         self.problems.first().map(|first| self.with_mirror_names(first))
     }

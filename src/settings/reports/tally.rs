@@ -19,32 +19,34 @@ use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::Standing;
 use crate::settings::Problem;
 
-/// A mirror that has not reported on an edit for this long is considered silent, and is left out of the
-/// summary. The record of a silent member expires after the same time.
+/// If a mirror has neither applied nor refused an edit after this long, its member leaves it out of the
+/// published summary, so that nobody keeps waiting for it. An unresponsive member is given the same time.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// How often the TTL of an unchanged summary is renewed. This is short enough that several renewals can fail
-/// before the summary expires.
+/// How often a member renews the TTL on the stored summary of its mirrors' status while nothing changes. This
+/// is short enough that several renewals can fail before the summary expires.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The delay before a failed write of a summary is retried. It is short, because a call to `Live::applied`
-/// may be waiting for that write.
+/// The delay before a member retries a failed write of the summary of its mirrors' status. It is short,
+/// because a call to `Live::applied` may be waiting for that write.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After one mirror has reported on an edit, wait at most this long for the others before writing the
-/// summary. Writes are rate-limited, so writing a partial summary at once would delay the complete one.
+/// After one mirror has reported on an edit, wait at most this long for the others before writing the summary
+/// of their reports to the store. Writes are rate-limited, so writing a partial summary at once would delay
+/// the complete one.
 const GATHERING_MAX: Duration = Duration::from_millis(200);
 
 /// The maximum number of groups of mirrors with the same status that a member reports. Each version of a
 /// program typically accounts for one or two groups.
 const GROUPS_MAX: usize = 32;
 
-/// The maximum number of problems in a summary. A few are enough, because mirrors of the same program nearly
-/// always report the same problem.
+/// The maximum number of refusing mirrors whose errors a member lists in its published summary. A few are
+/// enough, because mirrors of the same program nearly always report the same error.
 const PROBLEMS_MAX: usize = 3;
 
-/// The maximum size of the key reports from one mirror, and also of all key reports in a summary. A summary
-/// that would exceed it keeps the most common reports.
+/// Each mirror reports which settings keys it reads and ignores. This limits the size of those lists from one
+/// mirror, and also their total size in the summary that the member stores. A summary that would exceed it
+/// keeps the most common lists.
 pub(crate) const KEYS_BYTES_MAX: usize = 64 << 10;
 
 /// The latest reports from a member's mirrors about one settings directory, and the schedule for writing
@@ -53,26 +55,31 @@ pub(crate) const KEYS_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct Tally {
     /// Last report of each mirror, by the number of its connection.
     mirrors: BTreeMap<u64, TrackedMirror>,
-    /// The distinct encoded key reports. Mirrors that sent identical ones share a single allocation.
+    /// The distinct encoded lists of settings keys that the mirrors read and ignore. Mirrors that sent
+    /// identical lists share a single allocation.
     keys: BTreeSet<Arc<[u8]>>,
-    /// The number of mirrors that have reported since the last [`Tally::step`].
+    /// The number of mirrors that have reported since [`Tally::step`] last summarized the reports. Once all
+    /// have, the next summary is due at once.
     fresh_reports: usize,
-    /// The highest index that a mirror has applied and that has not yet been saved in the directory's mark.
-    /// It is kept even if that mirror disconnects.
+    /// The index of the newest settings that a mirror has applied, while it still has to be saved in the
+    /// directory's mark, the permanent key that keeps processes from starting with older settings. It is kept
+    /// even if that mirror disconnects.
     pub(crate) unmarked: Option<Index>,
-    /// Whether the first write of a summary has finished, successfully or not. Until then, readers of the
-    /// store cannot know that these mirrors exist.
+    /// Whether the first attempt to write these mirrors' status to the store has finished, successfully or
+    /// not. Until then, readers of the store cannot know that these mirrors exist.
     pub(crate) is_announced: bool,
-    /// The summary and counts that were last written. `None` if the store contains no summary, or if its
-    /// content is uncertain after a failed write.
+    /// What was last written to the store about the mirrors, which is kept to avoid rewriting it unchanged.
+    /// `None` if the store contains no summary, or if its content is uncertain after a failed write.
     stored: Option<(Summary, Counts)>,
-    /// Whether the last write deleted the summary and the counts.
+    /// Whether the last write removed the mirrors' status from the store, because no mirror was left.
     is_deleted: bool,
-    /// When the TTL of the stored summary has to be renewed.
+    /// When the TTL on the stored summary of the mirrors' reports has to be renewed.
     renewal: Duration,
-    /// Time of the last [`Tally::step`].
+    /// When [`Tally::step`] last checked whether the mirrors' reports need to be written. The directory that
+    /// has waited longest is served first.
     stepped: Duration,
-    /// When [`Tally::step`] should be called next.
+    /// When the caller should next call [`Tally::step`], which decides whether the summary of the mirrors'
+    /// reports needs to be written or renewed.
     pub(crate) due: Duration,
 }
 
@@ -80,7 +87,7 @@ pub(crate) struct Tally {
 #[derive(Clone, Debug)]
 pub(crate) struct MirrorReport {
     pub(crate) name: Arc<str>,
-    /// The index of the mirror's active value.
+    /// The store index at which the mirror read the settings that it runs with.
     pub(crate) index: Index,
     pub(crate) problem: Option<Problem>,
     pub(crate) has_guard: bool,
@@ -93,29 +100,31 @@ pub(crate) struct MirrorReport {
 #[derive(Debug)]
 struct TrackedMirror {
     state: MirrorReport,
-    /// When the tally first noticed an edit that the mirror has not reported on. `None` if it has noticed
+    /// When the member first noticed an edit that the mirror has not reported on. `None` if it has noticed
     /// none.
     behind_since: Option<Duration>,
-    /// Whether the report arrived after the last [`Tally::step`].
+    /// Whether this report arrived after [`Tally::step`] last summarized the mirrors' reports.
     is_fresh: bool,
 }
 
 /// A write that brings the stored summary of a member's mirrors up to date.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum SummaryWrite {
-    /// Store a new summary and new counts.
+    /// The mirrors' status has changed, so store the new summary, and the new number of mirrors with each
+    /// status.
     Put(Summary, Counts),
-    /// Nothing has changed, so only renew the TTLs.
+    /// The mirrors' status is unchanged, so only renew the TTLs of the keys that store it.
     Renew,
     /// All mirrors have stopped reporting for a long time. Delete the summary, so that `Live::applied` stops
-    /// waiting for them, but keep the counts, so that verdicts still show them as silent.
+    /// waiting for them, but keep the counts of mirrors, so that the author of an edit still sees how many
+    /// did not answer.
     OnlyCounts(Counts),
-    /// No mirrors are left, so delete both the summary and the counts.
+    /// No mirror uses the settings any more, so delete the keys that store the mirrors' status.
     Delete,
 }
 
-/// Returns up to `count` directories whose tally is due for a [`Tally::step`], starting with those that have
-/// waited longest.
+/// Returns up to `count` settings directories whose summary of mirror reports is due to be updated or
+/// renewed, starting with those that have waited longest.
 pub(crate) fn next_turns(tallies: &BTreeMap<Key, Tally>, now: Duration, count: usize) -> Vec<Key> {
     let mut due: Vec<_> = tallies.iter().filter(|(_, tally)| tally.due <= now).collect();
     due.sort_by_key(|(_, tally)| tally.stepped);
@@ -144,7 +153,9 @@ impl Tally {
             if previous.is_fresh {
                 self.fresh_reports -= 1;
             }
-            // If only `previous` and the set still refer to the old key report, no mirror uses it any more.
+            // Mirrors that read the same settings keys share one list of them through `self.keys`. If only
+            // that set and the replaced report still refer to the list, no mirror uses it any more, so free
+            // it.
             if Arc::strong_count(&previous.state.keys) == 2 {
                 self.keys.remove(&previous.state.keys);
             }
@@ -159,8 +170,9 @@ impl Tally {
         }
     }
 
-    /// Returns the shared allocation for the key report that a mirror has sent. An empty report means
-    /// "unchanged", and resolves to the previous one on the same connection.
+    /// Deduplicates `sent`, a mirror's encoded list of the settings keys that it reads, so that identical
+    /// lists share one allocation. An empty list means "unchanged", and resolves to the previous one on the
+    /// same connection.
     fn intern_keys(&mut self, connection: u64, sent: Arc<[u8]>) -> Arc<[u8]> {
         let keys = if sent.is_empty()
             && let Some(mirror) = self.mirrors.get(&connection)
@@ -175,15 +187,16 @@ impl Tally {
         keys
     }
 
-    /// Returns the indexes of the earlier states that mirrors still run with because they refuse an edit, as
-    /// of the last [`Tally::step`].
+    /// Returns the indexes of the earlier settings that mirrors still run with because they refuse an edit,
+    /// as of the last [`Tally::step`].
     pub(crate) fn kept_states(&self) -> Vec<Index> {
         let Some((_, counts)) = &self.stored else { return Vec::new() };
         let standings = counts.groups.iter().map(|group| &group.standing);
         standings.filter(|standing| standing.refusal().is_some()).map(|standing| standing.active).collect()
     }
 
-    /// Returns the smallest index that a mirror runs with.
+    /// Returns the store index of the oldest settings that any mirror still runs with, or `None` if there are
+    /// no mirrors.
     pub(crate) fn oldest_active(&self) -> Option<Index> {
         self.mirrors.values().map(|mirror| mirror.state.index).min()
     }
@@ -193,14 +206,18 @@ impl Tally {
         self.mirrors.is_empty() && self.is_deleted && self.unmarked.is_none()
     }
 
-    /// Decides which write is needed at the time `now`, if any, and schedules the next step. The tally
-    /// assumes that the write succeeds unless it is told otherwise. `timeline` must cover the indexes in all
-    /// reports.
+    /// Decides whether the stored summary of the mirrors' reports has to be rewritten, renewed or deleted at
+    /// the time `now`, and sets `self.due` to the time of the next call. Returns `None` if no write is
+    /// needed.
+    ///
+    /// The caller performs the write, and calls [`Tally::mark_write_failed`] if it fails. `timeline`, the
+    /// history of the settings directory, must cover the indexes in all reports.
     pub(crate) fn step(&mut self, now: Duration, timeline: &Timeline) -> Option<SummaryWrite> {
         self.stepped = now;
         self.fresh_reports = 0;
 
-        // Start the silence timer of each mirror that has neither applied nor refused the newest edit.
+        // For each mirror that has neither applied nor refused the newest edit, note since when it has been
+        // behind. After `SILENCE_MAX`, it is left out of the summary, so that nobody keeps waiting for it.
         let edit = timeline.last_change();
         for TrackedMirror { state, behind_since, is_fresh } in self.mirrors.values_mut() {
             *is_fresh = false;
@@ -233,18 +250,19 @@ impl Tally {
         Some(write)
     }
 
-    /// Records that a write failed or that its outcome is unknown, and schedules a retry that writes the
-    /// whole summary again.
+    /// Records that writing the summary of the mirrors' reports failed or that its outcome is unknown, and
+    /// schedules a retry that writes the whole summary again.
     pub(crate) fn mark_write_failed(&mut self, now: Duration) {
         self.stored = None;
         self.due = self.due.min(now + RETRY_INTERVAL);
     }
 
-    /// Groups the mirrors by their active settings, their problem, and whether they use a guard. Unlike the
-    /// summary, this includes mirrors that have stopped reporting.
+    /// Groups the mirrors by the settings that they run with, their reason for refusing newer ones, and
+    /// whether they validate writes. Unlike the summary, this includes mirrors that have stopped reporting.
     fn counts(&self, timeline: &Timeline) -> Counts {
         // Mirrors that read the same content at different times report different indexes, so group them by
-        // state number instead. Each group stores its size and one representative report.
+        // `state_number`, which changes only when the directory is edited. Each group stores its size and one
+        // representative report.
         let mut groups: BTreeMap<_, (u64, &MirrorReport)> = BTreeMap::new();
         for TrackedMirror { state, .. } in self.mirrors.values() {
             let problem = state.problem.as_ref();
@@ -254,10 +272,10 @@ impl Tally {
             let (count, example) = groups.entry(situation).or_insert((0, state));
             *count += 1;
 
-            // All states older than the timeline fall into one group, so choose its representative
-            // conservatively. If the group refuses an edit, take the highest index, because starting replicas
-            // may fall back to it. Otherwise take the lowest, because a verdict counts all edits up to it as
-            // applied.
+            // One mirror's index is published for its whole group. Mirrors whose settings predate the known
+            // history share a group even if their settings differ, so choose cautiously. If the group refuses
+            // an edit, take the highest index, because starting processes may fall back that far. Otherwise
+            // take the lowest, because clients are told that all edits up to it are applied.
             let is_safer =
                 if problem.is_some() { state.index > example.index } else { state.index < example.index };
             if is_safer {
@@ -293,7 +311,7 @@ impl Tally {
     }
 }
 
-/// Returns up to [`PROBLEMS_MAX`] problems from `reports`, newest first.
+/// Returns the errors of up to [`PROBLEMS_MAX`] mirrors that refuse an edit, newest first.
 fn newest_problems<'a>(reports: impl Iterator<Item = &'a MirrorReport>) -> Vec<MirrorProblem> {
     let mut problems = Vec::new();
     for report in reports {
@@ -311,10 +329,12 @@ fn newest_problems<'a>(reports: impl Iterator<Item = &'a MirrorReport>) -> Vec<M
     newest.collect()
 }
 
-/// Returns each distinct key report with the number of mirrors that sent it, most common first. Once their
-/// total size exceeds [`KEYS_BYTES_MAX`], the remaining reports are replaced by empty ones.
+/// Returns each distinct key report (the list of settings keys that a mirror reads and ignores) with the
+/// number of mirrors that sent it, most common first. Once their total size exceeds [`KEYS_BYTES_MAX`], the
+/// remaining reports are replaced by empty ones.
 fn count_key_reports<'a>(reports: impl Iterator<Item = &'a MirrorReport>) -> Vec<(u64, Vec<u8>)> {
-    // Identical key reports share one allocation, so comparing their addresses is enough.
+    // Mirrors that sent identical lists of keys share one allocation, so comparing the lists' addresses is
+    // enough.
     let mut by_address = BTreeMap::new();
     for report in reports {
         let (count, _) = by_address.entry(report.keys.as_ptr()).or_insert((0, &report.keys));

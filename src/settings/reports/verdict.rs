@@ -34,9 +34,11 @@ pub(crate) struct Verdict {
     /// Whether the directory was changed again after this edit. The counts may then refer to the newer
     /// content, and a revert would undo that change, too.
     pub(crate) is_superseded: bool,
-    /// Whether a client that verifies its edits should undo this one, because the replicas' guards refuse it.
+    /// Whether a client such as `spinney set --verify` should undo this edit, because it is refused by
+    /// programs that validate writes (use a guard), and would have been rejected if written through them.
     pub(crate) take_back: bool,
-    /// Keys that the edit has written and that no replica knows, each with the most similar known key.
+    /// Keys that the edit has written but that no running program reads, which suggests a typo. Each comes
+    /// with the most similar key that is read, if any.
     pub(crate) unknown: BTreeMap<Key, Option<Key>>,
     /// List items that the edit deleted from the store, and that a replica now takes from its settings file
     /// instead.
@@ -49,7 +51,8 @@ pub(crate) struct Verdict {
 /// One reason why replicas do not apply an edit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Objection {
-    /// The key that cannot be read, or the directory if a check has failed.
+    /// The key that cannot be deserialized, or the settings directory itself if the program's validation
+    /// function rejected the value.
     pub(crate) key: Key,
     pub(crate) reason: String,
     /// Number of replicas that give this reason.

@@ -66,12 +66,14 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
             let search = StartSearch { store: &store, dir: &dir, reader: &reader, cached, has_leader };
             let first = search.run(&own_record).await?;
 
-            // This process is about to overwrite the record of the previous one. If that process had applied
-            // newer values, save their index in the directory's mark, so that it still limits how far other
-            // replicas may fall back.
+            // A starting process must not fall back to settings older than any process has applied. We are
+            // about to overwrite the status record from this member's previous run. If that run had applied
+            // newer settings than we start with, preserve their index in the directory's mark, a permanent
+            // key for the newest applied index.
             if let Some(lost) = newer_recorded_index(&store, &own_record, first.snapshot.version.index) {
                 if has_leader {
-                    // An error can be ignored: if the store accepts no writes, the old record is not
+                    // This saves the applied index from the status record that is about to be overwritten. An
+                    // error can be ignored, because if the store accepts no writes, that record is not
                     // overwritten either.
                     let _ = mark::raise(&store, &dir, lost).await;
                 } else {
@@ -81,18 +83,21 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 
             let (live, recorded) = Live::start(&store, dir.clone(), reader, has_guard, own, first)?;
             if !has_leader {
-                // The start must not wait for a leader, so the record is written in the background.
+                // The start must not wait for a leader, so this member's status record is written in the
+                // background.
                 live.0.retry_record(recorded);
             } else if let Some(recorded) = recorded {
                 match recorded.await {
                     Ok(_) => {
-                        // While the current values are bad, keep the records of former members, because they
-                        // may contain the only good values.
+                        // Delete status records and saved settings that nobody needs any more. While the
+                        // current settings are invalid, keep the records of removed members, because they may
+                        // contain the only valid values.
                         members::clean_up_records(&store, &dir, live.problem().is_none());
                         fleet::clean_up_copies(&store, &dir);
                     }
                     Err(error) if matches!(error.root_cause(), Error::Closed) => return Err(error),
-                    // The store is read-only or full. The settings work without a record, so carry on.
+                    // This member's status record could not be written, for example because the store is
+                    // read-only or full. The settings work without it, so carry on.
                     Err(_) => {}
                 }
             }
@@ -135,7 +140,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 
             let found = BadKeys::find(&reader, &content, &directory::empty(&dir)).found;
             if found.is_empty() {
-                // All keys can be read, so a check has failed.
+                // Every key can be deserialized, so the error must come from one of the program's validation
+                // functions.
                 return Ok(vec![problem]);
             }
             Ok(found
@@ -179,8 +185,9 @@ fn cached_states(store: &Store, dir: &Key) -> Vec<(Standing, Node)> {
     Vec::new()
 }
 
-/// Returns the index that this member's previous process had applied, according to the record at the key
-/// `own_record`. Returns `None` unless that index is newer than `active`.
+/// Reads the status record that this member left at the key `own_record` before it restarted, and returns the
+/// store index of the settings that it used then. Returns `None` unless they are newer than `active`, the
+/// index of the settings that it is starting with now.
 pub(crate) fn newer_recorded_index(store: &Store, own_record: &str, active: Index) -> Option<Index> {
     let stored = StoredRecord::decode(&store.get(own_record).ok()?)?;
     (stored.record.index > active).then_some(stored.record.index)

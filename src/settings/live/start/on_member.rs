@@ -10,23 +10,26 @@ use crate::settings::reports::fleet::{Fleet, copies};
 use crate::settings::reports::record::{self, StoredRecord};
 use crate::store::Store;
 
-/// Tells a mirror that cannot read its current settings which earlier states it may start with.
+/// Tells a mirror that cannot read its current settings which earlier versions of the settings directory it
+/// may start with.
 #[cfg(feature = "http")]
 pub(crate) fn plan_for_mirror(store: &Store, question: &FallbackQuestion) -> FallbackPlan {
     read_plan(store, question, Starter::Mirror, None)
 }
 
-/// Reads the replicas' reports from the store, and lists the earlier states that a replica may start with. A
-/// starting member passes the key of its record as `own_record`, so that the report of its previous process
-/// is recognized.
+/// Lists the earlier versions of the settings that a process may start with when the current ones are
+/// invalid. This depends on what other processes have applied, so it reads their status reports from the
+/// store. A starting member passes the key of its own report as `own_record`, so that the report is
+/// attributed to its previous run.
 pub(super) fn read_plan(
     store: &Store,
     question: &FallbackQuestion,
     starter: Starter,
     own_record: Option<&str>,
 ) -> FallbackPlan {
-    // Check for unwritten mirror reports before reading the stored ones. In the opposite order, a report
-    // written between the two steps would be missed by both.
+    // Mirrors' status reports wait in this member's memory before they are written to the store. Look in
+    // memory first and in the store second. In the opposite order, a report written between the two steps
+    // would be missed by both.
     #[cfg(feature = "http")]
     let is_pending =
         crate::settings::reports::mirror_reporter::pending_directories(store).contains(&question.directory);
@@ -39,8 +42,9 @@ pub(super) fn read_plan(
     plan
 }
 
-/// Lists the earlier states that a replica may start with, given the reports in `fleet`. The directory's
-/// edits are read back to the oldest state that a report or the mirror's cache refers to.
+/// Lists the earlier versions of the settings that a process may start with when the current ones are
+/// invalid. `fleet` says which versions the other processes have applied. The directory's history is read
+/// back to the oldest version that `fleet` or a starting mirror's cache mentions.
 pub(in crate::settings) fn plan_with(
     store: &Store,
     question: &FallbackQuestion,
@@ -53,8 +57,9 @@ pub(in crate::settings) fn plan_with(
     plan(question, starter, fleet, &timeline)
 }
 
-/// Loads an earlier state of `dir` from a member's record, or from a copy saved for mirrors. Returns `None`
-/// if it has since been replaced or deleted.
+/// Loads an earlier version of the settings in `dir`. `saved` says where it is stored: in a member's status
+/// record, or in a copy that a member saved for its mirrors. Returns `None` if it has since been replaced or
+/// deleted.
 pub(crate) fn load_saved(store: &Store, dir: &Key, saved: &SavedState) -> Option<Node> {
     let Some(name) = &saved.record else {
         return copies::load(&store.view(), dir, saved.index);

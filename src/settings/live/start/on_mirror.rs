@@ -16,14 +16,15 @@ use crate::settings::reports::fleet::timeline::Timeline;
 use crate::settings::reports::fleet::{Fleet, Presence, ReplicaGroup};
 use crate::store::Store;
 
-/// Asks the mirror's member which earlier states of the settings the mirror may start with.
+/// Used when a starting mirror finds the current settings invalid. Asks the mirror's member which earlier
+/// states of the settings the mirror may start with.
 pub(super) async fn ask_for_plan(
     store: &Store,
     mirror: &MirrorEngine,
     question: &FallbackQuestion,
 ) -> Result<FallbackPlan, Error> {
-    // Truncate the reasons, because a check can return a message of any length, and the size of a request is
-    // limited.
+    // Truncate the error messages in the request, because the program's validation can return a message of
+    // any length, and the size of a request is limited.
     let mut question = question.clone();
     let cached = question.cached.iter_mut().filter_map(|standing| standing.problem.as_mut());
     for problem in cached.chain([&mut question.problem]) {
@@ -38,8 +39,9 @@ pub(super) async fn ask_for_plan(
     }
 }
 
-/// Computes the fallback plan on the mirror, because its member runs version 0.3 and cannot do so. Such a
-/// member only lists the replicas that are still running, so stopped replicas are not taken into account.
+/// Lists the earlier settings that a mirror may start with when the current ones are invalid. Normally its
+/// member does this, but a member of version 0.3 cannot. Such a member only lists the replicas that are still
+/// running, so stopped replicas are not taken into account.
 async fn plan_with_old_member(
     store: &Store,
     mirror: &MirrorEngine,
@@ -72,8 +74,8 @@ async fn plan_with_old_member(
     Ok(plan(question, Starter::Mirror, &fleet, &timeline))
 }
 
-/// Lists the earlier states that a mirror may start with while no member answers, using only its cached
-/// settings and history.
+/// Lists the earlier versions of the settings that a mirror may start with when the current ones are invalid
+/// and no member answers. It uses only the mirror's own cache and history.
 pub(in crate::settings) fn plan_without_member(store: &Store, question: &FallbackQuestion) -> FallbackPlan {
     let timeline = Timeline::read(store, &question.directory, Index::default(), question.problem.index);
     let mut plan = plan(question, Starter::Mirror, &Fleet::default(), &timeline);

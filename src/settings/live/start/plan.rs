@@ -19,15 +19,17 @@ const UNDONE_EDITS_MAX: usize = 100;
 /// refusal, because reports truncate long reasons.
 const COMPARED_REASON_BYTES: usize = 1_000;
 
-/// The kind of replica that is starting. A single store counts as a member.
+/// The kind of process that is starting its settings. A store without a cluster counts as a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::settings) enum Starter {
     Member,
     Mirror,
 }
 
-/// Lists the earlier states that a replica may start with. `timeline` must end at the index of the replica's
-/// problem.
+/// Lists the earlier versions of the settings that a starting process may use when the current ones are
+/// invalid, newest first. `fleet` says what other processes have applied, which limits how far back it may
+/// go. `timeline` contains the directory's edits, and must end at the index at which the invalid content was
+/// read.
 pub(in crate::settings) fn plan(
     question: &FallbackQuestion,
     starter: Starter,
@@ -37,9 +39,9 @@ pub(in crate::settings) fn plan(
     let floor = floor(question, fleet, timeline);
     let candidates = match floor {
         Some(floor) => states_down_to(floor, question, fleet, timeline),
-        // No replica is known to have applied any values, so a mirror cannot end up with older values than
-        // another. This holds only while the store has room for marks, since otherwise a replica may have run
-        // without leaving one.
+        // No process is known to have applied these settings, so a mirror can go back to before the bad edit
+        // without falling behind another process. We can be sure of that only while the store has room for
+        // more marks, the permanent keys that record each directory's newest applied edit.
         None if starter == Starter::Mirror && !fleet.are_marks_full => {
             states_before_the_bad_key(question, timeline)
         }
@@ -48,12 +50,13 @@ pub(in crate::settings) fn plan(
     FallbackPlan { floor, awaits_reports: fleet.awaits_report_on(timeline.last_change()), candidates }
 }
 
-/// Returns the floor: the index of the oldest state that the replica may start with. Returns `None` if no
-/// replica is known to have used the directory.
+/// When the current settings are invalid, a starting process may fall back to earlier ones. Returns the store
+/// index of the oldest settings that it may use, or `None` if no process is known to have used the directory.
 fn floor(question: &FallbackQuestion, fleet: &Fleet, timeline: &Timeline) -> Option<Index> {
-    // If other replicas refuse the current content for the same reason, this one may use the values that they
-    // kept. Otherwise an old version could not restart in the middle of a deploy, and a single tool that
-    // accepts any content would block all starts after a typo.
+    // If other processes refuse the current settings for the same reason, this one may start with the earlier
+    // values that they still use, even if somebody has applied newer ones. Otherwise an old version of the
+    // program could not restart in the middle of a deploy. And after a typo, a single tool that accepts any
+    // content would keep all other programs from starting.
     let shares_the_problem = |standing: &&Standing| {
         standing.refusal().is_some_and(|problem| {
             problem.index >= timeline.last_change() && is_same_problem(problem, &question.problem)
@@ -67,7 +70,8 @@ fn floor(question: &FallbackQuestion, fleet: &Fleet, timeline: &Timeline) -> Opt
         return kept;
     }
 
-    // In all other cases, the floor is the newest index that any replica has ever applied.
+    // Nobody else refuses the settings for the same reason, so this process must not start with settings
+    // older than the newest that any process has ever applied.
     let cached = question.cached.iter().map(|standing| standing.active);
     fleet.applied_indexes().chain(cached).max()
 }
@@ -77,8 +81,8 @@ fn is_same_problem(one: &Problem, other: &Problem) -> bool {
         && one.reason.bytes().take(COMPARED_REASON_BYTES).eq(other.reason.bytes().take(COMPARED_REASON_BYTES))
 }
 
-/// Lists the directory's earlier states, newest first, back to and including the state at the index `floor`.
-/// The current state is not listed.
+/// Lists the earlier versions of the settings directory that a starting process can try, newest first, back
+/// to and including the version at the store index `floor`. The current version is not listed.
 fn states_down_to(
     floor: Index,
     question: &FallbackQuestion,
@@ -87,8 +91,9 @@ fn states_down_to(
 ) -> Vec<Candidate> {
     let mut states = Vec::new();
 
-    // List the state before each recent edit. Beyond the limit, list only the oldest allowed state, so that
-    // the state at the floor is tried no matter how many edits have followed it.
+    // List the version of the settings before each of the last `UNDONE_EDITS_MAX` edits. Of the older
+    // versions, list only the oldest allowed one, at `floor`, so that it is tried no matter how many edits
+    // have followed it.
     let mut oldest_beyond_limit = None;
     for edit in timeline.edits.iter().rev() {
         if edit.previous < floor {
@@ -104,8 +109,8 @@ fn states_down_to(
         states.push((index, StateSource::History));
     }
 
-    // A mirror's cache, saved copies and members' records may contain states that the history has already
-    // dropped.
+    // Add the versions of the settings that are stored outside the history, which may already have dropped
+    // them: in the mirror's cache, in copies saved for mirrors, and in members' status records.
     let cached =
         question.cached.iter().enumerate().map(|(n, standing)| (standing.active, StateSource::Cache(n)));
     let saved = fleet.saved.iter().map(|saved| (saved.index, StateSource::Saved(saved.clone())));
@@ -117,8 +122,9 @@ fn states_down_to(
         }
     }
 
-    // Several sources can supply the same state. Records should be tried last, because they omit values that
-    // may be secret. They were added last, and the stable sort preserves that order.
+    // Sort the versions of the settings, newest first. If one is available from several sources, a member's
+    // status record should be tried last, because it omits values that may be secret. Records were added
+    // last, and the stable sort preserves that order.
     states.sort_by_key(|(index, _)| Reverse(*index));
     let candidate = |(index, source)| Candidate {
         index,
@@ -128,10 +134,12 @@ fn states_down_to(
     states.into_iter().map(candidate).collect()
 }
 
-/// Whether a replica runs with the state at `index`, or has saved that state for its next start.
+/// Returns true if some process runs with the settings as they were at `index`, or has saved them for its
+/// next start.
 ///
-/// A replica may fall back to a state in which the directory did not exist only if this is true. Otherwise, a
-/// typo in the very first edit would make the program start with its defaults.
+/// A process that finds the current settings invalid falls back to earlier ones. It may go back to a time
+/// before the directory existed only if this returns true. Otherwise, a typo in the very first edit would
+/// make the program start with its defaults.
 fn is_in_use(index: Index, question: &FallbackQuestion, fleet: &Fleet, timeline: &Timeline) -> bool {
     let running = fleet.groups_that_are(&[Presence::Running]).map(|group| group.standing.active);
     let recorded = fleet.saved.iter().filter(|saved| saved.record.is_some()).map(|saved| saved.index);
@@ -140,13 +148,13 @@ fn is_in_use(index: Index, question: &FallbackQuestion, fleet: &Fleet, timeline:
     running.chain(recorded).chain(kept).any(|used| timeline.state_number(used) == state)
 }
 
-/// Lists the earlier states that a mirror may start with when no replica is known to have used the directory.
-/// It steps back through the newest edits only as long as they wrote the unreadable key, so that no unrelated
-/// edit is lost.
+/// Lists the earlier versions of the settings that a mirror may start with when the current ones are invalid
+/// and no process is known to have used the directory. It steps back through the newest edits only as long as
+/// they wrote the unreadable key, so that no unrelated edit is lost.
 fn states_before_the_bad_key(question: &FallbackQuestion, timeline: &Timeline) -> Vec<Candidate> {
     let bad_key = &question.problem.key;
-    // A failed check blames the whole directory, which every edit touches. In that case, go back by only one
-    // edit.
+    // An error from the program's validation function names the whole directory as the bad key, so every edit
+    // would look like its cause. In that case, go back by only one edit.
     let edits_max = if *bad_key == question.directory { 1 } else { UNDONE_EDITS_MAX };
     let edits = timeline.edits.iter().rev().take_while(|edit| edit.touches(bad_key)).take(edits_max);
     edits

@@ -20,14 +20,17 @@ use crate::settings::live::handle::FirstValue;
 use crate::settings::live::reader::{CheckedValue, Reader};
 use crate::store::Store;
 
-/// Maximum time that a start waits for running replicas to report on the content that it cannot read.
+/// When a starting process cannot read the current settings, it waits at most this long for the running
+/// processes to report whether they have applied them. Their answer decides whether it may fall back to
+/// earlier values.
 const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The initial delay when polling for the reports of other replicas. It doubles each time, so that many
 /// starting mirrors do not flood their member.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 
-/// Maximum number of times that a failed search is repeated because the directory was edited meanwhile.
+/// If a starting process finds no usable settings, but the directory was edited while it searched, it tries
+/// again. This limits the number of those retries.
 const RETRIES_MAX: usize = 10;
 
 /// Searches for the values that a replica starts with: the current ones if they are good, and otherwise
@@ -44,8 +47,9 @@ pub(in crate::settings) struct StartSearch<'a, T> {
 }
 
 impl<T> StartSearch<'_, T> {
-    /// Returns the current values, or else the newest earlier ones that the replica may start with.
-    /// `own_record` is the key of the record that a member is going to write.
+    /// Returns the current settings if they are valid, and otherwise the newest earlier ones that this
+    /// process may start with. `own_record` is the key at which a member publishes the status of these
+    /// settings.
     pub(super) async fn run(&self, own_record: &str) -> Result<FirstValue<T>, Error> {
         let deadline = Clock::deadline(REPORT_WAIT_MAX);
         let mut pause = FIRST_PAUSE;
@@ -57,9 +61,9 @@ impl<T> StartSearch<'_, T> {
                 Err(problem) => problem,
             };
 
-            // Right after an edit, the other replicas' reports may still be on their way, so wait for them.
-            // If they applied the edit, this replica must not fall back to older values. If they refuse it
-            // too, it may.
+            // The current settings are invalid for this process. Right after an edit, the other replicas'
+            // reports may still be on their way, so wait for them. If they applied the edit, this replica
+            // must not fall back to older values. If they refuse it too, it may.
             let plan = self.plan(&self.question(problem.clone()), own_record).await?;
             let time_left = Clock::until(deadline);
             if plan.awaits_reports && self.has_leader && !time_left.is_zero() {
@@ -72,8 +76,9 @@ impl<T> StartSearch<'_, T> {
                 return Ok(FirstValue { snapshot, problem: Some(problem), content, index });
             }
 
-            // If the directory was edited during the search, try again. That edit may have repaired the
-            // content, and once other replicas have applied it, all the earlier states are ruled out.
+            // No usable settings were found. If the directory was edited during the search, try again. That
+            // edit may have repaired the content, and may even be why the search failed: once another process
+            // has applied it, nobody may start with earlier values.
             if self.current_content().0 == content || retries == RETRIES_MAX {
                 return Err(start_error(problem, plan.floor));
             }
@@ -91,7 +96,8 @@ impl<T> StartSearch<'_, T> {
         FallbackQuestion { directory: self.dir.clone(), problem, cached }
     }
 
-    /// Determines which earlier states this replica may start with. A mirror asks its member if it can.
+    /// Determines which earlier versions of the settings this process may start with, given that the current
+    /// ones are invalid. A mirror asks its member if it can.
     async fn plan(&self, question: &FallbackQuestion, own_record: &str) -> Result<FallbackPlan, Error> {
         #[cfg(feature = "connect")]
         if let Some(mirror) = self.store.engine().mirror() {
@@ -109,7 +115,8 @@ impl<T> StartSearch<'_, T> {
         Ok(on_member::read_plan(self.store, question, Starter::Member, Some(own_record)))
     }
 
-    /// Tries the candidates of `plan` in their order, and returns the first that the type can read.
+    /// Tries the earlier versions of the settings that `plan` lists, in order. Returns the first that
+    /// deserializes and passes the program's checks, or `None` if none does.
     pub(in crate::settings) async fn first_readable(
         &self,
         plan: &FallbackPlan,
@@ -118,8 +125,8 @@ impl<T> StartSearch<'_, T> {
             let content = match self.load(candidate).await {
                 Ok(Some(content)) => content,
                 Err(error) if self.has_leader => return Err(error),
-                // Without a leader, an error does not end the search, because a later candidate may be in the
-                // local cache.
+                // This earlier version of the settings is gone, or could not be fetched while there is no
+                // leader. Try the next one, which may be in the local cache.
                 Ok(None) | Err(_) => continue,
             };
             if directory::is_missing(&content) && !candidate.may_be_missing {
@@ -132,7 +139,8 @@ impl<T> StartSearch<'_, T> {
         Ok(None)
     }
 
-    /// Loads the directory content for `candidate`. Returns `None` if its source no longer stores it.
+    /// Loads one earlier version of the settings directory from the history, the mirror's cache or a saved
+    /// copy, as `candidate` says. Returns `None` if it is no longer stored there.
     async fn load(&self, candidate: &Candidate) -> Result<Option<Node>, Error> {
         match &candidate.source {
             StateSource::History => match self.store.node_at(self.dir, candidate.index).await {

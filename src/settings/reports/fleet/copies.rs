@@ -24,23 +24,26 @@ use {super::timeline::Timeline, crate::error::Error};
 /// The directory in the store that holds all saved copies of earlier settings.
 const COPIES: &str = "/_spinney/copies";
 
-/// The first byte of an encoded copy, which identifies its format. The [`Period`] and the [`Entries`] follow.
+/// The first byte of a saved copy of earlier settings, which identifies its format. The [`Period`] and the
+/// [`Entries`] follow.
 const FORMAT: u8 = 1;
 
-/// The maximum number of saved copies per directory. Several can be needed during a deploy, when each version
-/// of the program may be running with a different earlier state.
+/// The maximum number of saved copies of earlier settings per directory. Several can be needed during a
+/// deploy, when each version of the program may be running with a different earlier state.
 #[cfg(feature = "http")]
 const COPIES_PER_DIRECTORY_MAX: usize = 3;
 
-/// The maximum total size of the copies of all directories. It equals the default size limit of the edit log.
+/// The maximum total size of all saved copies of earlier settings. It equals the default size limit of the
+/// edit log.
 #[cfg(feature = "http")]
 const TOTAL_BYTES_MAX: usize = 32 << 20;
 
-/// The content of a copy: files with their values, and directories with `None`. The list is empty if the
-/// settings directory did not exist.
+/// The content of a saved copy of earlier settings: files with their values, and directories with `None`. The
+/// list is empty if the settings directory did not exist.
 type Entries = Vec<(Key, Option<Value>)>;
 
-/// The range of indexes in which the directory had the content of a copy. Both ends are included.
+/// The range of store indexes during which a saved copy of the settings was the directory's current content.
+/// Both ends are included.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Period {
     from: Index,
@@ -53,8 +56,8 @@ impl Period {
     }
 }
 
-/// Lists the saved copies of `dir`. Each is identified by the range of indexes in which its content was
-/// current.
+/// Lists the saved copies of earlier settings of `dir`. Each is identified by the range of indexes in which
+/// its content was current.
 pub(crate) fn list(view: &View, dir: &Key) -> Vec<Period> {
     let period = |node: &Node| {
         let encoded = node.value().strip_prefix(&[FORMAT])?;
@@ -64,15 +67,17 @@ pub(crate) fn list(view: &View, dir: &Key) -> Vec<Period> {
     view.list(directory_of(dir)).unwrap_or_default().iter().filter_map(period).collect()
 }
 
-/// Returns the content of the copy whose period ends at `until`, if there is such a copy.
+/// Loads the saved copy of the settings that `dir` contained up to the store index `until`. Returns `None` if
+/// there is no such copy.
 pub(crate) fn load(view: &View, dir: &Key, until: Index) -> Option<Node> {
     let node = view.get(key_of(dir, until)).ok()?;
     let (_, entries): (Period, Entries) = codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()?;
     Some(if entries.is_empty() { directory::empty(dir) } else { directory::build(dir, entries, until) })
 }
 
-/// Saves the state that `dir` had at the index `kept`. Does nothing if that state is saved already, if the
-/// store no longer knows it, or if the copy would exceed a limit.
+/// Saves a copy of the settings that `dir` contained at the index `kept`, so that mirrors can still start
+/// with them while the current ones are invalid. Writes no copy if one exists already, if the history no
+/// longer reaches back to `kept`, or if the copy would exceed a limit.
 #[cfg(feature = "http")]
 pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -> Result<(), Error> {
     let config = store.engine().config();
@@ -88,9 +93,11 @@ pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -
     }
 
     let from = match timeline.state_number(kept) {
-        // The state is too old to be restored from the known edits.
+        // The settings at `kept` are older than the store's history, so they cannot be reconstructed and
+        // copied.
         0 => return Ok(()),
-        // This is the oldest known state, which may have begun long before the first known edit.
+        // The settings at `kept` are the oldest version that the history can reconstruct. The edit that
+        // produced them is no longer known, so date them from the last write that the nodes' indexes show.
         1 => timeline.last_earlier_write,
         _ => timeline.start_of_state(kept),
     };
@@ -108,13 +115,14 @@ pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -
     }
 
     match store.put(key).value(codec::encode(&copy)).if_absent().send() {
-        // Another member has saved the same state for its own mirrors.
+        // Another member has just saved a copy of the same settings for its own mirrors, which serves equally
+        // well.
         Err(Error::KeyExists { .. }) => Ok(()),
         result => result.map(drop),
     }
 }
 
-/// Makes the copy at `key` permanent again, if [`discard`] has given it a TTL.
+/// Makes the saved copy of earlier settings at `key` permanent again, if [`discard`] has given it a TTL.
 #[cfg(feature = "http")]
 fn cancel_expiry(store: &Store, key: &str) -> Result<(), Error> {
     let copy = store.get(key)?;
@@ -124,13 +132,14 @@ fn cancel_expiry(store: &Store, key: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Deletes the copy of `dir` whose period ends at `until`, or gives it a TTL if it could not be recreated.
-/// Does not wait for the writes.
+/// Deletes the saved copy of the settings that `dir` contained up to the index `until`. If the edit log no
+/// longer reaches back far enough to recreate the copy, gives it a TTL instead. Does not wait for the writes.
 pub(crate) fn discard(store: &Store, dir: &Key, until: Index) {
     let key = key_of(dir, until);
 
-    // The copy may look unused only because its mirrors are reconnecting. If the edit log has dropped the
-    // state, the copy could not be saved again, so let it expire later to give them time to return.
+    // This copy of earlier settings may look unused only because the mirrors that run with them are
+    // reconnecting. If the edit log no longer reaches back to those settings, the copy could not be saved
+    // again. So give it a TTL instead of deleting it, which leaves the mirrors time to return.
     let is_irreplaceable = until < store.engine().state().edits().oldest();
     if is_irreplaceable {
         if store.get(&key).is_ok_and(|copy| copy.deadline().is_none()) {

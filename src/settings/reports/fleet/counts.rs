@@ -18,26 +18,30 @@ use crate::store::View;
 /// kinds of reports in the same directory.
 const FORMAT: u8 = 6;
 
-/// Appending this to the key of a summary gives the key of its counts.
+/// A member describes its mirrors' settings in two keys: a summary, and the number of mirrors with each
+/// status. The second key is the first plus this suffix.
 const KEY_SUFFIX: &str = "-counts";
 
-/// The mirrors of one member that follow one directory, grouped by active state, problem and guard.
+/// Counts the mirrors of one member that use one settings directory. They are grouped by the settings that
+/// they run with, their reason for refusing newer ones, and whether they validate writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::settings) struct Counts {
-    /// The largest groups, largest first.
+    /// The groups of mirrors that report the same status of their settings, largest first. The smallest
+    /// groups may be left out to save space.
     pub(in crate::settings) groups: Vec<ReplicaGroup>,
     /// The number of mirrors whose groups were left out of `groups` to limit its size.
     pub(in crate::settings) others: u64,
 }
 
 impl Counts {
-    /// Returns the key of the counts that belong to the summary at `summary_key`.
+    /// Returns the key at which a member stores how many of its mirrors have each status. `summary_key` is
+    /// the key of its summary of the same mirrors.
     pub(in crate::settings) fn key(summary_key: &str) -> String {
         format!("{summary_key}{KEY_SUFFIX}")
     }
 
-    /// Encodes the counts. While the result would exceed `bytes_max`, the smallest group is dropped, and its
-    /// mirrors are added to `others`.
+    /// Encodes the numbers of mirrors with each status for storage. While the result would exceed
+    /// `bytes_max`, the rarest status is dropped, and its mirrors are only counted in `others`.
     #[cfg(feature = "http")]
     pub(in crate::settings) fn encode(mut self, bytes_max: usize) -> Vec<u8> {
         while codec::encoded_len(&(FORMAT, &self)) > bytes_max
@@ -48,19 +52,21 @@ impl Counts {
         codec::encode(&(FORMAT, self))
     }
 
-    /// Returns the counts that were written together with `summary`.
+    /// Reads how many of a member's mirrors have each status. The member writes these counts next to
+    /// `summary`, its overall report on those mirrors. Returns `None` if they are missing or stale.
     pub(super) fn read(view: &View, summary: &Node) -> Option<Self> {
         let node = view.get(Self::key(summary.key())).ok()?;
-        // Counts that are older than the summary are stale. This happens after a rollback to version 0.3,
-        // which writes summaries but no counts.
+        // A member writes the summary of its mirrors and their counts in one transaction. Counts that are
+        // older than the summary are stale. This happens after a rollback to version 0.3, which writes
+        // summaries but no counts.
         if node.modified() < summary.modified() {
             return None;
         }
         Self::decode(&node)
     }
 
-    /// If `node` holds counts whose summary does not exist, returns the member that wrote them and the
-    /// counts.
+    /// A member normally describes its mirrors in two keys: a summary, and counts of the mirrors by status.
+    /// If `node` holds such counts and the summary is missing, returns the member and the counts.
     ///
     /// A member deletes its summary when all its mirrors have stopped reporting for a long time. It keeps the
     /// counts, so that the author of an edit can still be told that those mirrors did not answer.
@@ -76,8 +82,9 @@ impl Counts {
         codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()
     }
 
-    /// Approximates the counts from a summary, for a member that writes no counts, such as one of version
-    /// 0.3.
+    /// Estimates how many of a member's mirrors have each status from its `summary`, which contains only
+    /// their total, their oldest index and a few errors. This is for members that store no exact counts, such
+    /// as those of version 0.3.
     pub(super) fn estimate(summary: &Summary) -> Self {
         let has_guard = summary.has_guard;
         if summary.problems.is_empty() {

@@ -23,12 +23,13 @@ use crate::store::{Store, View};
 /// applied.
 pub(crate) const MARKS: &str = "/_spinney/applied";
 
-/// The maximum number of marks in the store. A limit is needed because marks never expire, and even a
-/// read-only user can cause them to be written.
+/// The maximum number of marks, the keys that record the newest applied edit of each settings directory. A
+/// limit is needed because marks never expire, and even a read-only user can cause them to be written.
 const MARKS_MAX: usize = 4_096;
 
-/// The maximum number of attempts to update a mark when other members update it concurrently. Few are needed,
-/// because the members nearly always write the same index.
+/// The maximum number of attempts to update a directory's mark (the key that records its newest applied edit)
+/// when other members update it concurrently. Few are needed, because the members nearly always write the
+/// same index.
 const TRIES_MAX: usize = 10;
 
 /// Returns the mark of `dir`, which is the index of the newest edit recorded as applied, or `None` if there
@@ -37,14 +38,16 @@ pub(crate) fn read(view: &View, dir: &Key) -> Option<Index> {
     view.get(key_of(dir)).ok()?.parse().map(Index::new)
 }
 
-/// Records that a replica has applied the content that `dir` had at the index `applied`.
+/// Records that a replica has applied the content that `dir` had at the index `applied`. From then on, a
+/// starting process does not fall back to older settings. The recorded index never decreases.
 pub(crate) async fn raise(store: &Store, dir: &Key, applied: Index) -> Result<(), Error> {
     for _ in 0..TRIES_MAX {
         let Some(write) = submit(store, dir, applied) else { return Ok(()) };
         match write.await {
-            // Another writer changed the mark first, so read it again and retry.
+            // Another writer changed the recorded index first, so read it again and retry.
             Err(Error::CompareFailed { .. } | Error::KeyExists { .. }) => {}
-            // The name of the directory is too long for a mark. Trying again later would not help.
+            // The key that records the applied index contains the directory's name, which makes it too long
+            // for the store. Retrying would not help, so do without it.
             Err(Error::TooLarge { .. }) => return Ok(()),
             result => return result.map(drop),
         }
@@ -52,11 +55,13 @@ pub(crate) async fn raise(store: &Store, dir: &Key, applied: Index) -> Result<()
     Err(Error::Busy)
 }
 
-/// Submits one conditional write that raises the mark of `dir`, without the retries of [`raise`]. Returns
-/// `None` if no write is needed, or if there is no room for a new mark.
+/// Records that a process has applied the settings that `dir` contained at the index `applied`. Unlike
+/// [`raise`], this submits a single conditional write and does not retry. Returns `None` if no write is
+/// needed, or if the limit on the number of recorded directories is reached.
 pub(crate) fn submit(store: &Store, dir: &Key, applied: Index) -> Option<Pending<Arc<Change>>> {
-    // Store the index of the edit that produced the applied state. `applied` itself also grows with unrelated
-    // writes, so storing it would cause a write each time a mirror starts.
+    // `applied` is the index of the whole store when the settings were read, so it also grows with unrelated
+    // writes. Record the index of the directory's last edit before it instead. Otherwise, each mirror that
+    // starts would cause a write.
     let timeline = Timeline::read(store, dir, applied, applied);
     let edit = timeline.start_of_state(applied);
 
@@ -66,14 +71,15 @@ pub(crate) fn submit(store: &Store, dir: &Key, applied: Index) -> Option<Pending
         Ok(_) if read(&view, dir) >= Some(edit) => None,
         Ok(mark) => Some(put.if_index(mark.modified()).submit()),
         Err(_) => {
-            // A directory that has never existed has no earlier states, so its mark would only use up the
-            // limit.
+            // The recorded index keeps processes from falling back to older settings. A directory that has
+            // never existed has none, so do not spend one of the limited entries on it.
             let has_existed = view.get(dir).is_ok() || !timeline.edits.is_empty();
             if !has_existed {
                 return None;
             }
 
-            // At the limit, make room by evicting the mark of a deleted directory. Give up if there is none.
+            // Only `MARKS_MAX` directories can have their applied index recorded. At that limit, make room by
+            // evicting the entry of a deleted directory. Give up if there is none.
             if are_full(&view) {
                 drop(store.remove(mark_of_deleted_directory(&view)?).submit());
             }
@@ -82,12 +88,14 @@ pub(crate) fn submit(store: &Store, dir: &Key, applied: Index) -> Option<Pending
     }
 }
 
-/// Whether the number of marks has reached its limit.
+/// Returns true if the store has no room for another mark, the key that records the newest applied edit of a
+/// settings directory.
 pub(crate) fn are_full(view: &View) -> bool {
     view.get(MARKS).is_ok_and(|all| all.children().count() >= MARKS_MAX)
 }
 
-/// Returns the key of the oldest mark whose directory no longer exists.
+/// Finds a mark (the key that records a settings directory's newest applied edit) whose directory has been
+/// deleted. Returns the least recently written one, so that the caller can evict it.
 fn mark_of_deleted_directory(view: &View) -> Option<Key> {
     let all = view.get(MARKS).ok()?;
     let unused = all.children().filter(|mark| view.get(names::decode(mark.name())).is_err());

@@ -33,26 +33,33 @@ use crate::base::model::settings_fallback::{SavedState, Standing};
 use crate::store::{Store, View};
 use counts::Counts;
 
-/// The reports of all replicas about one directory, at one moment.
+/// What all processes that use one settings directory have reported, as of one moment: which edit each has
+/// applied, and why it refuses a newer one, if it does.
 #[derive(Debug, Default)]
 pub(crate) struct Fleet {
-    /// The index of the newest edit recorded as applied. It persists after the replicas have stopped.
+    /// The index of the newest edit that some process is recorded to have applied. It is read from a
+    /// permanent key, so it remains known after all those processes have stopped.
     pub(crate) mark: Option<Index>,
-    /// Whether the store has no room for more marks. If so, a missing `mark` does not prove that no mirror
-    /// has ever used the directory.
+    /// Whether the store has reached its limit of marks, the permanent keys that record the newest applied
+    /// edit of each settings directory. If so, a missing `mark` does not prove that no mirror has ever used
+    /// the directory.
     pub(crate) are_marks_full: bool,
     pub(crate) groups: Vec<(Presence, ReplicaGroup)>,
-    /// The earlier states of the directory that can be loaded from saved copies and from members' records.
-    /// Copies come first, because records omit values that may be secret.
+    /// The earlier versions of the settings that a starting process can load even if the history has dropped
+    /// them. Copies saved for mirrors come first, and then members' status records, which omit values that
+    /// may be secret.
     pub(crate) saved: Vec<SavedState>,
-    /// True if, for some mirrors, it is unknown which edit they have applied and whether they use a guard.
-    /// This happens if their member runs version 0.3, or if they form more groups than it can report.
+    /// True if, for some mirrors, it is unknown which edit they have applied and whether they validate
+    /// writes. This happens if their member runs version 0.3, or if its mirrors have more distinct statuses
+    /// than fit into its report.
     pub(crate) is_inexact: bool,
 }
 
-/// Replicas with the same active settings, problem and use of a guard: either one member, or several mirrors
-/// of one member.
-// The order of the fields is part of the format of `Counts`.
+/// Processes that report the same status: they run with the same settings, refuse newer ones for the same
+/// reason (if at all), and agree in whether they validate writes. A group is either one member, or several
+/// mirrors of one member.
+// Do not reorder the fields. This struct is stored as part of `Counts`, whose encoding depends on their
+// order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReplicaGroup {
     pub(crate) count: u64,
@@ -70,13 +77,14 @@ pub(crate) enum Presence {
     Unknown,
     /// The replicas no longer follow the settings, or their member has left the cluster.
     Stopped,
-    /// The report is from the previous process of the replica that is starting now.
+    /// The member that is now starting its settings wrote this status report itself, before it restarted.
     Predecessor,
 }
 
 impl Fleet {
-    /// Reads all replicas' reports about `dir`. A member that is starting its settings passes the key of its
-    /// record as `own_record`, so that the record is attributed to its previous process.
+    /// Reads the status reports of all processes that use the settings in `dir`. A member that is starting
+    /// its settings passes the key of its own report as `own_record`, so that the report is attributed to its
+    /// previous run and not to a running process.
     pub(crate) fn read(store: &Store, dir: &Key, own_record: Option<&str>) -> Self {
         let of_member = |member| match members::name_and_reachability(store, member) {
             Some((_, true)) => Presence::Running,
@@ -95,8 +103,9 @@ impl Fleet {
         Self::from_view(&store.view(), dir, of_record, of_member)
     }
 
-    /// Reads the reports about `dir` in `view`. The caller decides who is still running: `of_record` is asked
-    /// about each member's own record, and `of_member` about each member that reports for its mirrors.
+    /// Reads from `view` the status reports of the processes that use the settings in `dir`. The caller
+    /// decides who is still running: `of_record` is asked about each member's own record, and `of_member`
+    /// about each member that reports for its mirrors.
     pub(crate) fn from_view(
         view: &View,
         dir: &Key,
@@ -139,8 +148,9 @@ impl Fleet {
         self.groups.extend(groups.into_iter().map(|group| (presence, group)));
 
         if others > 0 {
-            // The counts give no details for the remaining mirrors. All that is known is that they have
-            // reached at least the summary's index.
+            // The member's report gives no individual status for `others` of its mirrors. Assume that they
+            // run with the settings at `summary.index`, the oldest index among the mirrors that it
+            // summarizes.
             let standing = Standing { active: summary.index, problem: None };
             let presence = if presence == Presence::Running { Presence::Unknown } else { presence };
             self.groups.push((presence, ReplicaGroup { count: others, standing, has_guard: false }));
@@ -152,7 +162,7 @@ impl Fleet {
         self.groups.iter().map(|(_, group)| group.standing.active).chain(self.mark)
     }
 
-    /// Iterates over the groups whose presence is one of `wanted`.
+    /// Iterates over the groups of processes whose liveness (running, stopped and so on) is one of `wanted`.
     pub(crate) fn groups_that_are(&self, wanted: &[Presence]) -> impl Iterator<Item = &ReplicaGroup> {
         self.groups.iter().filter(|(presence, _)| wanted.contains(presence)).map(|(_, group)| group)
     }
@@ -162,13 +172,15 @@ impl Fleet {
         self.groups_that_are(&[Presence::Running]).any(|group| !group.standing.has_read(index))
     }
 
-    /// Deletes the saved copies of `dir` that newer applied values have superseded and that no running
-    /// replica uses. Does not wait for the writes. A failed deletion is retried after the next report.
+    /// Members save copies of the last valid settings, so that mirrors can start during a bad edit. This
+    /// deletes each copy of `dir` that no running process uses, once newer settings have been applied. It
+    /// does not wait for the writes. A failed deletion is retried after the next status report.
     pub(crate) fn delete_unused_copies(&self, store: &Store, dir: &Key) {
         let floor = self.applied_indexes().max().unwrap_or_default();
         for copy in copies::list(&store.view(), dir) {
-            // Consider only running replicas. A dead member's record stays forever, and would otherwise keep
-            // the old secrets in the copy on disk forever too.
+            // Keep this copy of earlier settings only for processes that are running. A dead member's status
+            // record stays forever, and would otherwise keep the copy, with its old secrets, on disk forever
+            // too.
             let mut groups = self.groups_that_are(&[Presence::Running]);
             let is_kept = groups.any(|group| copy.contains(group.standing.active));
             if floor > copy.until && !is_kept {
@@ -178,8 +190,8 @@ impl Fleet {
     }
 }
 
-/// Deletes the saved copies of `dir` that no replica needs in order to start. Call this after writing a
-/// report, which may have made a copy obsolete.
+/// Deletes the saved copies of earlier settings of `dir` that no process needs as a fallback any more. Call
+/// this after writing a status report, which may show that the last user of a copy has moved on.
 pub(crate) fn clean_up_copies(store: &Store, dir: &Key) {
     if !copies::list(&store.view(), dir).is_empty() {
         Fleet::read(store, dir, None).delete_unused_copies(store, dir);

@@ -25,8 +25,9 @@ use crate::store::Store;
 pub(crate) struct Timeline {
     /// All edits after this index are known. Earlier ones were dropped by the store, or were not asked for.
     pub(crate) known_since: Index,
-    /// The index of the last write before the known edits, inferred from the nodes' modification indexes.
-    /// Deletions leave no node behind, so a key may have been deleted between this index and `known_since`.
+    /// The index of the directory's last write before the edits that this timeline lists. It is inferred from
+    /// the nodes' modification indexes. A deletion leaves no node behind, so the directory may still have
+    /// lost a key between this index and the start of the timeline.
     pub(crate) last_earlier_write: Index,
     /// The edits, oldest first.
     pub(crate) edits: Vec<DirectoryEdit>,
@@ -119,14 +120,14 @@ impl Timeline {
         self.edits.last().map_or(self.last_earlier_write, |edit| edit.index)
     }
 
-    /// Numbers the directory's states in order, and returns the number of the state at `index`. Two indexes
-    /// get the same number if no edit lies between them. The oldest known state is 1, and all states before
-    /// it are 0.
+    /// Numbers the directory's states (its contents between two edits) in order, and returns the number of
+    /// the state at `index`. Two indexes get the same number if no edit lies between them. The oldest known
+    /// state is 1, and all states before it are 0.
     pub(crate) fn state_number(&self, index: Index) -> usize {
         if index < self.last_earlier_write { 0 } else { 1 + self.edits_until(index) }
     }
 
-    /// Returns the first index at which the directory was certainly in the same state as at `index`.
+    /// Returns the first index at which the directory certainly had the same content as at `index`.
     pub(crate) fn start_of_state(&self, index: Index) -> Index {
         match self.edits[..self.edits_until(index)].last() {
             Some(edit) => edit.index,
@@ -134,8 +135,8 @@ impl Timeline {
         }
     }
 
-    /// Returns the last index at which the directory was certainly in the same state as at `index`. Returns
-    /// `None` if it still is in that state.
+    /// Returns the last index at which the directory certainly had the same content as at `index`. Returns
+    /// `None` if it has not been edited since.
     pub(crate) fn end_of_state(&self, index: Index) -> Option<Index> {
         if index < self.known_since {
             return Some(index);
@@ -154,7 +155,8 @@ impl Timeline {
     }
 }
 
-/// Selects the changes that make the settings in `dir` read their directory again.
+/// Returns a filter for the changes that affect the settings in `dir`: all changes at or below it, except to
+/// hidden keys.
 fn filter_for(dir: &Key) -> Filter {
     Filter { key: dir.clone(), recursive: true, hidden: false }
 }
