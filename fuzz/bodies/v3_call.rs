@@ -14,10 +14,17 @@ use spinney::http::Server;
 use tower_service::Service;
 
 /// Methods whose calls end with their requests. The first one has streams.
-const METHODS: [(&str, &str); 3] = [
+const METHODS: &[(&str, &str)] = &[
     ("/etcdserverpb.Lease/LeaseKeepAlive", "/v3/lease/keepalive"),
     ("/etcdserverpb.KV/Txn", "/v3/kv/txn"),
     ("/etcdserverpb.KV/Range", "/v3/kv/range"),
+    ("/etcdserverpb.Maintenance/HashKV", "/v3/maintenance/hashkv"),
+    ("/etcdserverpb.Maintenance/MoveLeader", "/v3/maintenance/transfer-leadership"),
+    ("/etcdserverpb.Cluster/MemberAdd", "/v3/cluster/member/add"),
+    ("/etcdserverpb.Cluster/MemberPromote", "/v3/cluster/member/promote"),
+    ("/etcdserverpb.Cluster/MemberUpdate", "/v3/cluster/member/update"),
+    ("/etcdserverpb.Cluster/MemberRemove", "/v3/cluster/member/remove"),
+    ("/etcdserverpb.Maintenance/Alarm", "/v3/maintenance/alarm"),
 ];
 
 /// Methods that manage users and roles, in an order in which later ones find the records of earlier ones. Those
@@ -66,7 +73,7 @@ pub(crate) fn run(bytes: &[u8]) {
         };
         assert_eq!(error(&split), error(&whole));
         assert!(error(&whole).is_some() || split == whole);
-        for method in METHODS {
+        for &method in METHODS {
             let (_, body) = call(method, usize::MAX).await;
             for line in body.split(|byte| *byte == b'\n').filter(|line| is_json && !line.is_empty()) {
                 serde_json::from_slice::<serde_json::Value>(line).expect("JSON is JSON");

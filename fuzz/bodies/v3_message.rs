@@ -2,9 +2,7 @@
 
 use std::fmt::Debug;
 
-use messages::{
-    AuthenticateRequest, LeaseGrantRequest, ProclaimRequest, TxnRequest, WatchRequest, WatchResponse,
-};
+use messages::*;
 use schema::Message;
 
 // These files are private in the crate, and need nothing else of it.
@@ -23,6 +21,13 @@ pub(crate) fn run(bytes: &[u8]) {
     check::<WatchRequest>(bytes);
     check::<WatchResponse>(bytes);
     check::<LeaseGrantRequest>(bytes);
+    check::<MemberAddRequest>(bytes);
+    check::<MemberIdRequest>(bytes);
+    check::<MemberUpdateRequest>(bytes);
+    check::<MoveLeaderRequest>(bytes);
+    check::<AlarmRequest>(bytes);
+    check::<HashKvRequest>(bytes);
+    check::<HashKvResponse>(bytes);
     check::<ProclaimRequest>(bytes);
     check::<AuthenticateRequest>(bytes);
     check::<messages::UserAddRequest>(bytes);

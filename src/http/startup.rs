@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::header::{CONNECTION, HeaderValue};
-use axum::http::{Method, Request, StatusCode};
+use axum::http::{Method, Request, StatusCode, Uri};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
@@ -34,6 +34,7 @@ use super::transport::listener::{Listener, Protocol};
 use super::transport::memory::SMALL_BYTES_MAX;
 use super::transport::response::{self, ApiResponse};
 use super::v2::error::ApiError;
+use super::v2::members::asks_for_roles;
 
 /// How long a monitoring request waits for the server to finish starting. Most starts are faster, so a script
 /// that launches a server and immediately asks for `/health` gets `true` without having to retry.
@@ -156,7 +157,7 @@ impl StartupGate {
     async fn handle(&self, request: Request<Body>, load: Load) -> ApiResponse {
         let router = match self.ready_router() {
             Some(router) => router,
-            None => match self.admit(request.method().clone(), request.uri().path().to_owned()).await {
+            None => match self.admit(request.method().clone(), request.uri().clone()).await {
                 Ok(router) => router,
                 Err(mut response) => {
                     // Close the connection, because the request's body has not been read.
@@ -174,8 +175,8 @@ impl StartupGate {
 
     /// Waits until the starting server can answer the request, and returns the router that will do so. If the
     /// request cannot wait that long, or the server stops, `Err` contains the response to send instead.
-    async fn admit(&self, method: Method, path: String) -> Result<&ApiRouter, ApiResponse> {
-        match Route::of(&method, path.as_bytes()) {
+    async fn admit(&self, method: Method, uri: Uri) -> Result<&ApiRouter, ApiResponse> {
+        match Route::of(&method, uri.path().as_bytes()) {
             Route::Status(StatusRoute::Health) => {
                 let _ = timeout(MONITORING_WAIT_MAX, self.reached(StartupPhase::Ready)).await;
                 self.ready_router().ok_or_else(|| status::unhealthy(&self.why_not_ready()))
@@ -184,9 +185,10 @@ impl StartupGate {
                 let _ = timeout(MONITORING_WAIT_MAX, self.reached(StartupPhase::CatchingUp)).await;
                 self.router.get().ok_or_else(metrics_without_store)
             }
-            Route::Status(StatusRoute::MemberStatus) => {
-                let _ = timeout(MONITORING_WAIT_MAX, self.reached(StartupPhase::CatchingUp)).await;
-                self.router.get().ok_or_else(|| self.unavailable())
+            Route::Status(StatusRoute::MemberStatus) => self.opened_router().await,
+            // A member without a majority never becomes ready, and the roles show which voters it lacks.
+            Route::Members(_) if method == Method::GET && asks_for_roles(uri.query()) => {
+                self.opened_router().await
             }
             _ => {
                 let _permit = self.waiting.try_acquire().map_err(|_| self.unavailable())?;
@@ -194,6 +196,12 @@ impl StartupGate {
                 self.ready_router().ok_or_else(|| self.unavailable())
             }
         }
+    }
+
+    /// Returns the router once the store is open, even if it has not caught up. Waits only briefly for that.
+    async fn opened_router(&self) -> Result<&ApiRouter, ApiResponse> {
+        let _ = timeout(MONITORING_WAIT_MAX, self.reached(StartupPhase::CatchingUp)).await;
+        self.router.get().ok_or_else(|| self.unavailable())
     }
 
     /// Waits until the server has reached `phase` or a later one.

@@ -25,6 +25,8 @@ pub(crate) struct Member {
     pub(crate) is_voter: Option<bool>,
     /// Whether the answering server is connected to the member. Sent together with `is_voter`.
     pub(crate) is_reachable: bool,
+    /// Whether the answering server regards the member as the leader. Sent together with `is_voter`.
+    pub(crate) is_leader: bool,
 }
 
 /// Deserializes a list, and treats `null` as an empty list.
@@ -52,7 +54,7 @@ impl Cluster {
         self.list_members(&Request::new("GET", "/v2/members"), deadline)
     }
 
-    /// Returns the members, with `is_voter` and `is_reachable` filled in. Unlike the plain list, this
+    /// Returns the members, with their roles and reachability filled in. Unlike the plain list, this
     /// includes standbys (non-voting spare members) that are currently absent.
     pub(crate) fn members_with_roles(&self, deadline: Deadline) -> Result<Vec<Member>, ClientError> {
         self.list_members(&Request::new("GET", "/v2/members").query("roles=true".to_owned()), deadline)

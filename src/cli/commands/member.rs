@@ -24,17 +24,7 @@ fn list(context: &CommandContext, names: &[String], with_roles: bool) -> Result<
         return Err(Failure::plain("No arguments accepted"));
     }
 
-    let cluster = context.cluster()?;
-    let deadline = context.deadline();
-    let members = if with_roles { cluster.members_with_roles(deadline) } else { cluster.members(deadline) };
-    let members = members.map_err(Failure::plain)?;
-    let leader = match cluster.leader(deadline) {
-        Ok(leader) => Some(leader.id),
-        // An operator needs the roles most when there is no leader, to see which voters are missing.
-        Err(_) if with_roles => None,
-        Err(error) => return Err(Failure::plain(format_args!("Failed to get leader:  {error}"))),
-    };
-
+    let members = if with_roles { members_with_roles(context)? } else { members_with_leader(context)? };
     let mut out = io::stdout().lock();
     for member in members {
         let id = &member.id;
@@ -45,7 +35,7 @@ fn list(context: &CommandContext, names: &[String], with_roles: bool) -> Result<
         } else {
             let name = &member.name;
             let clients = member.client_urls.join(",");
-            let is_leader = Some(id) == leader.as_ref();
+            let is_leader = member.is_leader;
             writeln!(
                 out,
                 "{id}: name={name} peerURLs={peers} clientURLs={clients} isLeader={is_leader}{role}"
@@ -53,6 +43,25 @@ fn list(context: &CommandContext, names: &[String], with_roles: bool) -> Result<
         }
     }
     Ok(())
+}
+
+/// Fetches the members and their leader with the same requests as etcdctl. Fails if there is no leader.
+fn members_with_leader(context: &CommandContext) -> Result<Vec<Member>, Failure> {
+    let cluster = context.cluster()?;
+    let deadline = context.deadline();
+    let mut members = cluster.members(deadline).map_err(Failure::plain)?;
+    let leader = cluster.leader(deadline);
+    let leader = leader.map_err(|error| Failure::plain(format_args!("Failed to get leader:  {error}")))?;
+    for member in &mut members {
+        member.is_leader = member.id == leader.id;
+    }
+    Ok(members)
+}
+
+/// Fetches the members with their roles. An operator needs these most when the majority is lost, so this
+/// sends no other request: a member that has restarted without a majority would not answer it.
+fn members_with_roles(context: &CommandContext) -> Result<Vec<Member>, Failure> {
+    context.cluster_as_given()?.members_with_roles(context.deadline()).map_err(Failure::plain)
 }
 
 /// Returns the text that `--roles` appends to the line of a member.
@@ -97,7 +106,11 @@ fn remove(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
 
     let cluster = context.cluster()?;
     let deadline = context.deadline();
-    let members = cluster.members(deadline);
+    let mut members = cluster.members(deadline);
+    if members.as_ref().is_ok_and(|members| find_id(members, wanted).is_none()) {
+        // The wanted member may be an absent standby, which the plain list omits.
+        members = cluster.members_with_roles(deadline);
+    }
     let members = members.map_err(|error| {
         Failure::plain(format_args!("Error while verifying ID against known members: {error}"))
     })?;

@@ -15,10 +15,12 @@ use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::http::request::Parts;
 use axum::http::{Method, Response};
 use http_body::{Body as HttpBody, Frame};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::http::auth::Requester;
 use crate::http::context::ApiContext;
+use crate::http::transport::own_thread::NoThread;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
 use crate::http::v2::error::ApiError;
 
@@ -42,17 +44,8 @@ async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse
     let mut rights = Requester::new(context, parts).latest_rights().await?;
     rights.check_root()?;
 
-    let permit = context.backup_permit()?;
-    let (sender, mut pieces) = channel(PIECES_MAX);
-    let store = context.store().clone();
-    let index = store.index();
-    context.threads().start(move || {
-        let _permit = permit;
-        // If the error cannot be sent, the client notices that the end of the backup is missing.
-        if let Err(error) = store.backup(PieceWriter(&sender)) {
-            let _ = sender.blocking_send(Err(io::Error::other(error)));
-        }
-    })?;
+    let index = context.store().index();
+    let mut pieces = spawn_backup(context, context.backup_permit()?)?;
 
     // Wait for the first chunk before sending the headers, so that an early failure gets an error status.
     let first = match pieces.recv().await {
@@ -69,6 +62,24 @@ async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     response::number(headers, X_ETCD_INDEX, index.get());
     Ok(response)
+}
+
+/// Starts a thread that writes a backup, and returns the channel on which its chunks arrive. The thread ends,
+/// and releases `permit`, when the backup is complete or the receiver is dropped.
+pub(in crate::http) fn spawn_backup(
+    context: &ApiContext,
+    permit: OwnedSemaphorePermit,
+) -> Result<Receiver<io::Result<Bytes>>, NoThread> {
+    let (sender, pieces) = channel(PIECES_MAX);
+    let store = context.store().clone();
+    context.threads().start(move || {
+        let _permit = permit;
+        // If the error cannot be sent, the client has already disconnected.
+        if let Err(error) = store.backup(PieceWriter(&sender)) {
+            let _ = sender.blocking_send(Err(io::Error::other(error)));
+        }
+    })?;
+    Ok(pieces)
 }
 
 /// A writer that passes each chunk of a backup to the response body. It blocks while the channel is full.

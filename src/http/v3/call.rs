@@ -181,6 +181,22 @@ impl IncomingCall {
         })
     }
 
+    /// Serves a method whose stream of responses is one large download. Unlike a watch, a download is subject
+    /// to the write timeout, so that a client that stops reading cannot keep its resources forever.
+    pub(super) fn download<Q, R, F>(self, handler: fn(Call, Requests<Q>, Responses<R>) -> F) -> ResponseFuture
+    where
+        Q: Message + Default + 'static,
+        R: Message + 'static,
+        F: Future<Output = Result<(), Status>> + Send + 'static,
+    {
+        let response = self.stream(handler);
+        Box::pin(async move {
+            let mut response = response.await?;
+            response.extensions_mut().remove::<Waits>();
+            Ok(response)
+        })
+    }
+
     /// Serves a method with a stream of responses.
     pub(super) fn stream<Q, R, F>(self, handler: fn(Call, Requests<Q>, Responses<R>) -> F) -> ResponseFuture
     where

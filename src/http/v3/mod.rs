@@ -14,6 +14,7 @@
 //! method, declare its messages in `wire/messages.rs`, write a handler that checks the client's rights, and
 //! add a row to [`METHODS`].
 
+mod admin;
 mod auth;
 mod call;
 mod concurrency;
@@ -22,7 +23,6 @@ mod header;
 mod kv;
 mod lease;
 mod refused;
-mod status;
 mod watch;
 pub(crate) mod wire;
 
@@ -31,6 +31,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::request::Parts;
 
+use self::admin::{hash, members, snapshot, status};
 use self::call::{Call, IncomingCall, ResponseFuture};
 use self::concurrency::{election, lock};
 use self::wire::{Code, Encoding, Status};
@@ -64,7 +65,15 @@ const METHODS: &[Method] = &[
     ("/etcdserverpb.Maintenance/Status", &["maintenance/status"], |call| call.unary(status::status)),
     ("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], |call| call.unary(status::alarm)),
     ("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], |call| call.unary(status::defragment)),
-    ("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], |call| call.unary(status::members)),
+    ("/etcdserverpb.Maintenance/Snapshot", &["maintenance/snapshot"], |call| call.download(snapshot::snapshot)),
+    ("/etcdserverpb.Maintenance/Hash", &["maintenance/hash"], |call| call.unary(hash::hash)),
+    ("/etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], |call| call.unary(hash::hash_kv)),
+    ("/etcdserverpb.Maintenance/MoveLeader", &["maintenance/transfer-leadership"], |call| call.unary(members::move_leader)),
+    ("/etcdserverpb.Cluster/MemberAdd", &["cluster/member/add"], |call| call.unary(members::add)),
+    ("/etcdserverpb.Cluster/MemberPromote", &["cluster/member/promote"], |call| call.unary(members::promote)),
+    ("/etcdserverpb.Cluster/MemberUpdate", &["cluster/member/update"], |call| call.unary(members::update)),
+    ("/etcdserverpb.Cluster/MemberRemove", &["cluster/member/remove"], |call| call.unary(members::remove)),
+    ("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], |call| call.unary(members::list)),
     ("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], |call| call.unary(auth::authenticate)),
     ("/etcdserverpb.Auth/AuthStatus", &["auth/status"], |call| call.unary(auth::status)),
     ("/etcdserverpb.Auth/AuthEnable", &["auth/enable"], |call| call.unary(auth::enable)),

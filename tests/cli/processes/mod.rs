@@ -26,6 +26,7 @@ mod registers;
 mod removal;
 mod roles;
 mod rolling;
+mod runbooks;
 mod secrets;
 mod snapshots;
 mod starting;

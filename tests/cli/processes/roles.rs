@@ -6,7 +6,7 @@ use crate::support::wait_until;
 
 fn member_list(cluster: &Cluster, flags: &[&str]) -> String {
     let endpoint = url(cluster.members[0].clients);
-    let output = spinney().args(["--endpoints", &endpoint, "--no-sync", "member", "list"]).args(flags).run();
+    let output = spinney().args(["--endpoints", &endpoint, "member", "list"]).args(flags).run();
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -31,6 +31,13 @@ fn roles_and_absent_standbys_are_listed_only_on_request() {
     wait_until("the plain list ends with the voter", || {
         member_list(&cluster, &[]).ends_with(" isLeader=true\n")
     });
+
+    // Although the plain list omits the standby, it can be removed.
+    let endpoint = url(cluster.members[0].clients);
+    wait_until("the standby is removed", || {
+        spinney().args(["--endpoints", &endpoint, "member", "remove", "n2"]).run();
+        member_list(&cluster, &["--roles"]).lines().count() == 1
+    });
 }
 
 #[test]
@@ -38,8 +45,11 @@ fn roles_show_the_missing_voter_of_a_cluster_without_a_leader() {
     let mut cluster = Cluster::prepared(2, &[]);
     cluster.bootstrap();
     cluster.kill(1);
-    wait_for_lines(
-        &cluster,
-        [" isLeader=false role=voter isReachable=true", " role=voter isReachable=false"],
-    );
+    let endings = [" isLeader=false role=voter isReachable=true", " role=voter isReachable=false"];
+    wait_for_lines(&cluster, endings);
+
+    // After a restart, the member does not become ready for clients, but still reports the roles.
+    cluster.kill(0);
+    cluster.start(0, "existing");
+    wait_for_lines(&cluster, endings);
 }

@@ -275,6 +275,24 @@ fn method(path: &str) -> (&str, Messages) {
         "maintenance/status" => ("/etcdserverpb.Maintenance/Status", of::<Empty, StatusResponse>),
         "maintenance/alarm" => ("/etcdserverpb.Maintenance/Alarm", of::<AlarmRequest, AlarmResponse>),
         "maintenance/defragment" => ("/etcdserverpb.Maintenance/Defragment", of::<Empty, HeaderResponse>),
+        "maintenance/snapshot" => ("/etcdserverpb.Maintenance/Snapshot", of::<Empty, SnapshotResponse>),
+        "maintenance/hash" => ("/etcdserverpb.Maintenance/Hash", of::<Empty, HashResponse>),
+        "maintenance/hashkv" => ("/etcdserverpb.Maintenance/HashKV", of::<HashKvRequest, HashKvResponse>),
+        "maintenance/transfer-leadership" => {
+            ("/etcdserverpb.Maintenance/MoveLeader", of::<MoveLeaderRequest, HeaderResponse>)
+        }
+        "cluster/member/add" => {
+            ("/etcdserverpb.Cluster/MemberAdd", of::<MemberAddRequest, MemberAddResponse>)
+        }
+        "cluster/member/promote" => {
+            ("/etcdserverpb.Cluster/MemberPromote", of::<MemberIdRequest, MemberListResponse>)
+        }
+        "cluster/member/update" => {
+            ("/etcdserverpb.Cluster/MemberUpdate", of::<MemberUpdateRequest, MemberListResponse>)
+        }
+        "cluster/member/remove" => {
+            ("/etcdserverpb.Cluster/MemberRemove", of::<MemberIdRequest, MemberListResponse>)
+        }
         "cluster/member/list" => {
             ("/etcdserverpb.Cluster/MemberList", of::<MemberListRequest, MemberListResponse>)
         }

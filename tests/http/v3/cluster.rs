@@ -1,6 +1,6 @@
 //! Members of a cluster: what they report, tokens of other members, and clients that require a leader.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 
 use serde_json::{Value, json};
 use spinney::http::Running;
@@ -23,10 +23,15 @@ fn start() -> (Cluster, [Running; 3], [SocketAddr; 3]) {
 }
 
 /// Repeats `attempt` while it is `Unavailable`: on a busy machine, there can be an election at any time.
-fn retry<T>(mut attempt: impl FnMut() -> Result<T, Error>) -> T {
+fn settled<T>(mut attempt: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
     let mut result = None;
     wait_until("a leader answers", || !matches!(result.insert(attempt()), Err(Error { code: 14, .. })));
-    result.unwrap().unwrap()
+    result.unwrap()
+}
+
+/// Does the same as [`settled`], for an attempt that must succeed.
+fn retry<T>(attempt: impl FnMut() -> Result<T, Error>) -> T {
+    settled(attempt).unwrap()
 }
 
 #[test]
@@ -75,6 +80,69 @@ fn only_a_learner_is_listed_as_one() {
         assert_eq!(learners.map(|member| &member["ID"]).collect::<Vec<_>>(), [&id], "{list}");
         assert_eq!(client.call("maintenance/status", json!({})).unwrap()["isLearner"] == true, is_learner);
     }
+}
+
+#[test]
+fn a_member_that_never_starts_is_added_updated_and_removed() {
+    // With a single voter, no election can interrupt a change.
+    let cluster = Cluster::start_with(1, with_sizes_of_run).unwrap();
+    wait_until("v3 is enabled", || cluster.store(0).enable_v3().is_ok());
+    let (_server, address) = harness::serve(&cluster.store(0));
+    let listeners = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
+    let urls =
+        listeners.each_ref().map(|listener| json!([format!("http://{}", listener.local_addr().unwrap())]));
+
+    for client in Client::both(address) {
+        let call = |method, request: Value| settled(|| client.call(method, request.clone()));
+        let added = call("cluster/member/add", json!({"peerURLs": urls[0], "isLearner": true})).unwrap();
+        let id = &added["member"]["ID"];
+        assert_eq!(added["member"], json!({"ID": id, "peerURLs": urls[0], "isLearner": true}));
+        assert_eq!(added["members"][1], added["member"]);
+
+        let taken = etcd_error(9, "Peer URLs already exists");
+        assert_eq!(call("cluster/member/add", json!({"peerURLs": urls[0]})), taken);
+        let behind = etcd_error(9, "can only promote a learner member which is in sync with leader");
+        assert_eq!(call("cluster/member/promote", json!({"ID": id})), behind);
+        let no_voter = etcd_error(9, "bad leader transferee");
+        assert_eq!(call("maintenance/transfer-leadership", json!({"targetID": id})), no_voter);
+
+        // Repeating an update is no error.
+        for _ in 0..2 {
+            let updated = call("cluster/member/update", json!({"ID": id, "peerURLs": urls[1]})).unwrap();
+            assert_eq!(updated["members"][1]["peerURLs"], urls[1]);
+        }
+
+        let removed = call("cluster/member/remove", json!({"ID": id})).unwrap();
+        assert_eq!(items(&removed["members"]).len(), 1);
+    }
+}
+
+#[test]
+fn a_learner_has_the_hash_of_the_others_and_can_lead_after_its_promotion() {
+    let (cluster, _servers, addresses) = start();
+    let client = Client::grpc(addresses[0]);
+    let revision = retry(|| client.call("kv/put", key("a")))["header"]["revision"].take();
+    let hash = client.call("maintenance/hashkv", json!({})).unwrap()["hash"].take();
+
+    let learner = cluster.store(cluster.add_learner().unwrap());
+    let (_server, address) = harness::serve(&learner);
+    for address in [addresses[1], addresses[2], address] {
+        let member = Client::json(address);
+        retry(|| member.call("kv/put", key("a")));
+        assert_eq!(member.call("maintenance/hashkv", json!({"revision": revision})).unwrap()["hash"], hash);
+    }
+
+    // The second promotion finds a voter, as a script does if the member has promoted itself.
+    let learner = learner.cluster().unwrap();
+    let id = learner.member_id().get();
+    for _ in 0..2 {
+        wait_until("the promotion succeeds", || {
+            client.call("cluster/member/promote", json!({"ID": id})).is_ok()
+        });
+    }
+    wait_until("the former learner leads", || {
+        client.call("maintenance/transfer-leadership", json!({"targetID": id})).is_ok() && learner.is_leader()
+    });
 }
 
 #[test]

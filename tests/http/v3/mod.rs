@@ -8,6 +8,7 @@ use spinney::{Builder, Store};
 use crate::harness;
 use crate::support::patiently;
 
+mod admin;
 mod auth;
 #[allow(dead_code, reason = "some calls are for tests that need other features")]
 mod client;

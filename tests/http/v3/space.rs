@@ -46,6 +46,12 @@ fn a_full_tree_has_the_error_and_the_alarm_of_etcd() {
         assert!(client.call("maintenance/alarm", json!({"alarm": "CORRUPT"})).unwrap()["alarms"].is_null());
         let errors = || client.call("maintenance/status", json!({})).unwrap()["errors"].take();
         assert_eq!(errors(), json!([format!("memberID:{id} alarm:NOSPACE ")]));
+
+        // Disarming succeeds, but the alarm lasts as long as its cause.
+        let disarm = json!({"action": "DEACTIVATE", "memberID": id, "alarm": "NOSPACE"});
+        assert!(client.call("maintenance/alarm", disarm).unwrap()["alarms"].is_null());
+        assert_eq!(alarms(&client).len(), 1);
+
         empty(&client);
         assert!(errors().is_null());
     }

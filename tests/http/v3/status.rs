@@ -36,12 +36,8 @@ fn both_apis_show_the_same_cluster_id() {
 fn a_refusal_names_the_command_that_does_the_work() {
     by_both(|_, client| {
         for (grpc, json, command) in [
-            (
-                "/etcdserverpb.Cluster/MemberRemove",
-                "/v3beta/cluster/member/remove",
-                "`spinney member remove`",
-            ),
-            ("/etcdserverpb.Maintenance/Snapshot", "/v3/maintenance/snapshot", "`spinney snapshot save`"),
+            ("/etcdserverpb.Maintenance/Downgrade", "/v3beta/maintenance/downgrade", "`spinney export`"),
+            ("/etcdserverpb.KV/RangeStream", "/v3/kv/rangestream", "Range with a limit"),
         ] {
             let error = client.call(if client.is_grpc() { grpc } else { json }, json!({})).unwrap_err();
             assert!(error.code == 12 && error.message.contains(command), "{error:?}");

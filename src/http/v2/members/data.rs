@@ -9,7 +9,7 @@ use crate::base::model::ids::MemberId;
 use crate::consensus::net::{RejectedConnections, Rejection};
 use crate::error::Error;
 use crate::http::context::ApiContext;
-use crate::http::transport::response::ApiResponse;
+use crate::http::transport::own_thread::NoThread;
 use crate::store::Store;
 
 /// A member of the cluster.
@@ -22,7 +22,7 @@ pub(in crate::http) struct MemberEntry {
     pub(in crate::http) client_urls: Vec<String>,
     /// How many committed log entries the member is behind. `None` if the local member does not know.
     pub(in crate::http) lag: Option<u64>,
-    pub(super) is_voter: bool,
+    pub(in crate::http) is_voter: bool,
     /// True if this entry describes the local member, or a member that is connected to it.
     pub(super) is_reachable: bool,
 }
@@ -41,10 +41,12 @@ pub(in crate::http) struct Membership {
 /// A requested change of the membership.
 #[derive(Clone, Debug)]
 #[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "without clusters, every change is refused"))]
-pub(super) enum MemberChange {
+pub(in crate::http) enum MemberChange {
     Add {
         peer_urls: Vec<String>,
     },
+    #[cfg(feature = "v3")]
+    Promote(MemberId),
     Remove(MemberId),
     Update {
         member: MemberId,
@@ -99,6 +101,11 @@ pub(super) fn all_members(context: &ApiContext) -> Vec<MemberEntry> {
     Membership::of(context).members
 }
 
+/// Whether the cluster has a member with this id, even an absent standby that is not listed to clients.
+pub(in crate::http) fn is_member(context: &ApiContext, id: MemberId) -> bool {
+    all_members(context).iter().any(|member| member.id == id)
+}
+
 #[cfg(feature = "cluster")]
 fn cluster_member(context: &ApiContext, scheme: &str, member: crate::store::MemberInfo) -> MemberEntry {
     let mut client_urls = member.client_urls;
@@ -121,19 +128,19 @@ fn cluster_member(context: &ApiContext, scheme: &str, member: crate::store::Memb
 /// The result of a membership change. On success, contains the new member's id if one was added.
 type MemberChangeResult = Result<Option<MemberId>, Error>;
 
-/// Changes the membership, and waits for the change to complete on a separate thread. The outer `Err` is the
-/// response to send if that thread cannot be started. The inner result is the outcome of the change.
+/// Changes the membership, and waits for the change to complete on a separate thread. The outer `Err` means
+/// that the thread cannot be started. The inner result is the outcome of the change.
 #[cfg(feature = "cluster")]
-pub(super) async fn change_members(
+pub(in crate::http) async fn change_members(
     context: &ApiContext,
     change: MemberChange,
-) -> Result<MemberChangeResult, ApiResponse> {
-    use axum::http::StatusCode;
-
+) -> Result<MemberChangeResult, NoThread> {
     let Some(cluster) = context.store().cluster() else { return Ok(Err(Error::Alone)) };
     let cluster = cluster.failing_fast();
     let change = move || match change {
         MemberChange::Add { peer_urls } => cluster.add("", addresses(&peer_urls)).map(Some),
+        #[cfg(feature = "v3")]
+        MemberChange::Promote(member) => cluster.promote(member).map(|()| None),
         MemberChange::Remove(member) => cluster.remove(member).map(|()| None),
         MemberChange::Update { member, peer_urls } => {
             cluster.set_addresses(member, addresses(&peer_urls)).map(|()| None)
@@ -142,18 +149,15 @@ pub(super) async fn change_members(
     };
 
     // These calls block until the change is complete.
-    let changed = context.threads().run(change).await;
-    changed.map_err(|error| {
-        crate::http::transport::response::message(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
-    })
+    context.threads().run(change).await
 }
 
 #[cfg(not(feature = "cluster"))]
 #[allow(clippy::unused_async, reason = "the same signature as with the feature `cluster`")]
-pub(super) async fn change_members(
+pub(in crate::http) async fn change_members(
     _: &ApiContext,
     _: MemberChange,
-) -> Result<MemberChangeResult, ApiResponse> {
+) -> Result<MemberChangeResult, NoThread> {
     Ok(Err(Error::Alone))
 }
 

@@ -20,9 +20,16 @@ use crate::consensus::raft::LeaderError;
 use crate::error::Error;
 use crate::http::auth::Requester;
 use crate::http::context::ApiContext;
+use crate::http::transport::own_thread::NoThread;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
-use data::{MemberChange, all_members, change_members};
-pub(in crate::http) use data::{MemberEntry, Membership, rejected_connections};
+use data::all_members;
+pub(in crate::http) use data::{
+    MemberChange, MemberEntry, Membership, change_members, is_member, rejected_connections,
+};
+
+/// The error message for a change of members in a store without a cluster.
+pub(in crate::http) const NOT_A_CLUSTER: &str =
+    "this store is not a member of a cluster: start it with setting `listen` to make it one";
 
 /// Handles a request to `/v2/members`. `path` is the rest of its path.
 pub(crate) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], body: &mut Body) -> ApiResponse {
@@ -54,13 +61,18 @@ async fn refuse_unless_root(context: &ApiContext, parts: &Parts) -> Option<ApiRe
     }
 }
 
+/// Whether `query` contains `roles=true`, which is Spinney's extension. Without it, the list of members is
+/// identical to etcd's.
+pub(in crate::http) fn asks_for_roles(query: Option<&str>) -> bool {
+    query.is_some_and(|query| query.split('&').any(|pair| pair == "roles=true"))
+}
+
 fn list(context: &ApiContext, path: &[u8], query: Option<&str>) -> ApiResponse {
     let membership = Membership::of(context);
     let mut out = Vec::new();
     match path {
         b"" | b"/" => {
-            // `roles=true` is Spinney's extension. Without it, the response is identical to etcd's.
-            let with_roles = query.is_some_and(|query| query.split('&').any(|pair| pair == "roles=true"));
+            let with_roles = asks_for_roles(query);
             let members = if with_roles { all_members(context) } else { membership.members };
             out.extend_from_slice(b"{\"members\":[");
             for (position, member) in members.iter().enumerate() {
@@ -68,7 +80,7 @@ fn list(context: &ApiContext, path: &[u8], query: Option<&str>) -> ApiResponse {
                     out.push(b',');
                 }
                 if with_roles {
-                    write_member_with_role(&mut out, member);
+                    write_member_with_role(&mut out, member, membership.leader == Some(member.id));
                 } else {
                     write_member(&mut out, member);
                 }
@@ -94,7 +106,10 @@ async fn add(context: &ApiContext, parts: &Parts, body: &mut Body) -> Result<Api
         return Err(url_exists());
     }
 
-    match change_members(context, MemberChange::Add { peer_urls: peer_urls.clone() }).await? {
+    match change_members(context, MemberChange::Add { peer_urls: peer_urls.clone() })
+        .await
+        .map_err(no_thread)?
+    {
         Ok(Some(id)) => {
             let added = MemberEntry {
                 id,
@@ -135,11 +150,11 @@ async fn change(
     } else {
         MemberChange::Remove(member)
     };
-    if Membership::of(context).member(member).is_none() {
+    if !is_member(context, member) {
         return Err(no_such_member(member));
     }
 
-    match change_members(context, change).await? {
+    match change_members(context, change).await.map_err(no_thread)? {
         Ok(_) => Ok(no_content()),
         // The member already uses these URLs, which counts as success.
         Err(Error::Denied { reason: LeaderError::Pointless }) if parts.method == Method::PUT => {
@@ -200,11 +215,12 @@ fn write_member(out: &mut Vec<u8>, member: &MemberEntry) {
     out.push(b'}');
 }
 
-fn write_member_with_role(out: &mut Vec<u8>, member: &MemberEntry) {
+fn write_member_with_role(out: &mut Vec<u8>, member: &MemberEntry, is_leader: bool) {
     let MemberEntry { is_voter, is_reachable, .. } = member;
     out.push(b'{');
     write_etcd_fields(out, member);
-    out.extend_from_slice(format!(",\"isVoter\":{is_voter},\"isReachable\":{is_reachable}}}").as_bytes());
+    let role = format!(r#","isLeader":{is_leader},"isVoter":{is_voter},"isReachable":{is_reachable}}}"#);
+    out.extend_from_slice(role.as_bytes());
 }
 
 fn write_etcd_fields(out: &mut Vec<u8>, member: &MemberEntry) {
@@ -226,6 +242,10 @@ fn no_such_member(member: MemberId) -> ApiResponse {
     response::message(StatusCode::NOT_FOUND, format!("No such member: {member}"))
 }
 
+fn no_thread(error: NoThread) -> ApiResponse {
+    response::message(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+}
+
 fn url_exists() -> ApiResponse {
     response::message(StatusCode::CONFLICT, "membership: peerURL exists")
 }
@@ -234,11 +254,7 @@ fn url_exists() -> ApiResponse {
 /// also states the reason when the status is 500.
 fn error_response(context: &ApiContext, error: &Error, member: MemberId) -> ApiResponse {
     match error {
-        Error::Alone => {
-            let message =
-                "this store is not a member of a cluster: start it with setting `listen` to make it one";
-            response::message(StatusCode::NOT_IMPLEMENTED, context.name_settings(message))
-        }
+        Error::Alone => response::message(StatusCode::NOT_IMPLEMENTED, context.name_settings(NOT_A_CLUSTER)),
         Error::Denied { reason: LeaderError::NoSuchMember } => no_such_member(member),
         Error::Denied { reason: LeaderError::Exists } => url_exists(),
         error => response::message(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),

@@ -1,7 +1,7 @@
 //! Encodes and decodes messages as JSON, in the format of etcd's gRPC gateway.
 //!
-//! Bytes are in base64, numbers in quotes, and fields with default values are omitted. The decoder also
-//! accepts names in camel case, numbers without quotes, enumerations by number, `null`, and unknown fields.
+//! Bytes are in base64, 64-bit numbers in quotes, and fields with default values are omitted. The decoder
+//! also accepts names in camel case, numbers without quotes, enumerations by number, `null`, and unknown fields.
 
 use std::io::Write as _;
 
@@ -52,6 +52,7 @@ fn write_value(value: Value<'_>, out: &mut Vec<u8>) {
         Value::Bool(is_true) => _ = write!(out, "{is_true}"),
         Value::Signed(number) => _ = write!(out, "\"{number}\""),
         Value::Unsigned(number) => _ = write!(out, "\"{number}\""),
+        Value::Unsigned32(number) => _ = write!(out, "{number}"),
         Value::Enum(_, name) => _ = write!(out, "\"{name}\""),
         Value::Bytes(bytes) => _ = write!(out, "\"{}\"", STANDARD.encode(bytes)),
         Value::Text(text) => _ = serde_json::to_writer(out, text),
@@ -80,6 +81,7 @@ fn read_field(
         (Slot::Bool(field), Json::Bool(is_true)) => *field = *is_true,
         (Slot::Signed(field), Json::String(text)) => *field = text.parse().or(Err(invalid))?,
         (Slot::Signed(field), _) => *field = json.as_i64().ok_or(invalid)?,
+        (Slot::Unsigned32(field), _) => *field = json.as_u64().ok_or(invalid)?.try_into().or(Err(invalid))?,
         (Slot::Unsigned(field), Json::String(text)) => *field = text.parse().or(Err(invalid))?,
         (Slot::Unsigned(field), _) => *field = json.as_u64().ok_or(invalid)?,
         (Slot::Enum(field), _) => {

@@ -111,11 +111,22 @@ messages! {
     AlarmRequest { 1 action: AlarmAction, 2 member_id "memberID": u64, 3 alarm: AlarmType }
     AlarmMember { 1 member_id "memberID": u64, 2 alarm: AlarmType }
     AlarmResponse { 1 header: ResponseHeader, 2 alarms: Vec<AlarmMember> }
+    SnapshotResponse { 2 remaining_bytes: u64, 3 blob: Bytes, 4 version: String }
+    HashResponse { 1 header: ResponseHeader, 2 hash: u32 }
+    HashKvRequest { 1 revision: i64 }
+    HashKvResponse { 1 header: ResponseHeader, 2 hash: u32, 3 compact_revision: i64, 4 hash_revision: i64 }
+    MoveLeaderRequest { 1 target_id "targetID": u64 }
     Member {
         1 id "ID": u64, 2 name: String, 3 peer_urls "peerURLs": Vec<String>, 4 client_urls "clientURLs": Vec<String>,
         5 is_learner "isLearner": bool,
     }
+    MemberAddRequest { 1 peer_urls "peerURLs": Vec<String>, 2 is_learner "isLearner": bool }
+    MemberAddResponse { 1 header: ResponseHeader, 2 member: Member, 3 members: Vec<Member> }
+    /// Stands in for etcd's `MemberPromoteRequest` and `MemberRemoveRequest`.
+    MemberIdRequest { 1 id "ID": u64 }
+    MemberUpdateRequest { 1 id "ID": u64, 2 peer_urls "peerURLs": Vec<String> }
     MemberListRequest { 1 linearizable: bool }
+    /// Also stands in for the responses of `MemberPromote`, `MemberUpdate` and `MemberRemove`.
     MemberListResponse { 1 header: ResponseHeader, 2 members: Vec<Member> }
     AuthenticateRequest { 1 name: String, 2 password: String }
     AuthenticateResponse { 1 header: ResponseHeader, 2 token: String }

@@ -54,6 +54,7 @@ fn write_field(tag: u32, value: Value<'_>, out: &mut Vec<u8>) {
         Value::Absent => {}
         Value::Bool(is_true) => write(NUMBER, u64::from(*is_true), &[]),
         Value::Signed(number) => write(NUMBER, number.cast_unsigned(), &[]),
+        Value::Unsigned32(&number) => write(NUMBER, number.into(), &[]),
         Value::Unsigned(&number) | Value::Enum(number, _) => write(NUMBER, number, &[]),
         Value::Bytes(bytes) => write(DELIMITED, bytes.len() as u64, bytes),
         Value::Text(text) => write(DELIMITED, text.len() as u64, text.as_bytes()),
@@ -127,6 +128,7 @@ fn read_field(
     match (slot, raw) {
         (Slot::Bool(field), RawField::Number(number)) => *field = number != 0,
         (Slot::Signed(field), RawField::Number(number)) => *field = number.cast_signed(),
+        (Slot::Unsigned32(field), RawField::Number(number)) => *field = number.try_into().or(Err(invalid))?,
         (Slot::Unsigned(field), RawField::Number(number)) => *field = number,
         (Slot::Enum(field), RawField::Number(number)) => field.select(number).ok_or(invalid)?,
         (Slot::Bytes(field), RawField::Delimited(bytes)) => *field = bytes,

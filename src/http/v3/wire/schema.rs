@@ -38,6 +38,7 @@ pub(crate) enum Value<'a> {
     Bool(&'a bool),
     Signed(&'a i64),
     Unsigned(&'a u64),
+    Unsigned32(&'a u32),
     Enum(u64, &'static str),
     Bytes(&'a Bytes),
     Text(&'a String),
@@ -50,6 +51,7 @@ pub(crate) enum Slot<'a> {
     Bool(&'a mut bool),
     Signed(&'a mut i64),
     Unsigned(&'a mut u64),
+    Unsigned32(&'a mut u32),
     Enum(&'a mut dyn Enum),
     Bytes(&'a mut Bytes),
     Text(&'a mut String),
@@ -84,6 +86,7 @@ impl Value<'_> {
     pub(crate) fn is_default(self) -> bool {
         match self {
             Self::Absent | Self::Bool(false) | Self::Signed(0) | Self::Unsigned(0) | Self::Enum(0, _) => true,
+            Self::Unsigned32(number) => *number == 0,
             Self::Bytes(bytes) => bytes.is_empty(),
             Self::Text(text) => text.is_empty(),
             Self::List(list) => list.item(0).is_none(),
@@ -107,6 +110,7 @@ fn estimated_field_bytes(value: Value<'_>) -> usize {
     let further_bytes = match value {
         Value::Signed(number) => number.cast_unsigned().max(1).ilog2() as usize / 7,
         Value::Unsigned(number) => number.max(&1).ilog2() as usize / 7,
+        Value::Unsigned32(number) => number.max(&1).ilog2() as usize / 7,
         Value::Bytes(bytes) => bytes.len(),
         Value::Text(text) => text.len(),
         Value::Message(message) => estimated_bytes(message),
@@ -186,7 +190,7 @@ macro_rules! fields {
     )*};
 }
 
-fields!(Bool(bool), Signed(i64), Unsigned(u64), Bytes(Bytes), Text(String), List<T>(Vec<T>));
+fields!(Bool(bool), Signed(i64), Unsigned(u64), Unsigned32(u32), Bytes(Bytes), Text(String), List<T>(Vec<T>));
 
 /// Declares message structs. A field is written as `tag name: Type`, or as `tag name "jsonName": Type` if its
 /// JSON name differs.

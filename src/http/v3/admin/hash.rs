@@ -1,0 +1,65 @@
+//! Computes a checksum of all v3 keys, with which operators verify that members store the same content.
+//!
+//! etcd's checksum also covers the history since the last compaction. Spinney's covers only the keys as they
+//! were at one revision, because each member decides by itself how much history it keeps.
+
+use super::require_root;
+use crate::base::node::Node;
+use crate::http::v3::Call;
+use crate::http::v3::header::header;
+use crate::http::v3::kv::run_or_offload;
+use crate::http::v3::wire::Status;
+use crate::http::v3::wire::messages::{Empty, HashKvRequest, HashKvResponse, HashResponse};
+use crate::state::tree::v3::{self, KeyRange, Stamp};
+
+/// Returns the checksum of the current keys.
+pub(in crate::http::v3) async fn hash(call: Call, _: Empty) -> Result<HashResponse, Status> {
+    let HashKvResponse { header, hash, .. } = hash_kv(call, HashKvRequest::default()).await?;
+    Ok(HashResponse { header, hash })
+}
+
+/// Returns the checksum of the keys at the requested revision, or of the current keys if that is 0.
+///
+/// This reads the member's own copy without asking the leader, so that an operator can also compare the
+/// members of a cluster that has lost its majority.
+pub(in crate::http::v3) async fn hash_kv(
+    call: Call,
+    request: HashKvRequest,
+) -> Result<HashKvResponse, Status> {
+    require_root(&call).await?;
+    let view = call.store().v3_view().ok_or(Status::NOT_ENABLED)?;
+    let header = header(&call.context, view.revision);
+    let hash_revision = if request.revision > 0 { request.revision } else { view.revision };
+
+    // etcd reports -1 until the first compaction.
+    let compacted = v3::compacted(&view.root);
+    let compact_revision = if compacted > 0 { compacted } else { -1 };
+
+    // Reading all values can take seconds, so it always happens on another thread.
+    let hash = run_or_offload(&call, true, move |context| {
+        let all_keys = KeyRange::prefix([]);
+        Ok(checksum(context.store().range_at(&view.root, &all_keys, hash_revision)?))
+    });
+    Ok(HashKvResponse { header, hash: hash.await?, compact_revision, hash_revision })
+}
+
+/// Computes the CRC-32 of everything that a `Range` would return for `files`.
+///
+/// Members of different versions are compared during an upgrade, so the result must never change.
+fn checksum(files: impl Iterator<Item = Node>) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    for file in files {
+        // Include the lengths. Otherwise `ab` = `c` would have the same checksum as `a` = `bc`.
+        let key = v3::key_of(file.key()).unwrap_or_default();
+        for bytes in [&key[..], file.value()] {
+            hasher.update(&(bytes.len() as u64).to_le_bytes());
+            hasher.update(bytes);
+        }
+
+        let Stamp { create_revision, mod_revision, version, lease } = file.stamp();
+        for number in [create_revision, mod_revision, version, lease] {
+            hasher.update(&number.to_le_bytes());
+        }
+    }
+    hasher.finalize()
+}
