@@ -6,20 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::client::TlsClient;
-use super::renewal::{CONNECTION_INTERVAL, Renewable};
-use super::validity::Validity;
+use super::reloading::{LoadedTls, Reloading, UsedFor};
 
 /// The proxy's TLS settings for connections to members. If the certificate files are replaced, new
 /// connections use the new certificates.
 #[derive(Clone)]
-pub(crate) struct MemberTls(Arc<MemberTlsInner>);
-
-struct MemberTlsInner {
-    config: Renewable<(TlsClient, Validity)>,
-    /// The file to mention in log messages about reloading. `None` if there are no files to reload.
-    file: Option<PathBuf>,
-    log: fn(&str),
-}
+pub(crate) struct MemberTls(Arc<Reloading<TlsClient>>);
 
 impl MemberTls {
     /// Reads the trusted CAs from `ca_file`, and the proxy's certificate and private key from the paths in
@@ -30,50 +22,25 @@ impl MemberTls {
         log: fn(&str),
     ) -> io::Result<Self> {
         let file = own.as_ref().map(|(certificate, _)| certificate).or(ca_file.as_ref()).cloned();
-        let config = Renewable::new(move || {
+        let config = Reloading::new(UsedFor::Members, file, move || {
             let own = own.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
             read(ca_file.as_deref(), own)
         })?;
-        Ok(Self(Arc::new(MemberTlsInner { config, file, log })))
+        config.on_report(log);
+        Ok(Self(Arc::new(config)))
     }
 
-    /// Returns the settings for a new connection.
-    pub(crate) fn client(&self) -> TlsClient {
-        self.0.config.current().0
-    }
-
-    /// Whether the caller should [`check`](Self::check) the files before it opens a connection.
-    pub(crate) fn is_check_due(&self) -> bool {
-        self.0.config.is_check_due(CONNECTION_INTERVAL)
-    }
-
-    /// Reloads the certificate files, and switches to them if they have changed and are valid.
-    pub(crate) fn check(&self) {
-        if let Some(message) = self.0.file.as_ref().and_then(|file| self.0.config.check(file)) {
-            (self.0.log)(&message);
-        }
-    }
-
-    pub(crate) fn validity(&self) -> Validity {
-        self.0.config.current().1
+    pub(crate) fn config(&self) -> &Reloading<TlsClient> {
+        &self.0
     }
 }
 
-/// Reads the certificate files. Returns a hash of the certificates, which is used to detect changes, and the
-/// client configuration with the certificates' validity periods.
-fn read(
-    ca_file: Option<&Path>,
-    own: Option<(&Path, &Path)>,
-) -> io::Result<(blake3::Hash, (TlsClient, Validity))> {
+/// Reads the certificate files, and builds the client configuration from them.
+fn read(ca_file: Option<&Path>, own: Option<(&Path, &Path)>) -> io::Result<LoadedTls<TlsClient>> {
     let (client, certificates) = TlsClient::with_certificates(ca_file, own)?;
-    let mut digest = blake3::Hasher::new();
-    for certificate in certificates.trusted.iter().chain(&certificates.chain) {
-        digest.update(certificate);
-    }
-
     let chain = own.map(|(file, _)| (file, &certificates.chain[..]));
-    let validity = Validity::new(chain, ca_file.map(|file| (file, &certificates.trusted[..])));
-    Ok((digest.finalize(), (client, validity)))
+    let trusted = ca_file.map(|file| (file, &certificates.trusted[..]));
+    Ok(LoadedTls::new(client, chain, None, trusted))
 }
 
 impl fmt::Debug for MemberTls {

@@ -12,7 +12,7 @@
 //!
 //! They share these parts:
 //!
-//! - `pem.rs` reads the files, and `renewal.rs` reloads them after they have been replaced.
+//! - `pem.rs` reads the files, and `reloading.rs` reloads them after they have been replaced.
 //! - `verifier.rs` checks a certificate against the trusted certificate authorities (CAs).
 //! - `certificate.rs` and `subject.rs` parse a certificate's dates and names. `validity.rs` uses them to warn
 //!   before a certificate expires.
@@ -34,7 +34,7 @@ mod peer_verifier;
 pub(crate) mod peers;
 pub(crate) mod pem;
 #[cfg(feature = "tls")]
-pub(crate) mod renewal;
+pub(crate) mod reloading;
 #[cfg(any(all(feature = "cluster", feature = "tls"), feature = "connect-tls"))]
 pub(crate) mod session;
 #[cfg(feature = "tls")]

@@ -4,11 +4,10 @@
 use std::fmt;
 use std::io;
 use std::panic::{RefUnwindSafe, UnwindSafe};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rustls::client::Resumption;
 use rustls::crypto::ring::sign::any_eddsa_type;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
@@ -21,9 +20,8 @@ use rustls::{
 
 use super::peer_verifier::{AnyKey, MemberVerifier, why_unsuitable_for_member};
 use super::pem::{certificates, mismatched, private_key, shown, unusable};
-use super::renewal::{CONNECTION_INTERVAL, REPORT_INTERVAL, Renewable};
+use super::reloading::{CONNECTION_INTERVAL, LoadedTls, REPORT_INTERVAL, Reloading, UsedFor};
 use super::session::TlsSession;
-use super::validity::Validity;
 use super::{provider, server_name, system_cas, verifier};
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::{Problem, ProblemKind};
@@ -44,22 +42,16 @@ const ONE_CERTIFICATE: &str = "only one of the members has a certificate";
 pub struct PeerTls(Arc<PeerTlsInner>);
 
 struct PeerTlsInner {
-    /// The path of this member's certificate. `None` if the member uses a generated key instead of files.
-    certificate: Option<PathBuf>,
-    configs: Renewable<PeerConfigs>,
+    configs: Reloading<PeerConfigs>,
     /// True if both ends of every connection must present a certificate (mutual TLS).
     authenticates: bool,
-    report: Mutex<Option<ReportCallback>>,
 }
-
-type ReportCallback = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// Configurations of a member for the connections that it opens and accepts.
 #[derive(Clone)]
 struct PeerConfigs {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
-    validity: Validity,
     /// Why other members will reject this member's certificate, if its key usage or host names are
     /// unsuitable.
     why_rejected: Option<&'static str>,
@@ -131,9 +123,9 @@ impl PeerTls {
             client_builder()?.dangerous().with_custom_certificate_verifier(Arc::new(AnyKey(provider())));
         let configs = PeerConfigs::new(client.with_no_client_auth(), server);
 
-        // There are no files that could change, so any constant serves as their digest.
-        let digest = blake3::hash(&[]);
-        Self::build(None, false, move || Ok((digest, configs.clone())))
+        let load = move || Ok(LoadedTls::new(configs.clone(), None, None, None));
+        let configs = Reloading::new(UsedFor::Members, None, load)?;
+        Ok(Self(Arc::new(PeerTlsInner { configs, authenticates: false })))
     }
 
     fn from_files(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<Self> {
@@ -145,23 +137,16 @@ impl PeerTls {
 
         let path = certificate.clone();
         let authenticates = ca_file.is_some();
-        Self::build(Some(path), authenticates, move || read(&certificate, &key, ca_file.as_deref()))
-    }
-
-    fn build(
-        certificate: Option<PathBuf>,
-        authenticates: bool,
-        read: impl Fn() -> io::Result<(blake3::Hash, PeerConfigs)> + Send + Sync + 'static,
-    ) -> io::Result<Self> {
-        let configs = Renewable::new(read)?;
-        Ok(Self(Arc::new(PeerTlsInner { certificate, configs, authenticates, report: Mutex::default() })))
+        let load = move || read(&certificate, &key, ca_file.as_deref());
+        let configs = Reloading::new(UsedFor::Members, Some(path), load)?;
+        Ok(Self(Arc::new(PeerTlsInner { configs, authenticates })))
     }
 
     /// Sets a callback that receives a message when replaced certificate files are loaded, or turn out to be
     /// invalid. By default, there is no callback.
     #[must_use]
     pub fn on_report(self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        *self.0.report.lock() = Some(Arc::new(report));
+        self.0.configs.on_report(report);
         self
     }
 
@@ -172,28 +157,28 @@ impl PeerTls {
 
     /// Creates the state of a connection that this member opens to `host`.
     pub(crate) fn dial(&self, host: &str) -> io::Result<TlsSession> {
-        let connection = ClientConnection::new(self.configs(CONNECTION_INTERVAL).client, server_name(host)?)
-            .map_err(io::Error::other)?;
+        let config = Arc::clone(&self.reloaded(CONNECTION_INTERVAL).config.client);
+        let connection = ClientConnection::new(config, server_name(host)?).map_err(io::Error::other)?;
         Ok(TlsSession::new(connection.into()))
     }
 
     /// Creates the state of a connection that this member has accepted.
     pub(crate) fn accept(&self) -> io::Result<TlsSession> {
-        let connection =
-            ServerConnection::new(self.configs(CONNECTION_INTERVAL).server).map_err(io::Error::other)?;
+        let config = Arc::clone(&self.reloaded(CONNECTION_INTERVAL).config.server);
+        let connection = ServerConnection::new(config).map_err(io::Error::other)?;
         Ok(TlsSession::new(connection.into()))
     }
 
     /// Describes the problem if other members refuse this member's certificate, or if a certificate in use expires soon.
     pub(crate) fn certificate_problem(&self) -> Option<Problem> {
-        let file = shown(self.0.certificate.as_ref()?);
+        let file = shown(self.0.configs.file()?);
         // Members rarely open new connections, so check here too whether the files have been replaced.
-        let PeerConfigs { validity, why_rejected, .. } = self.configs(REPORT_INTERVAL);
-        if let Some(why) = why_rejected {
+        let loaded = self.reloaded(REPORT_INTERVAL);
+        if let Some(why) = loaded.config.why_rejected {
             let text = format!("other members refuse the certificate in {file}: {why}");
             return Some(Problem::new(ProblemKind::CertificateRefused, text).about(file));
         }
-        validity.problem()
+        loaded.validity.problem()
     }
 
     /// Returns the paths of this member's certificate file and CA file, each with its earliest expiry time.
@@ -203,24 +188,12 @@ impl PeerTls {
 
     /// Returns the current configurations. Reloads the certificate files first if they were last checked at
     /// least `interval` ago.
-    fn configs(&self, interval: Duration) -> PeerConfigs {
-        let PeerTlsInner { certificate, configs, .. } = &*self.0;
-        if let Some(certificate) = certificate
-            && configs.is_check_due(interval)
-            && let Some(message) = configs.check(certificate)
-        {
-            self.report(&message);
+    fn reloaded(&self, interval: Duration) -> Arc<LoadedTls<PeerConfigs>> {
+        let configs = &self.0.configs;
+        if configs.is_check_due(interval) {
+            configs.reload_or_report();
         }
         configs.current()
-    }
-
-    fn report(&self, message: &str) {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(target: "spinney::tls", "{message}");
-        let report = self.0.report.lock().clone();
-        if let Some(report) = report {
-            report(message);
-        }
     }
 }
 
@@ -243,18 +216,12 @@ impl PeerConfigs {
         // little, because members rarely reconnect.
         client.resumption = Resumption::disabled();
         server.send_tls13_tickets = 0;
-        Self {
-            client: Arc::new(client),
-            server: Arc::new(server),
-            validity: Validity::default(),
-            why_rejected: None,
-        }
+        Self { client: Arc::new(client), server: Arc::new(server), why_rejected: None }
     }
 }
 
-/// Reads a member's certificate, private key and CAs. Returns a hash of them, which is used to detect
-/// changes, and the rustls configurations.
-fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<(blake3::Hash, PeerConfigs)> {
+/// Reads a member's certificate, private key and CAs, and builds the rustls configurations from them.
+fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<LoadedTls<PeerConfigs>> {
     let trusted = ca_file.map(certificates).transpose()?.unwrap_or_default();
 
     // `servers` verifies the other end of outgoing connections, and `members` the other end of incoming ones.
@@ -272,13 +239,6 @@ fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<(b
 
     let chain = certificates(certificate)?;
     let private = private_key(key)?;
-    let mut digest = blake3::Hasher::new();
-    for certificate in trusted.iter().chain(&chain) {
-        digest.update(certificate);
-    }
-    digest.update(private.secret_der());
-
-    let validity = Validity::new(Some((certificate, &chain)), ca_file.map(|path| (path, &trusted[..])));
     let why_rejected = members.as_ref().and_then(|members| members.why_rejected(&chain));
 
     let server = match members {
@@ -288,8 +248,11 @@ fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<(b
     let wrong = |error| mismatched(certificate, key, error);
     let server = server.with_single_cert(chain.clone(), private.clone_key()).map_err(wrong)?;
     let client = client_builder()?.dangerous().with_custom_certificate_verifier(servers);
-    let client = client.with_client_auth_cert(chain, private).map_err(wrong)?;
-    Ok((digest.finalize(), PeerConfigs { validity, why_rejected, ..PeerConfigs::new(client, server) }))
+    let client = client.with_client_auth_cert(chain.clone(), private.clone_key()).map_err(wrong)?;
+
+    let configs = PeerConfigs { why_rejected, ..PeerConfigs::new(client, server) };
+    let trusted = ca_file.map(|path| (path, &trusted[..]));
+    Ok(LoadedTls::new(configs, Some((certificate, &chain)), Some(&private), trusted))
 }
 
 fn client_builder() -> io::Result<ConfigBuilder<ClientConfig>> {

@@ -6,7 +6,7 @@ use crate::http::transport::own_thread::run_on_own_thread;
 use crate::http::transport::tls::Tls;
 use crate::tls::client::TlsClient;
 use crate::tls::member_tls::MemberTls;
-use crate::tls::renewal::REPORT_INTERVAL;
+use crate::tls::reloading::{CONNECTION_INTERVAL, REPORT_INTERVAL};
 
 /// All certificates that a proxy uses.
 #[derive(Clone)]
@@ -18,7 +18,7 @@ pub(super) struct Certificates {
 impl Certificates {
     /// Returns the name and the expiry time of each certificate file.
     pub(super) fn ends(&self) -> impl Iterator<Item = (String, Timestamp)> {
-        let for_members = self.for_members.iter().flat_map(|tls| tls.validity().ends());
+        let for_members = self.for_members.iter().flat_map(|tls| tls.config().current().validity.ends());
         self.for_clients.iter().flat_map(Tls::certificate_ends).chain(for_members)
     }
 
@@ -50,8 +50,8 @@ impl Certificates {
         if let Some(tls) = &self.for_members {
             // The files are normally reloaded for a new connection. But connections are reused, so the
             // files may have been replaced since the last one was opened.
-            tls.check();
-            problems.extend(tls.validity().problem());
+            tls.config().reload_or_report();
+            problems.extend(tls.config().current().validity.problem());
         }
         problems.dedup();
         problems
@@ -61,9 +61,9 @@ impl Certificates {
 /// Returns the TLS settings for a new connection to a member. First reloads the certificate files, unless
 /// they were checked recently.
 pub(super) async fn renewed_client(tls: &MemberTls) -> TlsClient {
-    if tls.is_check_due() {
+    if tls.config().is_check_due(CONNECTION_INTERVAL) {
         let tls = tls.clone();
-        run_on_own_thread(move || tls.check()).await;
+        run_on_own_thread(move || tls.config().reload_or_report()).await;
     }
-    tls.client()
+    tls.config().current().config.clone()
 }

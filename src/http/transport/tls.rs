@@ -23,9 +23,8 @@ use super::connection::{ServerContext, wait_for_stop};
 use super::own_thread::run_on_own_thread;
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::Problem;
-use crate::tls::pem::{certificates, mismatched, private_key, shown, unusable};
-use crate::tls::renewal::{CONNECTION_INTERVAL, REPORT_INTERVAL, Renewable};
-use crate::tls::validity::Validity;
+use crate::tls::pem::{certificates, mismatched, private_key, unusable};
+use crate::tls::reloading::{CONNECTION_INTERVAL, LoadedTls, REPORT_INTERVAL, Reloading, UsedFor};
 use crate::tls::{provider, subject, verifier};
 
 /// How long to wait before reporting invalid certificate files. They may be invalid only for a moment, while
@@ -53,21 +52,11 @@ const PLAIN_HTTP_RESPONSE: &[u8] =
 pub struct Tls(Arc<TlsShared>);
 
 struct TlsShared {
-    certificate: PathBuf,
-    config: Renewable<LoadedTls>,
+    config: Reloading<TlsAcceptor>,
     /// Whether the common name in a client's certificate is used as the client's user name.
     names_users: AtomicBool,
-    reported: Mutex<ReportedProblems>,
-    report: Mutex<Option<ReportCallback>>,
-}
-
-type ReportCallback = Arc<dyn Fn(&str) + Send + Sync>;
-
-/// The result of reading the certificate files once.
-#[derive(Clone)]
-struct LoadedTls {
-    acceptor: TlsAcceptor,
-    validity: Validity,
+    /// Time of the last report of a refused client.
+    last_refusal: Mutex<Option<Instant>>,
 }
 
 /// Paths of the PEM files from which a listener's TLS configuration is read.
@@ -76,15 +65,6 @@ struct TlsFiles {
     key: PathBuf,
     /// CAs that sign client certificates. `None` if clients need no certificate.
     client_ca_file: Option<PathBuf>,
-}
-
-/// Remembers which problems were already reported, so that the reports are not repeated.
-#[derive(Default)]
-struct ReportedProblems {
-    /// Whether reloading the certificate files has failed, and has not succeeded since.
-    has_failed: bool,
-    /// Time of the last report of a refused client.
-    refusal: Option<Instant>,
 }
 
 impl Tls {
@@ -134,7 +114,7 @@ impl Tls {
     /// once a minute. By default, there is no callback.
     #[must_use]
     pub fn on_report(self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        *self.0.report.lock() = Some(Arc::new(report));
+        self.0.config.on_report(report);
         self
     }
 
@@ -147,13 +127,11 @@ impl Tls {
         };
 
         let certificate = files.certificate.clone();
-        let config = Renewable::new(move || files.read())?;
+        let config = Reloading::new(UsedFor::Clients, Some(certificate), move || files.read())?;
         Ok(Self(Arc::new(TlsShared {
-            certificate,
             config,
             names_users: AtomicBool::new(false),
-            reported: Mutex::default(),
-            report: Mutex::default(),
+            last_refusal: Mutex::default(),
         })))
     }
 
@@ -172,7 +150,7 @@ impl Tls {
     pub(crate) fn certificate_problem(&self) -> Option<Problem> {
         if self.0.config.is_check_due(REPORT_INTERVAL) {
             // The error is ignored here, because invalid files are reported when a client connects.
-            let _ = self.read_again();
+            let _ = self.0.config.reload();
         }
         self.0.config.current().validity.problem()
     }
@@ -185,47 +163,27 @@ impl Tls {
     /// Returns the acceptor for a new connection. First reloads the certificate files, unless they were
     /// checked recently.
     async fn acceptor(&self) -> TlsAcceptor {
-        if self.0.config.is_check_due(CONNECTION_INTERVAL) && self.renew().await.is_err() {
-            let is_reported = std::mem::replace(&mut self.0.reported.lock().has_failed, true);
-            if !is_reported {
+        if self.0.config.is_check_due(CONNECTION_INTERVAL) && self.reload().await.is_err() {
+            let is_first_failure = self.0.config.mark_failed();
+            if is_first_failure {
                 tokio::spawn(self.clone().report_failure());
             }
         }
-        self.0.config.current().acceptor
+        self.0.config.current().config.clone()
     }
 
     /// Reloads the certificate files on a separate thread, so that other connections are not blocked.
-    async fn renew(&self) -> io::Result<()> {
+    async fn reload(&self) -> io::Result<()> {
         let tls = self.clone();
-        run_on_own_thread(move || tls.read_again()).await
-    }
-
-    /// Reads the files again, and uses them if they have changed.
-    fn read_again(&self) -> io::Result<()> {
-        let has_changed = self.0.config.renew()?;
-        self.0.reported.lock().has_failed = false;
-        if has_changed {
-            let certificate = shown(&self.0.certificate);
-            self.report(&format!("the renewed certificate in {certificate} is in use"));
-        }
-        Ok(())
+        run_on_own_thread(move || tls.0.config.reload()).await
     }
 
     /// Waits for [`REPORT_DELAY`], reloads the certificate files, and reports the error if they are still
     /// invalid.
     async fn report_failure(self) {
         sleep(REPORT_DELAY).await;
-        if let Err(error) = self.renew().await {
-            self.report(&format!("{error}; the previous certificate stays in use"));
-        }
-    }
-
-    fn report(&self, message: &str) {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(target: "spinney::tls", "{message}");
-        let report = self.0.report.lock().clone();
-        if let Some(report) = report {
-            report(message);
+        if let Err(error) = self.reload().await {
+            self.0.config.report_failure(&error);
         }
     }
 
@@ -236,11 +194,11 @@ impl Tls {
         let Some(error @ (Error::InvalidCertificate(_) | Error::NoCertificatesPresented)) = error else {
             return;
         };
-        let mut reported = self.0.reported.lock();
-        if reported.refusal.is_none_or(|last| last.elapsed() >= REFUSAL_INTERVAL) {
-            reported.refusal = Some(Instant::now());
-            drop(reported);
-            self.report(&format!("refused the client at {client}: {}", explain_refusal(error)));
+        let mut last_refusal = self.0.last_refusal.lock();
+        if last_refusal.is_none_or(|last| last.elapsed() >= REFUSAL_INTERVAL) {
+            *last_refusal = Some(Instant::now());
+            drop(last_refusal);
+            self.0.config.report(&format!("refused the client at {client}: {}", explain_refusal(error)));
         }
     }
 }
@@ -267,9 +225,8 @@ fn explain_refusal(error: &Error) -> String {
 }
 
 impl TlsFiles {
-    /// Reads the certificate files. Returns a digest of their contents, which is used to detect changes, and
-    /// the TLS configuration built from them.
-    fn read(&self) -> io::Result<(blake3::Hash, LoadedTls)> {
+    /// Reads the certificate files, and builds the TLS configuration from them.
+    fn read(&self) -> io::Result<LoadedTls<TlsAcceptor>> {
         let builder = ServerConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
         let ca_file = self.client_ca_file.as_deref();
@@ -285,16 +242,7 @@ impl TlsFiles {
 
         let chain = certificates(&self.certificate)?;
         let key = private_key(&self.key)?;
-
-        let mut digest = blake3::Hasher::new();
-        for certificate in trusted.iter().chain(&chain) {
-            digest.update(certificate);
-        }
-        digest.update(key.secret_der());
-
-        let validity =
-            Validity::new(Some((&self.certificate, &chain)), ca_file.map(|path| (path, &trusted[..])));
-        let config = builder.with_single_cert(chain, key);
+        let config = builder.with_single_cert(chain.clone(), key.clone_key());
         let mut config = config.map_err(|error| mismatched(&self.certificate, &self.key, error))?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         // The server picks the first protocol in this list that the client offers. So gRPC clients, which
@@ -309,8 +257,10 @@ impl TlsFiles {
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
         }
+
         let acceptor = TlsAcceptor::from(Arc::new(config));
-        Ok((digest.finalize(), LoadedTls { acceptor, validity }))
+        let trusted = ca_file.map(|path| (path, &trusted[..]));
+        Ok(LoadedTls::new(acceptor, Some((&self.certificate, &chain)), Some(&key), trusted))
     }
 }
 
