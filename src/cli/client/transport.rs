@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::SendRequest;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION, PROXY_AUTHORIZATION, USER_AGENT};
 use hyper::{HeaderMap, Response, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -34,6 +33,7 @@ use super::tls::{self, TlsFiles};
 use super::verdict::{VerdictHint, X_SPINNEY_VERDICT};
 use crate::base::model::redact::without_password;
 use crate::base::model::url::{UrlParts, join_port};
+use crate::dial::reuse::{self, HttpConnection, HttpSendError};
 use crate::dial::{connect, http_handshake};
 use crate::tls::client::TlsClient;
 
@@ -49,8 +49,6 @@ const REDIRECTS_MAX: usize = 10;
 /// Maximum size of a response: 4 GiB, or the largest allocation of a 32-bit machine. A store with default limits never
 /// sends as much.
 const REPLY_BYTES_MAX: usize = if usize::BITS > 32 { (4_u64 << 30) as usize } else { isize::MAX as usize };
-
-type Connection = SendRequest<Full<Bytes>>;
 
 /// Any byte stream that can carry HTTP, such as a TCP connection, a TLS session or a proxy tunnel.
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -75,7 +73,7 @@ pub(crate) struct Transport {
     debug: bool,
     followed: FollowedStore,
     /// The connection of the last request, kept for reuse, and the server to which it leads.
-    idle: RefCell<Option<(Endpoint, Connection)>>,
+    idle: RefCell<Option<(Endpoint, HttpConnection)>>,
 }
 
 impl Transport {
@@ -246,26 +244,15 @@ impl Transport {
 
         let response = async {
             let idle = self.take_idle(origin).await;
-            let is_new = idle.is_none();
-            let mut connection = match idle {
-                Some(connection) => connection,
-                None => self.dial(origin, proxy, limit).await?,
-            };
-            let answer = match connection.try_send_request(message).await {
-                Ok(answer) => answer,
-                Err(mut error) => match error.take_message() {
-                    // The server closed the reused connection before the request was sent, so it is safe to
-                    // send it on a new one.
-                    Some(unsent) if !is_new => {
-                        connection = self.dial(origin, proxy, limit).await?;
-                        connection
-                            .send_request(unsent)
-                            .await
-                            .map_err(|error| explain(&origin.endpoint, &error))?
-                    }
-                    _ => return Err(explain(&origin.endpoint, &error.into_error())),
-                },
-            };
+            // No timeout is passed here, because `limit` also has to cover the time to connect.
+            let sent = reuse::send(message, idle.into_iter(), || self.dial(origin, proxy, limit), None).await;
+            let (answer, connection) = sent.map_err(|error| match error {
+                HttpSendError::Connect(error) => error,
+                HttpSendError::NotSent { error, .. } | HttpSendError::NoResponse(error) => {
+                    explain(&origin.endpoint, &error)
+                }
+                HttpSendError::TimedOut => timed_out(),
+            })?;
             self.idle.replace(Some((origin.endpoint.clone(), connection)));
             Ok(answer)
         };
@@ -340,7 +327,7 @@ impl Transport {
     }
 
     /// Takes the connection of the last request for reuse, if it leads to the same server and is still open.
-    async fn take_idle(&self, origin: &Origin<'_>) -> Option<Connection> {
+    async fn take_idle(&self, origin: &Origin<'_>) -> Option<HttpConnection> {
         let (known, mut connection) = self.idle.take()?;
         if known == origin.endpoint && connection.ready().await.is_ok() { Some(connection) } else { None }
     }
@@ -352,7 +339,7 @@ impl Transport {
         origin: &Origin<'_>,
         proxy: Option<&Proxy>,
         limit: Option<Duration>,
-    ) -> Result<Connection, ClientError> {
+    ) -> Result<HttpConnection, ClientError> {
         if let Some(path) = origin.endpoint.socket() {
             let stream = UnixStream::connect(path).await.map_err(|error| unix_dial_error(path, &error))?;
             return http_handshake(stream).await.map_err(|error| explain(&origin.endpoint, &error));
@@ -447,7 +434,7 @@ async fn tunnel(
         request = request.header(PROXY_AUTHORIZATION, user.header());
     }
     let request = request.body(Full::new(Bytes::new())).map_err(|error| failed(error.to_string()))?;
-    let mut connection: Connection = http_handshake(stream).await.map_err(broken)?;
+    let mut connection: HttpConnection = http_handshake(stream).await.map_err(broken)?;
     let answer = connection.send_request(request).await.map_err(broken)?;
     if answer.status() != StatusCode::OK {
         return Err(failed(format!("refused to connect to {}: {}", origin.text, answer.status())));

@@ -10,14 +10,14 @@ use axum::http::{HeaderValue, Request, Response};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::client::conn::http1::SendRequest;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::addresses::AddressCache;
 use super::certificates::renewed_client;
 use crate::base::model::url::{UrlParts, split_port};
 use crate::dial;
+use crate::dial::reuse::{self, HttpConnection, HttpSendError};
 use crate::tls::member_tls::MemberTls;
 
 /// Maximum time until a member sends the head of a response. Members answer requests sooner, and send the
@@ -27,13 +27,11 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of idle connections.
 const IDLE_MAX: usize = 64;
 
-type Connection = SendRequest<Full<Bytes>>;
-
 /// The proxy's handle to one member of the cluster, with a pool of idle connections to it.
 pub(super) struct Upstream {
     url: String,
     addresses: AddressCache,
-    idle: Mutex<Vec<Connection>>,
+    idle: Mutex<Vec<HttpConnection>>,
     /// Whether the member has failed and gets no requests for a while.
     is_suspended: AtomicBool,
     /// Whether the last request has failed.
@@ -114,34 +112,23 @@ impl Upstream {
             request.headers_mut().insert(HOST, host);
         }
 
-        loop {
-            let (mut connection, is_new) = match self.take_idle() {
-                Some(connection) => (connection, false),
-                None => (self.connect().await?, true),
-            };
-            match timeout(HEAD_TIMEOUT, connection.try_send_request(request)).await {
-                Ok(Ok(response)) => {
-                    self.reuse_later(connection);
-                    return Ok(response);
-                }
-                Ok(Err(mut error)) => match error.take_message() {
-                    // The member had closed this idle connection. Nothing was sent, so retry on another one.
-                    Some(unsent) if !is_new => request = unsent,
-                    Some(_) => return Err(UpstreamError::before_sending(error.into_error())),
-                    None => return Err(UpstreamError::after_sending(error.into_error())),
-                },
-                Err(_) => {
-                    return Err(UpstreamError {
-                        is_timeout: true,
-                        ..UpstreamError::after_sending("it took too long")
-                    });
-                }
+        let idle = std::iter::from_fn(|| self.take_idle());
+        match reuse::send(request, idle, || self.connect(), Some(HEAD_TIMEOUT)).await {
+            Ok((response, connection)) => {
+                self.reuse_later(connection);
+                Ok(response)
+            }
+            Err(HttpSendError::Connect(error)) => Err(error),
+            Err(HttpSendError::NotSent { error, .. }) => Err(UpstreamError::before_sending(error)),
+            Err(HttpSendError::NoResponse(error)) => Err(UpstreamError::after_sending(error)),
+            Err(HttpSendError::TimedOut) => {
+                Err(UpstreamError { is_timeout: true, ..UpstreamError::after_sending("it took too long") })
             }
         }
     }
 
     /// Takes a connection from the pool, discarding any that are no longer usable.
-    fn take_idle(&self) -> Option<Connection> {
+    fn take_idle(&self) -> Option<HttpConnection> {
         let mut idle = self.idle.lock();
         while let Some(connection) = idle.pop() {
             if connection.is_ready() {
@@ -151,7 +138,7 @@ impl Upstream {
         None
     }
 
-    async fn connect(&self) -> Result<Connection, UpstreamError> {
+    async fn connect(&self) -> Result<HttpConnection, UpstreamError> {
         let (host, port) = split_port(UrlParts::of(&self.url).address);
         let port = port.and_then(|port| port.parse().ok()).unwrap_or_default();
         let addresses = self.addresses.get(dial::look_up(host.to_owned(), port)).await;
@@ -177,7 +164,7 @@ impl Upstream {
     }
 
     /// Returns a connection to the pool once its response has been read.
-    fn reuse_later(self: &Arc<Self>, mut connection: Connection) {
+    fn reuse_later(self: &Arc<Self>, mut connection: HttpConnection) {
         let member = Arc::clone(self);
         tokio::spawn(async move {
             if connection.ready().await.is_ok() && !member.is_suspended() {

@@ -1,6 +1,9 @@
 //! Opens outgoing HTTP connections. The command-line client, the proxy and the web page's cluster overview
 //! use them.
 
+#[cfg(feature = "client")]
+pub(crate) mod reuse;
+
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
