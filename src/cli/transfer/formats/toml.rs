@@ -7,7 +7,7 @@ use toml_parser::{ParseError, Source};
 use super::nested::{Converter, Parsed};
 use super::text_of;
 use crate::base::model::key::KEY_PARTS_MAX;
-use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
+use crate::cli::transfer::document::{Children, Document, FormatError, check_level, levels};
 
 pub(super) fn read(text: &str, converter: &mut Converter) -> Result<Option<Document>, FormatError> {
     check_nesting(text)?;
@@ -64,7 +64,11 @@ fn node(text: &str, field: toml::Spanned<DeValue<'_>>, level: usize) -> Result<P
 }
 
 pub(super) fn write(document: &Document, lists: bool) -> Result<String, FormatError> {
-    Ok(toml::to_string_pretty(&value(document, lists)?).expect("text and tables can be written as TOML"))
+    // The top level of a TOML file must be a table, so it keeps its numbered keys even with `lists`.
+    let Document::Directory(children) = document else {
+        return Err(FormatError::new("is a single value, but a TOML file needs a directory"));
+    };
+    Ok(toml::to_string_pretty(&table(children, lists)?).expect("text and tables can be written as TOML"))
 }
 
 fn value(document: &Document, lists: bool) -> Result<toml::Value, FormatError> {
@@ -74,13 +78,16 @@ fn value(document: &Document, lists: bool) -> Result<toml::Value, FormatError> {
     }
     match document {
         Document::Value(bytes) => Ok(text_of(bytes)?.into()),
-        Document::Directory(children) => {
-            let fields = children.iter().map(|(name, child)| {
-                Ok((name.clone(), value(child, lists).map_err(|error| error.below(name))?))
-            });
-            Ok(toml::Value::Table(fields.collect::<Result<_, _>>()?))
-        }
+        Document::Directory(children) => table(children, lists),
     }
+}
+
+fn table(children: &Children, lists: bool) -> Result<toml::Value, FormatError> {
+    let mut table = toml::Table::new();
+    for (name, child) in children {
+        table.insert(name.clone(), value(child, lists).map_err(|error| error.below(name))?);
+    }
+    Ok(toml::Value::Table(table))
 }
 
 #[cfg(test)]
@@ -119,5 +126,13 @@ mod tests {
             let error = read(text).unwrap_err().at("/");
             assert!(error.contains(reason), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn a_list_at_the_top_is_written_as_a_table() {
+        let document = Document::list([Document::text("a"), Document::list([Document::text("b")])]);
+        let text = write(&document, true).unwrap();
+        assert_eq!(text, "0 = \"a\"\n1 = [\"b\"]\n");
+        assert_eq!(read(&text).unwrap(), Some(document));
     }
 }
