@@ -107,6 +107,19 @@ fn watches_and_in_order_queues_continue_from_the_index_of_the_source() {
 }
 
 #[test]
+fn a_single_change_raises_the_index_in_the_same_request() {
+    let server = Server::spinney(&[]);
+    let words = ["--debug", "--endpoints", &server.url, "import", "--yes", "/queue", "-"];
+    let (code, _, requests) = run(spinney(), &words, r#"{"00000000000000000050": "first-job"}"#);
+    assert_eq!(code, 0, "{requests}");
+    assert_eq!(index_of(&server), 50);
+
+    // Between two requests, another client could add a job that sorts before the imported one.
+    let write = requests.lines().rfind(|request| request.contains("first-job")).expect(&requests);
+    assert!(write.contains(r#"\"index\":50"#), "{requests}");
+}
+
+#[test]
 fn import_creates_a_missing_data_directory() {
     let old = with_services();
     old.raise_index(50);

@@ -73,15 +73,20 @@ impl Server<'_> {
         // Prefer a transaction for overwriting a key that gets a TTL. A compare-and-swap keeps the key's
         // creation index, so the key would look as if a client had renewed it, and later imports would skip
         // it.
-        if step.ttl.is_some() && matches!(step.precondition, Precondition::Index(_)) && step.fits_json() {
-            match transact(None) {
+        let overwrites_with_ttl = step.ttl.is_some() && matches!(step.precondition, Precondition::Index(_));
+        // Only a transaction can raise the index together with the change, and etcd has no transactions.
+        let raises_index = index.is_some() && !self.is_etcd();
+        if step.fits_json() && (overwrites_with_ttl || raises_index) {
+            match transact(index) {
                 Err(ApplyError::NoTransactions) => {}
+                // A value that is too large for a transaction may still fit into a plain request.
+                Err(ApplyError::TooLarge(_) | ApplyError::ValueTooLarge(_)) if !overwrites_with_ttl => {}
                 applied => return applied,
             }
         }
 
         // Send a single change as a plain v2 request, which can carry values that are not UTF-8 and also
-        // works with etcd.
+        // works with etcd. It cannot raise the index, so the caller does that afterwards.
         write(context, cluster, step, with_hidden).map_err(|error| classify_error(&error, steps))
     }
 
