@@ -39,8 +39,6 @@ pub(super) const EVENT_AGE_MIN: Duration = Duration::from_secs(1);
 pub(super) struct SharedWatch {
     /// The headers with which a member responded when the watch was last opened or reopened.
     head: Mutex<HeaderMap>,
-    /// The member's change index (`X-Etcd-Index`) when the watch began.
-    pub(super) index: u64,
     pub(super) events: Mutex<EventBuffer>,
     memory: Arc<EventMemory>,
 }
@@ -56,6 +54,9 @@ pub(super) struct EventBuffer {
     complete_from: u64,
     /// The index up to which all events have been received. A broken watch resumes after it.
     pub(super) last_index: u64,
+    /// The highest index that the store is known to have reached. It is lower than `last_index` while the
+    /// watch waits for an index in the future.
+    pub(super) store_index: u64,
     /// The wakers of the clients that are waiting for the next event, by client number.
     waiting: BTreeMap<u64, Waker>,
     /// The counter from which each new client gets its unique number.
@@ -116,13 +117,14 @@ impl SharedWatch {
             dropped: 0,
             complete_from: since,
             last_index: since.saturating_sub(1),
+            store_index: index.unwrap_or_default(),
             waiting: BTreeMap::new(),
             next_client: 0,
             authorized,
             is_used: true,
             has_ended: false,
         };
-        Self { head: Mutex::new(head), index: index.unwrap_or_default(), events: Mutex::new(events), memory }
+        Self { head: Mutex::new(head), events: Mutex::new(events), memory }
     }
 
     /// Returns the headers for the response to a client.
@@ -193,6 +195,7 @@ impl SharedWatch {
     fn add(&self, index: u64, event: Bytes) {
         let mut events = self.events.lock();
         events.last_index = index;
+        events.store_index = events.store_index.max(index);
         events.bytes += event.len();
         let arrived = Instant::now();
         events.recent.push_back(BufferedEvent { index, encoded: self.memory.track(event), arrived });
@@ -376,5 +379,15 @@ mod tests {
         assert_eq!(poll(&mut slow), Some(Some(Err(io::ErrorKind::ConnectionAborted))));
         assert!(watch.body(1, true).is_none());
         assert_eq!(poll(&mut watch.body(2, true).unwrap()), Some(Some(Ok(event(2)))));
+    }
+
+    #[test]
+    fn a_watch_for_a_future_index_reports_only_indexes_that_the_store_has_reached() {
+        let head = HeaderMap::from_iter([(X_ETCD_INDEX, 7.into())]);
+        let watch = SharedWatch::new(head, 100, Instant::now(), EventMemory::new(usize::MAX));
+        assert_eq!(watch.events.lock().store_index, 7);
+
+        watch.add(102, event(102));
+        assert_eq!(watch.events.lock().store_index, 102);
     }
 }

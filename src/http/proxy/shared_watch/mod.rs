@@ -237,7 +237,7 @@ impl SharedWatches {
         if is_from_proxy {
             self.members.via_watch.add_to(response.headers_mut());
         }
-        let index = watch.events.lock().last_index.max(watch.index).max(current.unwrap_or_default());
+        let index = watch.events.lock().store_index.max(current.unwrap_or_default());
         response::number(response.headers_mut(), X_ETCD_INDEX, index);
         response.extensions_mut().insert(Waits);
         Some(response)
