@@ -252,10 +252,11 @@ impl Members {
             return;
         }
         let mut interval = FIRST_INTERVAL.min(self.refresh_interval);
+        let mut is_first = true;
         loop {
             if let Some(urls) = self.fetch_urls().await {
-                let is_first = interval != self.refresh_interval;
                 self.update(&urls, is_first);
+                is_first = false;
                 interval = self.refresh_interval;
             }
             tokio::select! {
@@ -358,7 +359,11 @@ pub(crate) fn parse_url(text: &str, with_tls: bool) -> Result<String, &'static s
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    use tokio::net::TcpListener;
+
     use super::*;
+    use crate::http::transport::hosts::HostWhitelist;
 
     #[test]
     fn client_urls_are_sorted_and_valid() {
@@ -373,5 +378,43 @@ mod tests {
             assert!(parse_url(text, true).is_err(), "{text}");
         }
         assert!(parse_url("https://h:1", false).is_err());
+    }
+
+    /// Responds to one request with a member list that contains only `url`.
+    async fn serve_list(listener: &TcpListener, url: &str) {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let mut head = BufReader::new(&mut stream).lines();
+        while head.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+
+        let list = serde_json::json!({"members": [{"clientURLs": [url]}]});
+        let response = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{list}");
+        stream.write_all(response.as_bytes()).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn the_first_list_is_recognized_with_a_short_refresh_interval() {
+        static LOG: Mutex<Vec<String>> = Mutex::new(Vec::new());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let config = ProxyConfig {
+            endpoints: vec![url.clone()],
+            tls: None,
+            hosts: HostWhitelist::default(),
+            is_read_only: false,
+            has_ui: false,
+            refresh_interval: Duration::from_millis(1),
+            failure_wait: Duration::ZERO,
+            dial_timeout: Duration::from_secs(60),
+        };
+        let members = Arc::new(Members::new(&config, |line| LOG.lock().push(line.to_owned())));
+        tokio::spawn(members.keep_updated());
+
+        // By its third request, the proxy has handled two lists.
+        for _ in 0..3 {
+            tokio::time::timeout(config.dial_timeout, serve_list(&listener, &url)).await.unwrap();
+        }
+
+        // An unchanged list is logged only if it is the first, for which a random member is chosen.
+        assert_eq!(*LOG.lock(), [format!("the members are at {url}")]);
     }
 }
