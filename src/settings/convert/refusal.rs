@@ -9,11 +9,27 @@ use std::mem::{self, ManuallyDrop};
 use serde::de::Expected;
 
 thread_local! {
-/// The values that were refused during the current deserialization attempt, in order.
+    /// The values that were refused during the current deserialization attempt, in order. `None` between
+    /// attempts.
     ///
-/// `ManuallyDrop` avoids a destructor, so that the list stays usable while other thread-local values are
-/// being destroyed. None is needed, because the list is empty between attempts.
-    static REFUSALS: RefCell<ManuallyDrop<Vec<Refusal>>> = RefCell::default();
+    /// `ManuallyDrop` avoids a destructor, so that the list stays usable while other thread-local values are
+    /// being destroyed. None is needed, because there is no list between attempts.
+    static REFUSALS: RefCell<ManuallyDrop<Option<Vec<Refusal>>>> = RefCell::default();
+}
+
+/// Replaces this thread's list of refusals, and returns the previous one.
+fn replace_refusals(new: Option<Vec<Refusal>>) -> Option<Vec<Refusal>> {
+    REFUSALS.with_borrow_mut(|refusals| mem::replace(&mut **refusals, new))
+}
+
+/// The list of the enclosing attempt, if any. Dropping this puts it back, even if a `Deserialize`
+/// implementation has panicked.
+struct OuterRefusals(Option<Vec<Refusal>>);
+
+impl Drop for OuterRefusals {
+    fn drop(&mut self) {
+        replace_refusals(self.0.take());
+    }
 }
 
 /// A value or name that the type being deserialized did not accept.
@@ -33,16 +49,21 @@ impl Refusal {
     /// Runs the deserialization attempt `pass`, and returns its result along with the values and names that
     /// the target type rejected during it.
     pub(crate) fn during<T>(pass: impl FnOnce() -> T) -> (T, Vec<Self>) {
-        let replace = |new| REFUSALS.with_borrow_mut(|refusals| mem::replace(&mut **refusals, new));
-        let outer = replace(Vec::new());
+        let _outer = OuterRefusals(replace_refusals(Some(Vec::new())));
         let result = pass();
-        (result, replace(outer))
+        (result, replace_refusals(None).unwrap_or_default())
     }
 
     /// Adds this rejected value to the thread-local list that [`Refusal::during`] returns, so that the next
     /// deserialization attempt can present the value differently.
+    ///
+    /// Outside of an attempt, the refusal is discarded, because nothing would ever remove it from the list.
     pub(crate) fn report(self) {
-        REFUSALS.with_borrow_mut(|refusals| refusals.push(self));
+        REFUSALS.with_borrow_mut(|refusals| {
+            if let Some(refusals) = &mut **refusals {
+                refusals.push(self);
+            }
+        });
     }
 }
 
@@ -77,5 +98,25 @@ impl Needed {
             text if text.contains("map") => Self::Map,
             _ => Self::Other,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::convert::shape::trace;
+
+    #[test]
+    fn no_refusal_is_kept_outside_of_an_attempt() {
+        let trace_unknown_variant = || trace::<Result<u8, u8>>(&["Unknown"]);
+        let (_, refusals) = Refusal::during(trace_unknown_variant);
+        assert_eq!(refusals.len(), 1);
+
+        trace_unknown_variant();
+        assert!(replace_refusals(None).is_none());
+
+        let panicked = std::panic::catch_unwind(|| Refusal::during::<()>(|| panic!("a faulty type")));
+        assert!(panicked.is_err());
+        assert!(replace_refusals(None).is_none());
     }
 }
