@@ -81,8 +81,13 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
         let put = conditional_put(key, after, before.as_ref());
         let answer = match cluster.put(&put, context.deadline()) {
             Ok(answer) => answer,
-            Err(error) if is_refused(&error) && wants_to_edit_again(&Failure::server(&error)) => continue,
-            Err(error) => return Err(write_failure(&shown, file, &error)),
+            Err(error) => {
+                show(&Failure::server(&error));
+                if is_refused(&error) && wants_to_edit_again() {
+                    continue;
+                }
+                return Err(write_failure(&shown, file, &error));
+            }
         };
 
         let print = || {
@@ -90,13 +95,15 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
             let index = answer.node.modified_index;
             after_change(writeln!(io::stdout(), "{name} is changed; its index is {index}"))
         };
-        match verdict::finish(context, &cluster, key, Undo::Automatic, print) {
+        let (failure, is_taken_back) = match verdict::finish(context, &cluster, key, Undo::Automatic, print) {
             Ok(()) => return Ok(()),
-            Err(VerdictFailure::TakenBack(failure)) if wants_to_edit_again(&failure) => {}
-            Err(VerdictFailure::TakenBack(failure) | VerdictFailure::Other(failure)) => {
-                let text = format!("{}The edited text is in {}", failure.text(), keep(file));
-                return Err(Failure::with_code(text, failure.code()));
-            }
+            Err(VerdictFailure::TakenBack(failure)) => (failure, true),
+            Err(VerdictFailure::Other(failure)) => (failure, false),
+        };
+        show(&failure);
+        if !is_taken_back || !wants_to_edit_again() {
+            let text = format!("The edited text is in {}", keep(file));
+            return Err(Failure::with_code(text, failure.code()));
         }
 
         // The rejected edit was rolled back, which gave the old value a new index. The next compare-and-swap
@@ -117,24 +124,26 @@ fn is_refused(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(refusal) if refusal.cause.starts_with("refused: "))
 }
 
-/// Shows why the new value was rejected, and asks whether to open the editor again. Returns false if there is
-/// no terminal to ask on.
-fn wants_to_edit_again(refusal: &Failure) -> bool {
-    io::stdin().is_terminal()
-        && io::stderr().write_all(refusal.text().as_bytes()).is_ok()
-        && confirm("Edit the text again?").is_ok()
+/// Prints `failure` at once, so that the user can read it before deciding whether to edit the text again.
+fn show(failure: &Failure) {
+    // Continue if stderr is closed, because the edited text still has to be kept.
+    let _ = io::stderr().write_all(failure.text().as_bytes());
 }
 
-/// Builds the error message for a failed write. Keeps the temporary `file` and names it in the message, so
-/// that the user does not lose the edited text.
+/// Asks whether to open the editor again. Returns false if there is no terminal to ask on.
+fn wants_to_edit_again() -> bool {
+    confirm("Edit the text again?").is_ok()
+}
+
+/// Builds the message that follows the `error` of a failed write. Keeps the temporary `file` and names it in
+/// the message, so that the user does not lose the edited text.
 fn write_failure(shown: &str, file: TempPath, error: &ClientError) -> Failure {
     let kept = keep(file);
     // These codes are etcd's "Compare failed" and "Key already exists".
     let is_conflict = matches!(error.code(), Some(101 | 105));
     let reason = if is_conflict { ": another client has changed it meanwhile" } else { "" };
-    let failure = Failure::server(error);
     let state = if error.is_unconfirmed() { "may be unchanged" } else { "was not changed" };
-    let text = format!("{}{shown} {state}{reason}. The edited text is in {kept}", failure.text());
+    let text = format!("{shown} {state}{reason}. The edited text is in {kept}");
     Failure::with_code(text, exit::SERVER_ERROR)
 }
 

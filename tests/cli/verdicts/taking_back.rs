@@ -148,6 +148,13 @@ fn the_text_of_the_editor_is_kept_and_can_be_corrected() {
     assert_eq!((code, fs::read_to_string(kept).unwrap().as_str()), (4, "3O\n"));
     assert_eq!(fleet.value("/app/pool"), "20");
 
+    // A user who declines has already seen the error, so it is not repeated.
+    let Some((shown, code)) = on_terminal(&program(), &words, ("[y/N] ", "n\n")) else {
+        return skipped("script");
+    };
+    assert!(code == Some(4) && shown.contains("The edited text is in "), "{shown}");
+    assert_eq!(shown.matches("/app/pool: ").count(), 1, "{shown}");
+
     let Some((shown, code)) = on_terminal(&program(), &words, ("[y/N] ", "y\n")) else {
         return skipped("script");
     };
