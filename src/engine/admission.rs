@@ -34,9 +34,10 @@ const EXCESS_DIVISOR: usize = 8;
 const EXCESS_BYTES_MIN: usize = 4 << 10;
 const EXCESS_BYTES_MAX: usize = 1 << 20;
 
-/// While all reservations together fit into `free space / BOUNDS_DIVISOR`, a write reserves a cheap upper
-/// bound instead of its exact size. The bound can be computed without reading the tree, and overestimating
-/// does little harm while so much space is free.
+/// Each pending write reserves the space that it will take in the tree. While all reservations together fit
+/// into `free space / BOUNDS_DIVISOR`, a write reserves a cheap upper bound instead of its exact size. The
+/// bound can be computed without reading the tree, and overestimating does little harm while so much space is
+/// free.
 const BOUNDS_DIVISOR: usize = 16;
 
 /// Queued TTL renewals may always use this many bytes, so that several leases can be renewed at once even if
@@ -112,7 +113,8 @@ impl Admission {
             return Ok(Reservation::default());
         }
 
-        // While there is plenty of space, reserve the upper bound, which avoids reading the tree.
+        // `bound` is a cheap overestimate of what the write adds to the tree. While there is plenty of space,
+        // reserve that, because computing the exact size requires reading the tree.
         let is_ample = |reserved: usize| {
             let free = self.tree_bytes_max.saturating_sub(self.state.tree_bytes());
             reserved.saturating_add(bound) <= free / BOUNDS_DIVISOR
@@ -143,7 +145,8 @@ impl Admission {
         self.reserve_view(self.needed_bytes(root, transaction.iter())?)
     }
 
-    /// Does the same as [`Admission::reserve_preview`], for a write of etcd's v3 API.
+    /// Reserves the memory for a dry run of `action`, a write of etcd's v3 API, on the tree `root`. Fails if
+    /// the tree has no space for it, or if other dry runs are using that space.
     pub(super) fn reserve_v3_preview(&self, root: &Node, action: &Action) -> Result<Reservation, Error> {
         self.reserve_view(self.needed_by_v3(root, action)?)
     }
@@ -166,7 +169,8 @@ impl Admission {
         self.checked_growth(keeps_size, |limit| growth(root, operations, limit))
     }
 
-    /// Like [`Admission::needed_bytes`], for a write of etcd's v3 API.
+    /// Returns the number of bytes that `action`, a write of etcd's v3 API, would add to the tree. Fails if
+    /// they would not fit.
     fn needed_by_v3(&self, root: &Node, action: &Action) -> Result<usize, Error> {
         self.checked_growth(action.is_freeing(), |limit| v3_growth(root, action, limit))
     }
@@ -184,8 +188,9 @@ impl Admission {
         }
 
         match growth(available.max(self.excess_bytes())) {
-            // A command that renews a node twice copies it twice. The copies are freed once the command has
-            // run, so a small amount needs no reservation.
+            // Deletes and TTL renewals do not make the tree larger, but `growth` can still be above zero: a
+            // renewal replaces its node with a copy, so renewing one key repeatedly in a transaction creates
+            // extra copies. They are freed once the command has run, so a small amount needs no reservation.
             bytes if keeps_size && bytes <= self.excess_bytes() => Ok(0),
             bytes if bytes <= available => Ok(bytes),
             bytes => Err(self.no_space(bytes, 0)),
@@ -231,8 +236,9 @@ impl Counter {
     /// Reserves `bytes` if `fits` returns true for the number of bytes that are already reserved. Otherwise
     /// returns that number as the error.
     ///
-    /// If a write has released its reservation, the memory ordering guarantees that `fits` sees the write's
-    /// effect on the size of the tree.
+    /// A write releases its reservation only after it has been added to the tree. The memory ordering
+    /// guarantees that `fits` sees either the reservation or the larger tree, so the bytes never go
+    /// uncounted.
     fn reserve(&self, bytes: usize, fits: impl Fn(usize) -> bool) -> Result<Reservation, usize> {
         if bytes == 0 {
             return Ok(Reservation::default());

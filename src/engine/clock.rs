@@ -110,20 +110,22 @@ impl Clock {
         Moment { wall: self.faults.wall(Self::wall), running: self.monotonic() }
     }
 
-    /// The current log time.
+    /// Returns the current log time, which the store uses for log entries and TTLs. It is the wall clock at
+    /// startup plus the monotonic time since then.
     pub(crate) fn now(&self) -> Timestamp {
         self.base.after(self.running())
     }
 
-    /// Reads the clock for the replica of a standalone store. Both fields of the reading are derived from the
-    /// same number of milliseconds, so they always advance together.
+    /// Reads the clock for a store without a cluster. The reading contains a wall time and the time since
+    /// startup. Both are derived from one reading of the monotonic clock, so they always advance together.
     pub(crate) fn log_reading(&self) -> ClockReading {
         let running = self.running().as_millis();
         let running = Duration::from_millis(u64::try_from(running).unwrap_or(u64::MAX));
         ClockReading { wall: self.base.after(running), running }
     }
 
-    /// Converts a log time to an instant of the monotonic clock.
+    /// Converts a timestamp of the store, such as the expiry time of a key, to an instant of the monotonic
+    /// clock.
     pub(crate) fn instant_of(&self, time: Timestamp) -> Instant {
         self.started + time.since(self.base).min(TIMEOUT_MAX)
     }

@@ -24,7 +24,7 @@ pub(crate) struct StoreConfig {
     pub(crate) tree_bytes: usize,
     /// When the log reaches this size, the store takes a snapshot and discards the entries that it covers.
     pub(crate) log_bytes: u64,
-    /// Whether `log_bytes` grows with the size of the tree.
+    /// Whether the log size that triggers a snapshot is raised above `log_bytes` as the tree grows.
     pub(crate) log_grows: bool,
     /// Size of a segment, which is one file of the log.
     pub(crate) segment_bytes: u32,
@@ -95,7 +95,8 @@ impl StoreConfig {
     /// TTL renewals and blocking writes still fit when the queue is full.
     #[cfg(feature = "cluster")]
     pub(super) fn in_progress_bytes_max(&self) -> u64 {
-        // The last submitted write can exceed `queue_bytes`.
+        // The queue accepts a write as long as it is not yet over `queue_bytes`, so it can exceed that limit
+        // by one write of the maximum size.
         self.queue_bytes.saturating_add(self.record_bytes_max()).saturating_add(UNQUEUED_BYTES) as u64
     }
 

@@ -41,8 +41,9 @@ use crate::state::replica::StateMachine;
 use crate::state::tree::{self, Command, OperationRef, Transaction, Tree};
 use crate::state::watch::{Watch, WatchRequest};
 
-/// While a store closes, it waits this long for the cluster to answer each queued write to a guarded
-/// directory. That is longer than an election takes with the default timeouts.
+/// While a store closes, it waits this long for the cluster to answer each queued write to a directory whose
+/// writes are validated first (a guarded directory). That is longer than an election takes with the default
+/// timeouts.
 #[cfg(any(feature = "cluster", feature = "connect"))]
 const GUARDED_WRITE_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -54,15 +55,16 @@ pub(crate) struct Engine {
     /// The process that opened the store. A forked child must not write, because it has neither the store's
     /// threads nor its file lock.
     process: Process,
-    /// Advice about the data directory: see [`Status::warnings`](crate::Status::warnings).
+    /// A warning for the operator that arose when the store was opened: see
+    /// [`Status::warnings`](crate::Status::warnings).
     warning: Option<String>,
     /// The disk of the data directory, if there is one. The reference is weak, so it does not keep the disk
     /// open.
     #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the metrics read it"))]
     disk: Option<Weak<dyn Disk>>,
     guards: Arc<Guards>,
-    /// Live settings record their state under keys in the tree. This set identifies the records that this store's
-    /// settings are writing.
+    /// Each running instance of typed settings publishes which edit it has applied, under a key of its own.
+    /// This set contains the keys that this store's instances use, so that no two choose the same one.
     settings_records: Arc<Mutex<BTreeSet<String>>>,
 }
 
@@ -192,7 +194,8 @@ impl Engine {
         self.check_process()?;
         self.check_mirrored(&directory.dir)?;
 
-        // The guards write through a handle without guards, so that an approved write is not checked again.
+        // After a guard has validated a write, it stores the write through this copy of the engine handle.
+        // The copy has no guards, so that the write is not validated again.
         let unguarded = Self { guards: Arc::default(), ..self.clone() };
         self.guards.add(unguarded, Arc::clone(directory))
     }
@@ -209,7 +212,8 @@ impl Engine {
     }
 
     /// Queues a read-modify-write, whose command `prepare` builds from the current content. The directory
-    /// that `prepare` reads must have a guard. See [`Guards::submit_prepared`].
+    /// that `prepare` reads must be registered with [`Engine::add_guard`], which makes this member's writes
+    /// to it run one at a time. See [`Guards::submit_prepared`].
     pub(crate) fn submit_prepared<T: Outcome>(
         &self,
         prepare: impl Fn() -> Result<Option<Command>, Error> + Send + 'static,
@@ -218,7 +222,8 @@ impl Engine {
         self.guards.submit_prepared(prepare, deadline)
     }
 
-    /// Checks whether the guards and the tree would accept `command` right now, without writing anything.
+    /// Checks whether the tree and the program's validation functions (guards) would accept `command` right
+    /// now, without writing anything.
     pub(crate) fn check(&self, command: &Command) -> Result<(), Error> {
         let guards = self.guards.concerned(command, self.state());
         let transaction = command.transaction().cloned().unwrap_or_default();
@@ -257,8 +262,8 @@ impl Engine {
         }
     }
 
-    /// Reserves the memory for a write. Returns the guarded directories that the write affects, and its
-    /// reservations.
+    /// Reserves the memory for a write. Returns the guarded directories (those whose writes must be
+    /// validated) that the write affects, and its reservations.
     ///
     /// If the write affects a guarded directory, its space in the tree is reserved later, after the guards
     /// have approved it. `is_submitted` is false for a blocking write, which needs no queue memory.
@@ -444,7 +449,8 @@ impl Engine {
         self.shared.state.tree()
     }
 
-    /// The current log time.
+    /// Returns the current time by the clock that the store uses for log entries and TTLs. In a cluster, it
+    /// follows the leader's clock.
     pub(crate) fn now(&self) -> Timestamp {
         dispatch!(self, engine => engine.now())
     }

@@ -49,8 +49,8 @@ use crate::state::replica::StateMachine;
 use crate::state::tree::v3::Action;
 use crate::state::tree::{Check, Command, Expect, OperationRef, Signed, Transaction, newest_and_count};
 
-/// A guarded write is retried if another member changes the directory between the check and the write. After
-/// this many tries, it fails with [`Error::Busy`].
+/// A write to a guarded directory is validated before it is stored. If another member changes the directory
+/// in between, it is validated and tried again. After this many tries, it fails with [`Error::Busy`].
 const TRIES_MAX: usize = 100;
 
 /// A read-modify-write builds its command again if another member changes the data that it has read. After
@@ -67,7 +67,8 @@ pub(crate) const OWN_DIRECTORY: &str = "/_spinney";
 /// write, each `None` if the directory does not exist at that point. It must not panic.
 pub(crate) type GuardCheck = dyn Fn(Option<&Node>, Option<&Node>) -> Result<(), Refusal> + Send + Sync;
 
-/// A guard's explanation for refusing a write: the offending key, and what is wrong with it.
+/// Why a directory's validation function (its guard) has refused a write: the offending key, and what is
+/// wrong with it.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     pub(crate) key: Key,
@@ -82,19 +83,20 @@ pub(crate) struct GuardedDirectory {
     pub(crate) check: Option<Box<GuardCheck>>,
 }
 
-/// Guards of a store, and the thread for queued writes.
+/// The guards of a store, and the thread that runs queued writes through them. A guard is a function that
+/// validates each write to one directory before the write is stored.
 #[derive(Default)]
 pub(super) struct Guards {
-    /// True once any guard has been added. Most stores never add one, and this flag lets their writes skip
-    /// the lock on `directories`.
+    /// True once any guard (a function that validates the writes to a directory) has been added. Most stores
+    /// never add one, and this flag lets their writes skip the lock on `directories`.
     is_used: AtomicBool,
     directories: RwLock<Vec<Arc<GuardedDirectory>>>,
     worker: Mutex<Option<GuardThread>>,
     callbacks: Arc<Callbacks>,
 }
 
-/// The thread that runs queued writes to guarded directories. It starts with the first guard, and ends when
-/// the store is closed.
+/// The thread that validates and stores the queued writes to directories that have a validation function (a
+/// guard). It starts with the first guard, and ends when the store is closed.
 struct GuardThread {
     jobs: Sender<GuardedJob>,
     thread: JoinHandle<()>,
@@ -104,26 +106,27 @@ struct GuardThread {
     writer: Arc<GuardedWriter>,
 }
 
-/// Runs guarded writes, one at a time.
+/// Performs the writes that a validation function (a guard) must approve before they are stored. It runs them
+/// one at a time, so that none changes a directory between another's validation and its commit.
 struct GuardedWriter {
-    /// A handle to the engine that bypasses the guards, for storing the writes that they have approved.
+    /// A handle to the engine that skips validation. It is used to store the writes that have just passed it.
     engine: Engine,
-    /// Held during each guarded write. The mutex knows its owner, so a check that itself tries to write can
-    /// be refused instead of deadlocking.
+    /// Held while a write is validated and stored, so that such writes run one at a time. The mutex knows its
+    /// owner, so a validation function that itself tries to write can be refused instead of deadlocking.
     turn: ReentrantMutex<()>,
     /// Number of queued writes that are not done yet.
     queued: AtomicUsize,
 }
 
-/// A write that is queued for the guard thread, and the sender of its result.
+/// A write that is queued for the thread that validates and stores it, and the sender of its result.
 struct GuardedJob {
     write: Box<dyn FnOnce(&Engine) -> Answer + Send>,
     responder: Responder<Answer>,
 }
 
 impl Guards {
-    /// Adds a guard, and starts the guard thread if necessary. Approved writes are stored through `engine`,
-    /// which must therefore be a handle without guards.
+    /// Starts validating the writes to `directory`, and starts the thread that does so if necessary. Valid
+    /// writes are stored through `engine`, which must be a handle that does not validate them again.
     pub(super) fn add(&self, engine: Engine, directory: Arc<GuardedDirectory>) -> Result<(), Error> {
         let mut worker = self.worker.lock();
         if worker.is_none() {
@@ -150,13 +153,15 @@ impl Guards {
         self.directories.write().retain(|other| !Arc::ptr_eq(other, directory));
     }
 
-    /// Returns the guarded directories that `command` could change. Usually there are none.
+    /// Returns the directories that `command` could change and whose writes must be validated or run one at a
+    /// time. Usually there are none.
     pub(super) fn concerned(&self, command: &Command, state: &StateMachine) -> Vec<Arc<GuardedDirectory>> {
         if !self.is_used.load(Ordering::Acquire) {
             return Vec::new();
         }
 
-        // The tree is needed only for renewals, to see whether their keys already have a TTL.
+        // Renewing an existing TTL changes no content and needs no validation, but giving a key its first TTL
+        // does. Telling the two apart requires the tree, so fetch it only if the command contains a renewal.
         let has_renewal = command.operations().any(OperationRef::is_renewal);
         let root = if has_renewal { Some(state.tree().root().clone()) } else { None };
 
@@ -177,7 +182,7 @@ impl Guards {
             .any(|directory| directory.check.is_some() && is_near(key, &directory.dir))
     }
 
-    /// Writes `command` if the guards of `directories` approve it, and waits for the result.
+    /// Writes `command` if the validation functions of `directories` approve it, and waits for the result.
     pub(super) fn write(
         &self,
         command: Command,
@@ -200,7 +205,8 @@ impl Guards {
         pending::wait(&*self.queue(write, Ticket::default())?)
     }
 
-    /// Queues a write for the guard thread.
+    /// Queues `command` for a background thread, which stores it if the validation functions of `directories`
+    /// approve it.
     pub(super) fn submit<T: Outcome>(
         &self,
         command: Command,
@@ -215,8 +221,9 @@ impl Guards {
     /// Queues a read-modify-write. `prepare` builds the command from the current content, or returns `None`
     /// if there is nothing to write. If it panics, the write fails.
     ///
-    /// No other guarded write runs at this member in the meantime. If another member changes the content
-    /// first, so that a condition of the command fails, `prepare` is called again.
+    /// No other write to a directory with a guard (a validation function) runs at this member in the
+    /// meantime. If another member changes the content first, so that a condition of the command fails,
+    /// `prepare` is called again.
     pub(super) fn submit_prepared<T: Outcome>(
         self: &Arc<Self>,
         prepare: impl Fn() -> Result<Option<Command>, Error> + Send + 'static,
@@ -244,8 +251,8 @@ impl Guards {
         let worker = self.worker.lock();
         let GuardThread { jobs, writer, .. } = worker.as_ref().ok_or(Error::Closed)?;
         if writer.turn.is_owned_by_current_thread() {
-            // This call comes from inside a guard's check. The new write could only run after that check, so
-            // waiting for it would deadlock.
+            // This call comes from inside a function that is validating another write. Such writes run one at
+            // a time, so waiting for the new one would deadlock.
             return Err(Error::InvalidRequest {
                 reason: "the check of a guard cannot write to its directory",
             });
@@ -258,18 +265,18 @@ impl Guards {
         Ok(result)
     }
 
-    /// Waits for the queued writes, calls `close_engine`, and stops the guard thread. If no write gets a
-    /// definite result for the duration `patience`, stops waiting and closes the engine, which fails the
-    /// remaining writes.
+    /// Waits for the writes that are queued for validation, calls `close_engine`, and stops the thread that
+    /// validates them. If no write gets a definite result for the duration `patience`, stops waiting and
+    /// closes the engine, which fails the remaining writes.
     pub(super) fn close(&self, patience: Duration, close_engine: impl FnOnce()) {
-        // Release the lock before waiting, because a check that is still running may need it when it tries to
-        // write.
+        // Release the lock before waiting, because a validation function that is still running may need it
+        // when it tries to write.
         let worker = self.worker.lock().take();
         let mut running = None;
         if let Some(GuardThread { jobs, thread, progress, writer }) = worker {
             drop(jobs);
-            // If the store is being closed from inside a check, do not wait for the guard thread, which
-            // cannot continue until that check returns.
+            // If the store is being closed from inside a validation function, do not wait for the thread that
+            // validates writes, because it cannot continue until that function returns.
             if thread.thread().id() != thread::current().id() && !writer.turn.is_owned_by_current_thread() {
                 while progress.recv_timeout(patience).is_ok() {}
                 running = Some(thread);
@@ -285,7 +292,7 @@ impl Guards {
 }
 
 impl GuardedWriter {
-    /// Runs the guard thread.
+    /// The main loop of the thread that validates and stores queued writes, one at a time.
     fn run(&self, jobs: &Receiver<GuardedJob>, done: &Sender<()>) {
         for GuardedJob { write, responder } in jobs {
             let turn = self.turn.lock();
@@ -295,8 +302,8 @@ impl GuardedWriter {
             drop(turn);
             self.queued.fetch_sub(1, Ordering::Release);
 
-            // A result other than `Unavailable` tells `close` that the remaining writes are worth waiting
-            // for.
+            // While the store closes, it waits for the queued writes only as long as they keep completing.
+            // Signal such progress on `done`, unless the write failed because the cluster is unavailable.
             let answer = answer.unwrap_or_else(|_| interrupted_by_panic());
             if !matches!(answer, Err(Error::Unavailable { .. })) {
                 let _ = done.try_send(());
@@ -312,8 +319,8 @@ fn interrupted_by_panic() -> Answer {
     Err(Error::Unavailable { may_have_applied: true, cause })
 }
 
-/// Writes `command` if the guards of `directories` approve it. Retries if one of the directories changes
-/// between the check and the write.
+/// Writes `command` if the validation functions of `directories` approve it. Retries if one of the
+/// directories changes between the check and the write.
 fn write(
     engine: &Engine,
     command: Command,
@@ -340,7 +347,7 @@ fn write(
     for _ in 0..TRIES_MAX {
         let view = match check(engine, transaction.clone(), &directories) {
             Ok(view) => view,
-            // The check may have failed because this member lags behind writes that the caller has seen.
+            // Validation may have failed because this member lags behind writes that the caller has seen.
             // Catch up once, and check again.
             Err(_) if !is_latest => {
                 engine.wait_for_linearizable_read_until(deadline)?;
@@ -350,7 +357,7 @@ fn write(
             Err(error) => return Err(error),
         };
 
-        // Make the write conditional on the directories still being as the guards saw them.
+        // Make the write conditional on the directories still being as they were when it was validated.
         let mut conditional = transaction.clone();
         if engine.knows_version(VERSION_WITH_UNCHANGED) {
             conditional.checks.extend(view.conditions(&directories));
@@ -358,8 +365,9 @@ fn write(
         let command = Signed { transaction: conditional, advance_to, signature: signature.clone() }.into();
 
         match engine.write_until(command, deadline) {
-            // Retry if the check was outdated. If the caller's own condition on the same key has failed as
-            // well, the next try returns that error.
+            // If the condition failed because a directory changed after the write was validated, validate it
+            // again. If a condition of the caller's on the same key has failed as well, the next try returns
+            // that error.
             Err(Error::CompareFailed { key, .. })
                 if view.is_outdated(engine, &key, &transaction, &directories) => {}
             result => return result,
@@ -368,17 +376,19 @@ fn write(
     Err(Error::Busy)
 }
 
-/// A summary of the state in which the guards saw their directories when they approved a write. It keeps no
-/// references to nodes, because the write would have to copy any node that is still shared.
+/// Records the state of the directories against which a write was validated, so that the write can be made
+/// conditional on them being unchanged. It keeps no references to nodes, because the tree is copy-on-write,
+/// and the write would have to copy any node that is still shared.
 pub(super) struct CheckedView {
     index: Index,
-    /// One fingerprint for each guarded directory, in the order in which the directories were checked.
+    /// The newest index and the number of nodes of each directory at the time when the write was validated,
+    /// in the order in which the directories were checked.
     contents: Vec<DirectoryFingerprint>,
 }
 
 impl CheckedView {
     /// Returns one transaction condition for each of `directories`, which requires that it has not changed
-    /// since the check.
+    /// since the write was validated.
     fn conditions(&self, directories: &[Arc<GuardedDirectory>]) -> impl Iterator<Item = Check> {
         directories.iter().zip(&self.contents).map(|(directory, content)| {
             let expect = Expect::Unchanged { since: self.index, nodes: content.nodes };
@@ -386,8 +396,9 @@ impl CheckedView {
         })
     }
 
-    /// Called after a condition on `key` has failed. Returns true if `key` is one of `directories` and may
-    /// have changed since the check. `transaction` is the caller's original one, without the added
+    /// A validated write is sent with added conditions that `directories` are unchanged. After a condition on
+    /// `key` has failed, this returns true if `key` is one of those directories and may have changed since,
+    /// so that the write should be validated again. `transaction` is the caller's original, without the added
     /// conditions.
     fn is_outdated(
         &self,
@@ -404,8 +415,9 @@ impl CheckedView {
                 return true;
             }
 
-            // A TTL renewal also fails the added condition, but a mirror does not receive renewals. A retry
-            // can succeed once the mirror's index has moved past the renewal.
+            // The directory looks unchanged here, yet our condition that it is unchanged has failed. On a
+            // mirror, the cause can be a TTL renewal, which counts as a change but is not sent to mirrors. A
+            // retry can succeed once the mirror's index has moved past that renewal.
             let is_callers_condition = transaction.checks.iter().any(|check| check.key == *key);
             if engine.is_mirror() && !is_callers_condition && engine.tree().index() > self.index {
                 return true;
@@ -430,7 +442,8 @@ impl DirectoryFingerprint {
     }
 }
 
-/// Previews `transaction` on the current tree, and runs the checks of `directories` on the result.
+/// Makes a dry run of `transaction` on the current tree, and passes the result to the validation functions of
+/// `directories`. On success, returns a summary of the state that they saw.
 pub(super) fn check(
     engine: &Engine,
     transaction: Transaction,
@@ -440,8 +453,9 @@ pub(super) fn check(
     let expiring = first_expiring_key(&transaction, directories, &root).cloned();
     drop(root);
 
-    // Run the preview before refusing a TTL, so that the tree's own errors take precedence. For example,
-    // renewing a missing key sets no TTL, and should fail because the key is missing.
+    // TTLs are refused in a validated directory, because an expiry cannot be validated. Make the dry run
+    // before refusing one, so that the tree's own errors take precedence. For example, renewing a missing key
+    // sets no TTL, and should fail because the key is missing.
     let Preview { before, after, index, .. } = &engine.preview(engine.mirrored_part(transaction))?;
     if let Some(key) = expiring {
         let reason = "a key in a guarded directory cannot have a TTL, because no guard can refuse its expiry";
@@ -450,7 +464,8 @@ pub(super) fn check(
     run_checks(before, after, *index, directories)
 }
 
-/// Runs the checks of `directories` on a write that turns the root `before`, which is at `index`, into `after`.
+/// Runs the validation functions of `directories` on a write that turns the root `before`, which is at
+/// `index`, into `after`.
 fn run_checks(
     before: &Node,
     after: &Node,
@@ -467,8 +482,8 @@ fn run_checks(
     Ok(CheckedView { index, contents })
 }
 
-/// Returns the first key to which `transaction` gives a TTL whose expiry would change a guarded directory.
-/// `root` is the current tree.
+/// Returns the first key to which `transaction` gives a TTL whose expiry would change one of the validated
+/// `directories`. Such a TTL is refused, because an expiry cannot be validated. `root` is the current tree.
 fn first_expiring_key<'a>(
     transaction: &'a Transaction,
     directories: &[Arc<GuardedDirectory>],

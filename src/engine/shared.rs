@@ -28,8 +28,8 @@ pub(super) enum Help {
     None,
     /// In a cluster, the calling thread may run the member's event loop (the driver).
     Driver,
-    /// Like `Driver`. In addition, in a standalone store the calling thread may write and sync the log
-    /// itself.
+    /// The calling thread may run a member's event loop, and in a standalone store it may even write and sync
+    /// the log itself.
     #[cfg(feature = "http")]
     QuickWrite,
 }

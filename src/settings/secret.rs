@@ -3,7 +3,6 @@
 //! The store has to know which keys hold secrets, and has to be able to write their real values. serde offers
 //! no way to pass such information between a type and its serializer or deserializer, so this module uses
 //! thread-local variables.
-//! [`Secret`]: a value that is not printed.
 
 use std::cell::Cell;
 use std::fmt;

@@ -199,7 +199,8 @@ impl Cluster {
         Ok(member)
     }
 
-    /// Returns the store of a member. After [`Cluster::kill`] or [`Cluster::stop`], calls on this store fail.
+    /// Returns the store of a member. After [`Cluster::kill`] or [`Cluster::stop`], writes to this store
+    /// fail, but local reads such as [`Store::get`] still return its last data.
     /// [`Cluster::restart`] gives the member a new store.
     #[must_use]
     pub fn store(&self, member: usize) -> Store {

@@ -31,8 +31,10 @@ impl TlsClient {
     /// Creates a client configuration from PEM files.
     ///
     /// `ca_file` contains the CAs to trust. With `None`, the client trusts the system's CAs, which
-    /// `SSL_CERT_FILE` and `SSL_CERT_DIR` can override. `client_certificate` contains the paths of the
-    /// client's certificate and of its private key.
+    /// `SSL_CERT_FILE` and `SSL_CERT_DIR` can override. That requires the feature `client`: without it,
+    /// `None` provides no CAs.
+    ///
+    /// `client_certificate` contains the paths of the client's certificate and of its private key.
     pub(crate) fn new(
         ca_file: Option<&Path>,
         client_certificate: Option<(&Path, &Path)>,

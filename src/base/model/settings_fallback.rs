@@ -19,8 +19,8 @@ pub struct FallbackQuestion {
     pub directory: Key,
     /// Why the process cannot use the directory's content as of `problem.index`.
     pub problem: Problem,
-    /// If the asking process is a mirror, the states of this directory that its cache contains. Empty for a
-    /// member.
+    /// If the asking process is a mirror, the earlier versions of the settings that it has cached and could
+    /// start with, each identified by its store index. Empty for a member, which has no cache.
     pub cached: Vec<Standing>,
 }
 

@@ -121,7 +121,9 @@ impl ClockControl {
 impl Faults {
     fn resume(&mut self) {
         if let Some(Pause { end, clocks_stop: true }) = self.pause.take() {
-            // `freeze` added the whole planned pause in advance, so subtract the part that has not elapsed.
+            // The test ends a freeze early. `stopped` is the total time for which the clocks stood still, and
+            // `freeze` added the whole planned pause to it in advance. Subtract the part that has not
+            // elapsed.
             self.stopped -= Clock::until(end);
         }
     }

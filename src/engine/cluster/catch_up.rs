@@ -25,7 +25,8 @@ pub(crate) const OTHER_CLUSTER_PREFIX: &str = "leads to another cluster: ";
 /// names the setting that lists the other members, if there is one.
 pub(super) fn open_error(reason: &StopReason, peers_setting: Option<&'static str>) -> Error {
     match (reason.kind(), peers_setting) {
-        // Programs match on this variant to find out that a peer runs in another cluster.
+        // A configured peer belongs to another cluster. Report that as `InvalidSetting`, because existing
+        // programs match on that variant to detect this case.
         (StopKind::OtherCluster | StopKind::Superseded, Some(setting)) => {
             Error::InvalidSetting { setting, reason: format!("{OTHER_CLUSTER_PREFIX}{reason}") }
         }
@@ -42,25 +43,27 @@ impl ClusterEngine {
     /// newly joined member has received nothing at all, because an empty store is not even a stale copy. It
     /// fails with [`open_error`] if the member's data conflicts with a peer's.
     pub(crate) fn catch_up(&self) -> Result<(), Error> {
-        // Wait until the member has compared its data with its peers. This needs no timeout, because each
-        // request to a peer has its own.
+        // Wait until the member has checked that its data belongs to the same cluster and history as its
+        // peers' data. This needs no timeout, because each request to a peer has its own.
         let _ = self.wait_for(Duration::MAX, |status| !status.is_checking_peers);
         self.wait_for_data()?;
 
-        // If the cluster needs this member as a voter, wait for the promotion. When servers are replaced one
-        // by one, the next one is stopped as soon as this one is open.
+        // If the cluster needs this member as a voter, wait for the promotion. In a rolling deploy, the next
+        // old server is stopped as soon as this one is open, which could otherwise cost the cluster its
+        // majority.
         let _ =
             self.wait_for(self.vote_timeout(), |status| !status.is_caught_up || !status.votes.awaits_vote);
 
         let Some(reason) = self.status.get().stopped else { return Ok(()) };
         match reason.kind() {
-            // The data is stale at worst, so the program may still read it.
+            // The member has stopped taking part, but its data does not conflict with the cluster's and is
+            // stale at worst. So let `open` succeed, and the program read that data.
             StopKind::Removed | StopKind::LostData | StopKind::MustRejoin => Ok(()),
             _ => Err(open_error(&reason, self.peers_setting)),
         }
     }
 
-    /// Returns how long a starting standby waits to be promoted if its cluster is short of voters.
+    /// Returns how long a starting non-voting member waits to be promoted if its cluster is short of voters.
     pub(crate) fn vote_timeout(&self) -> Duration {
         self.replace_after.unwrap_or_default().saturating_add(self.request_timeout)
     }

@@ -21,8 +21,8 @@ pub(super) const TICK: Duration = Duration::from_millis(10);
 /// 10 %.
 const LEASE: raft::Lease = raft::Lease { tick_ms: TICK.as_millis() as u32, drift_percent: 10 };
 
-/// An absent voter is replaced after this many maximum election timeouts. That leaves it enough time to
-/// restart.
+/// When voters are chosen automatically, an unreachable voter is replaced by another member after this many
+/// maximum election timeouts. That leaves it enough time to restart.
 const TIMEOUTS_UNTIL_REPLACED: u32 = 5;
 
 /// How long a member may be absent before it is removed automatically, unless `forget_after` is set.
@@ -43,14 +43,16 @@ pub(crate) struct ClusterConfig {
     pub(crate) also_listen: Vec<String>,
     /// Addresses at which peers reach the member. Default: see `own_addresses` in `open/listen.rs`.
     pub(crate) advertise: Vec<String>,
-    /// URLs at which clients reach the member. The other members publish them.
+    /// URLs at which clients reach the member. They are stored in the membership, so that every member can
+    /// list them.
     pub(crate) client_urls: Vec<String>,
     /// Names and addresses of the initial members, including this one. A name may have several addresses.
     pub(crate) peers: Vec<(String, String)>,
     /// The setting `wait_for_peers`: how long a member with an empty directory waits for the other initial
     /// members. If `None`, a majority of the initial members is enough to start the cluster.
     pub(crate) peers_timeout: Option<Duration>,
-    /// Names and addresses of members, besides those in `peers`. They are dialled if the stored addresses fail.
+    /// Names and addresses of further members, which are not among the initial ones in `peers`. They are
+    /// dialled if a member cannot be reached at the addresses stored in the Raft membership.
     pub(crate) known_peers: Vec<(String, String)>,
     /// Addresses of members of the cluster to join.
     pub(crate) join: Vec<String>,
@@ -67,7 +69,8 @@ pub(crate) struct ClusterConfig {
     /// The number of voters that the cluster maintains by promoting and demoting members. `None` turns that
     /// off.
     pub(crate) voters: Option<usize>,
-    /// If `voters` is set, how long a member may be absent before it is removed. Default: [`FORGET_AFTER`].
+    /// If the cluster manages its membership automatically (the option `voters`), how long a member may be
+    /// absent before it is removed. Default: [`FORGET_AFTER`].
     pub(crate) forget_after: Option<Duration>,
     pub(crate) heartbeat: Duration,
     /// Minimum and maximum election timeout.
@@ -159,7 +162,8 @@ impl ClusterConfig {
         }
     }
 
-    /// Sets the function that [`report_wait`](Self::report_wait) calls.
+    /// Sets the callback that is told what the member is waiting for, such as unreachable peers, while it is
+    /// being opened.
     #[cfg(feature = "cli")]
     pub(crate) fn set_wait_listener(&mut self, listener: impl Fn(&WaitReason) + Send + Sync + 'static) {
         self.on_wait = Some(WaitListener(Arc::new(listener)));
@@ -226,7 +230,7 @@ impl ClusterConfig {
         }
     }
 
-    /// Returns how long a voter may be absent before a standby replaces it.
+    /// Returns how long a voter may be unreachable before a non-voting member is promoted in its place.
     pub(super) fn replace_after(&self) -> Duration {
         self.election.1.saturating_mul(TIMEOUTS_UNTIL_REPLACED)
     }

@@ -109,7 +109,8 @@ pub(crate) use status::{ClusterStatus, PeerStatus, SharedStatus};
 /// Pause before a membership change is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long a standby that is shutting down waits for the leader to learn that it no longer wants a vote.
+/// A standby is a non-voting member that the leader may promote at any time. When one shuts down, it waits at
+/// most this long for the leader to learn that it must not be promoted any more.
 const STANDBY_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The handle through which a store talks to its running cluster member. The member runs until
@@ -117,13 +118,14 @@ const STANDBY_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct ClusterEngine {
     pub(super) shared: Arc<Shared>,
     event_queue: Arc<EventQueue>,
-    /// The latch on which blocking writers wait, so that all writers of a batch wake together. The driver
-    /// replaces it whenever it starts a batch.
+    /// The latch on which blocking writers wait, so that all writers of a batch wake together. The member's
+    /// event loop replaces it whenever it starts a batch.
     next_latch: Arc<NextLatch>,
     status: Arc<SharedStatus>,
     endpoint: Arc<Endpoint>,
     request_timeout: Duration,
-    /// Time after which an absent voter is replaced. `None` without the setting `voters`.
+    /// How long a voter may be unreachable before a non-voting member is promoted in its place. `None` unless
+    /// the option `voters` turns on such automatic replacement.
     replace_after: Option<Duration>,
     /// Addresses at which the other members reach this one.
     peer_addresses: Vec<String>,
@@ -165,7 +167,8 @@ impl ClusterEngine {
 
         match help {
             Help::None => {
-                // The caller's thread must not run the driver, so leave the request to the tick thread.
+                // Normally the thread that queues a request also runs the member's event loop. This caller
+                // has asked not to, because it may hold a lock, so wake the background tick thread to do it.
                 let is_open = self.event_queue.post(DriverEvent::Request(request));
                 if is_open { Ok(()) } else { Err(Error::Closed) }
             }
@@ -181,9 +184,9 @@ impl ClusterEngine {
         }
 
         let status = self.status.lock();
-        // We do not know the version of a voter that we have never been connected to. If the log already
-        // contains a signed edit, that voter must support signatures. This proves nothing about features of
-        // later versions.
+        // A peer's version is 0 (unknown) if we have never been connected to it. But writes that record their
+        // author ("signed" writes) are only made once all voters support them. So if the log contains one,
+        // such a voter supports at least `VERSION_WITH_SIGNATURES`. This proves nothing about later versions.
         let is_known_to_support = |peer: &PeerStatus| {
             peer.version == 0
                 && version <= VERSION_WITH_SIGNATURES
@@ -195,8 +198,9 @@ impl ClusterEngine {
         let Some(member) = older.map(|peer| status.name_of(peer.member)) else { return Ok(()) };
         drop(status);
 
-        // etcd's v3 API can only be enabled when all members support it, and older members are refused from
-        // then on. So if it is enabled, the unknown member supports it too.
+        // One member is not known to support `version`. etcd's v3 API can only be enabled when all members
+        // support it, and older members are refused from then on. So if it is enabled, which a revision other
+        // than 0 shows, that member supports it too.
         let is_settled = version <= VERSION_WITH_V3 && self.shared.state.tree().revision() != 0;
         if is_settled { Ok(()) } else { Err(Error::NotUpgraded { member }) }
     }
@@ -251,7 +255,8 @@ impl ClusterEngine {
         self.status.pending_requests()
     }
 
-    /// Status that the driver publishes.
+    /// Returns this member's status (role, leader, peers and problems), which its event loop keeps up to
+    /// date.
     pub(crate) fn status(&self) -> &SharedStatus {
         &self.status
     }
@@ -286,7 +291,8 @@ impl ClusterEngine {
         (Some(stats), problems)
     }
 
-    /// Reason why a write that needs space would fail now, as far as this member knows.
+    /// Returns why a write that adds data would fail now, for example because the disk is full. Returns
+    /// `None` if this member knows of no reason.
     #[cfg(feature = "http")]
     pub(crate) fn why_read_only(&self) -> Option<String> {
         self.status.get().why_read_only().or_else(|| Some(self.shared.tree_problem()?.text))
@@ -382,16 +388,18 @@ impl ClusterEngine {
         super::offline::backup::write(header, content, self.now(), writer)
     }
 
-    /// Tells the cluster whether this member wants a vote. Returns false if the store is closed.
+    /// Tells the other members whether this one is willing to be a voter, which the leader considers when it
+    /// chooses voters automatically. Returns false if the store is closed.
     pub(crate) fn set_intent(&self, intent: Intent) -> bool {
         self.send(HandleRequest::SetIntent(intent)).is_ok()
     }
 
-    /// Asks the cluster to take over this member's vote and leadership, before it shuts down or leaves. Does
-    /// nothing without the setting `voters`.
+    /// Asks the cluster to make another member a voter, and if necessary the leader, in place of this one,
+    /// before it shuts down or leaves. Does nothing unless voters are chosen automatically (the option
+    /// `voters`).
     ///
-    /// Waits while the handover can still succeed, but no longer than the cluster would take to replace an
-    /// absent voter anyway.
+    /// Waits until this member is demoted or no handover is possible, but no longer than the cluster would
+    /// take to replace an unreachable voter anyway.
     pub(crate) fn hand_over(&self, intent: Intent) {
         let Some(timeout) = self.replace_after else { return };
         if !self.set_intent(intent) {
@@ -403,8 +411,9 @@ impl ClusterEngine {
         let reaches_leader =
             status.peers.iter().any(|peer| peer.is_connected && status.leader == Some(peer.member));
         if reaches_leader && !status.membership.is_voter(self.identity().member) {
-            // The leader may be promoting this standby right now. A read reaches the leader after our new
-            // intent does, so once the read completes, we know about such a promotion.
+            // This member is not a voter, but the leader may be promoting it right now. We have just told the
+            // leader that we no longer want to vote. A linearizable read reaches the leader after that
+            // message, so once the read completes, we know about any promotion that has to be undone.
             let _ = self.wait_for_linearizable_read(self.deadline(STANDBY_CLOSE_TIMEOUT));
         }
 
@@ -419,7 +428,8 @@ impl ClusterEngine {
         let _ = self.send(HandleRequest::Close);
 
         let mut threads = std::mem::take(&mut *self.threads.lock()).into_iter();
-        // The tick thread closes the driver. After it has ended, watchers have received all events.
+        // Join the tick thread first, because it shuts down the member's event loop. After that no more
+        // entries are applied, so the watches can be closed without missing an event.
         if let Some(tick_thread) = threads.next() {
             let _ = tick_thread.join();
         }

@@ -26,8 +26,8 @@ pub(super) struct Standing {
     pub(super) forked_members: BTreeSet<MemberId>,
     stopped: Option<StopReason>,
     stored_boot: Option<BootId>,
-    /// True with the setting `voters`. A removed member then joins again at its next start, so the removal is
-    /// not stored on disk as a reason to stay stopped.
+    /// True if the membership is managed automatically (the option `voters`). A removed member then joins
+    /// again at its next start, so the removal is not stored on disk as a reason to stay stopped.
     rejoins_after_removal: bool,
     disk: Arc<dyn Disk>,
 }
@@ -81,7 +81,8 @@ impl Standing {
         }
     }
 
-    /// Returns everything that [`decide`](crate::lineage::decide) needs to know about this member.
+    /// Returns the facts about this member from which [`decide`](crate::lineage::decide) determines whether
+    /// it should serve, wait, join again or stop.
     pub(super) fn own_state(&self, replica: &Replica, is_connected: impl Fn(MemberId) -> bool) -> OwnState {
         let profile = self.profile(replica, is_connected);
         let changed_at = replica.state().tree().time();
@@ -89,8 +90,9 @@ impl Standing {
             restored_index: restored_index(profile.data.index, changed_at, changed_at),
             profile,
             stored_boot: self.stored_boot,
-            // This becomes false as soon as Raft has finished its bootstrap check, even before the outcome is
-            // on disk, so that late replies from other initial members are ignored.
+            // An initial member with an empty log is bootstrapping until the other initial members' replies
+            // have shown whether it may take part. This becomes false as soon as Raft has decided, even
+            // before the outcome is on disk, so that late replies are ignored.
             is_bootstrapping: !replica.raft().bootstrap_peers().is_empty(),
             is_forgotten: self.is_forgotten,
             is_leader_overdue: self.phases.is_leader_overdue(),

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::state::tree::v3::{self, Action, Txn};
 use crate::state::tree::{Command, Effect};
 
-/// Writes `command`, whose action is `txn`, if the checks of `directories` agree.
+/// Writes `command`, whose action is `txn`, if the validation functions of `directories` approve it.
 pub(super) fn write(
     engine: &Engine,
     command: &v3::Command,
@@ -26,8 +26,9 @@ pub(super) fn write(
     for _ in 0..TRIES_MAX {
         let verdict = check(engine, txn, directories);
 
-        // If one of the caller's own conditions fails, the client may have lost its rights. A retry cannot
-        // help then, and the client must not learn the verdict of the guards.
+        // `command.checks` contains conditions that the client's permissions are unchanged. If one fails, the
+        // client may have lost its access. A retry cannot help then, and the client must not see the result
+        // of the validation.
         if command.checks.iter().any(|condition| engine.tree().check(condition).is_err()) {
             return Ok(WriteResult::V3(Box::new(Err(v3::Error::Stale))));
         }
@@ -37,7 +38,7 @@ pub(super) fn write(
                 checked.checks.extend_from_slice(&command.checks);
                 v3::Command { author: command.author.clone(), ..checked }
             }
-            // The check may have failed because this member lags behind writes that the caller has seen.
+            // Validation may have failed because this member lags behind writes that the caller has seen.
             // Catch up once, and check again.
             _ if !is_latest => {
                 engine.wait_for_linearizable_read_until(deadline)?;
@@ -48,7 +49,7 @@ pub(super) fn write(
             Err(error) => return Err(error),
         };
 
-        // `Stale` means that the tree has changed since the check, so try again.
+        // `Stale` means that the tree has changed since the write was validated, so try again.
         match engine.write_until(Command::V3(Box::new(checked)), deadline)? {
             WriteResult::V3(result) if matches!(*result, Err(v3::Error::Stale)) => {}
             result => return Ok(result),
@@ -57,7 +58,8 @@ pub(super) fn write(
     Err(Error::Busy)
 }
 
-/// Makes a dry run of `txn` on the current tree, and lets the guards of `directories` check the result.
+/// Makes a dry run of `txn` on the current tree, and lets the validation functions (guards) of `directories`
+/// check the result.
 ///
 /// Returns a conditional command, which either changes the directories exactly as in the dry run or fails.
 /// The inner error means that the tree has rejected the transaction. The outer error means that a guard has
@@ -76,7 +78,8 @@ fn check(
     let action = Action::Txn(txn.clone());
     let _memory = engine.admission().reserve_v3_preview(&before, &action)?;
 
-    // During the dry run, look for guarded keys that the transaction attaches to a lease.
+    // During the dry run, look for keys in the validated directories that the transaction attaches to a
+    // lease. They are refused, because their deletion at the end of the lease could not be validated.
     let mut leased = None;
     let note_lease = |Effect { change, revision, .. }| {
         let is_put = revision != 0 && !change.action.is_removal();

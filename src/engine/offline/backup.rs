@@ -84,11 +84,12 @@ pub(super) fn restore_as(
 ) -> Result<BackupFacts, Error> {
     let (LoadedSnapshot { mut tree, mut edits, .. }, backed_up) =
         snapshot_content::open_moved(SnapshotReader::new(reader, "backup")?, new.now)?;
-    // Forget that the old cluster has used signed writes, because members of earlier versions may join the
-    // new one.
+    // `was_signed` says that a write has recorded its author, which is taken as proof that all voters support
+    // such writes. Reset it, because members of earlier versions may join the new cluster.
     edits.was_signed = false;
 
-    // The snapshot covers one entry that was never written, and the log begins after it.
+    // The restored data is stored as a Raft snapshot, which must name the last log entry that it covers. Make
+    // up an entry at index 1 for that. The new log begins after it.
     let last = EntryId { term: 1.into(), index: LogIndex::new(1) };
     let disk = open_disk()?;
     // Refuse to overwrite a store. A snapshot at `last.index` does not count, because an interrupted restore

@@ -32,8 +32,8 @@ pub(in crate::engine) fn recover_committed(
     recovery: &Recovery,
     config: &StoreConfig,
 ) -> Result<(Recovered, u64), Error> {
-    // Read the whole log first to learn whether the member is alone, because even the last entry can change
-    // the membership.
+    // If the member is the only one in its cluster, all its entries count as committed. Read the whole log to
+    // find that out, because even the last entry can change the membership.
     let recovered = recover(disk, recovery, config)?;
     let is_alone =
         recovery.identity().is_some_and(|identity| recovered.known.membership().is_alone(identity.member));

@@ -21,12 +21,14 @@ pub struct NewHistory {
     pub cluster: ClusterId,
     /// Reading of the wall clock.
     pub now: Timestamp,
-    /// The config of the new log. A restore uses all of it, and a cluster recovery uses only `salt_seed`.
+    /// The config of the new write-ahead log. Restoring a backup uses all of it. Recovering a member's
+    /// directory after the loss of the majority uses only `salt_seed`.
     pub wal: WalConfig,
 }
 
 impl NewHistory {
-    /// Reads the clock, and draws the random numbers.
+    /// Creates the inputs for a real restore or recovery: the current time, a random cluster id and a random
+    /// seed for the log.
     pub(crate) fn draw() -> Self {
         let segment_bytes = StoreConfig::default().segment_bytes;
         Self {

@@ -55,15 +55,15 @@ impl RecoverableDirectory {
         let Some(identity) = recovery.identity() else {
             return Err(WalError::NoLog { path: disk.path("") }.into());
         };
-        // Keep all edits, because the member may be configured with higher limits than the default. It
-        // applies its own limits when it next opens the directory.
+        // Load the history of past edits without a size limit, because the member may be configured with
+        // higher limits than the default. It applies its own limits when it next opens the directory.
         let config = StoreConfig { edits: EditLimits::NONE, ..StoreConfig::default() };
         let Recovered { tree, edits, known, .. } = recover(&disk, &recovery, &config)?;
         let membership = known.membership();
         let last = known.last();
 
-        // A cluster of one cannot lose its majority, so it needs no recovery. The exception is a member that
-        // a stop file has stopped permanently, which can only run again after a recovery.
+        // A cluster of one cannot lose its majority, so it needs no recovery. The exception is a member whose
+        // directory is marked as permanently stopped, because it can only run again after a recovery.
         let is_alone = membership.is_alone(identity.member) && stop_file::read(&*disk)?.is_none();
         // An empty log cannot be recovered either, because the membership is stored in its first entry.
         if last == EntryId::default() || is_alone {
@@ -114,8 +114,8 @@ impl RecoverableDirectory {
 
         let identity = Identity { cluster: new.cluster, member };
         let term = last.term.max(hard_state.term);
-        // The snapshot covers one entry that was never written, so its file name differs from all existing
-        // snapshots.
+        // The recovered data is written as a new snapshot. Snapshot files are named after their last log
+        // index, so claim one index beyond the end of the log, which no existing snapshot can have.
         let last = EntryId { term, index: last.index.next() };
         let membership = alone(member, &membership);
         let mut applied_proposals = AppliedProposals::default();
@@ -143,8 +143,9 @@ impl RecoverableDirectory {
             HardState { term, vote: None, min_log_position: LogPosition::default(), ..hard_state };
         recovery.replace_log(new.wal.salt_seed, identity, hard_state, last)?.close()?;
 
-        // Remove the stop file only after the log is replaced. Otherwise an interrupted recovery would let a
-        // stopped member start again with its old identity.
+        // The stop file keeps a permanently stopped member from starting. Remove it only after the log is
+        // replaced. Otherwise an interrupted recovery would let a stopped member start again with its old
+        // identity.
         stop_file::clear(&*disk)?;
         for old in wal::snapshots(&disk)?.into_iter().filter(|index| *index != last.index) {
             wal::remove_snapshot(&disk, old)?;

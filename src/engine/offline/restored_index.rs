@@ -25,12 +25,13 @@ use crate::base::model::stamp::Revision;
 /// gets a [`Resync`](crate::Resync).
 pub const RESTORE_INDEX_JUMP: u64 = 1_000_000_000;
 
-/// How fast the index that is derived from the clock grows. No store sustains a million changes per second,
-/// and at this rate the index reaches [`CLOCK_INDEX_MAX`] only in the year 2112.
+/// A restored store derives its index from the wall clock, so that it exceeds every index that the lost store
+/// used. This is the number of indexes per millisecond. No store sustains a million changes per second, and
+/// at this rate the index reaches [`CLOCK_INDEX_MAX`] only in the year 2112.
 const INDEXES_PER_MS: u64 = 1_000;
 
-/// The highest index that is derived from the clock, even if the clock is far in the future. JSON parsers
-/// read integers exactly up to 2^53, so half of that range remains for later changes.
+/// The highest index that a restored store derives from the wall clock, even if the clock is far in the
+/// future. JSON parsers read integers exactly up to 2^53, so half of that range remains for later changes.
 const CLOCK_INDEX_MAX: u64 = 1 << 52;
 
 /// Returns the index at which a store continues if it is restored at `now`, from data that had reached
@@ -44,12 +45,15 @@ pub(in crate::engine) fn restored_index(index: Index, backed_up: Timestamp, now:
         return Index::new(now);
     }
 
-    // The index is ahead of the clock, because it was imported or a clock is wrong. Add the jump and the
-    // elapsed time, so that a later restore still gets a higher index.
+    // The backup's index is already beyond the one derived from the clock, because it was imported or a clock
+    // is wrong. So raise it by a fixed amount, plus an amount for the time since the backup, so that a later
+    // restore still gets a higher index.
     Index::new(index.get().saturating_add(RESTORE_INDEX_JUMP + now.saturating_sub(then)))
 }
 
-/// Does the same as [`restored_index`] for the revision of etcd's v3 API, which rises no faster than an index.
+/// Returns the revision of etcd's v3 API at which a restored store continues, which must exceed any that
+/// clients have seen. It is derived from the clock by [`restored_index`], because revisions rise no faster
+/// than indexes.
 pub(super) fn restored_revision(revision: Revision, backed_up: Timestamp, now: Timestamp) -> Revision {
     let restored = restored_index(Index::new(revision.unsigned_abs()), backed_up, now);
     Revision::try_from(restored.get()).unwrap_or(Revision::MAX)

@@ -24,12 +24,13 @@ pub(crate) struct NextLatch(Mutex<Latch>);
 #[derive(Clone, Default)]
 pub(crate) struct Latch(Arc<OnceLock<()>>);
 
-/// Opens a latch when it is dropped.
+/// Wakes all threads that wait at a [`Latch`] when it is dropped.
 pub(crate) struct Opener(Latch);
 
 impl NextLatch {
-    /// Returns the latch at which the caller should wait, and an opener to queue together with the caller's
-    /// write.
+    /// Returns the latch at which a blocking writer waits for the next batch, and a handle that opens the
+    /// latch when dropped. The writer queues that handle with its write, and the engine drops it after
+    /// sending the results.
     pub(crate) fn join(&self) -> (Latch, Opener) {
         let latch = self.0.lock().clone();
         (latch.clone(), Opener(latch))

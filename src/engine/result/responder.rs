@@ -12,7 +12,8 @@ use crate::error::Error;
 /// [`ResultIfDropped::result_if_dropped`], so that the caller does not wait forever.
 pub(in crate::engine) struct Responder<R: ResultIfDropped> {
     oneshot: Option<Arc<Oneshot<R>>>,
-    /// If the caller is blocked at a latch, dropping this wakes it. It is dropped after the result is sent.
+    /// The blocked callers of a batch of writes wait at a shared latch, and dropping this handle wakes them.
+    /// It is dropped after the result is sent.
     opener: Option<Opener>,
     /// The memory that is reserved for the write. It is released before the result is sent, so that it is
     /// available for the caller's next write.
@@ -37,7 +38,8 @@ impl<R: ResultIfDropped> Responder<R> {
         Self::with_opener(None)
     }
 
-    /// Like [`Responder::new`]. If the caller will block at a latch, pass that latch's `opener`.
+    /// Creates a responder and the channel that receives its result. If the caller will wait at a latch
+    /// shared by its whole batch of writes, pass the `opener` that releases that latch when dropped.
     pub(in crate::engine) fn with_opener(opener: Option<Opener>) -> (Self, Arc<Oneshot<R>>) {
         let oneshot = Oneshot::new();
         (Self { oneshot: Some(Arc::clone(&oneshot)), opener, ticket: Ticket::default() }, oneshot)
@@ -49,8 +51,9 @@ impl<R: ResultIfDropped> Responder<R> {
         self
     }
 
-    /// Sends the result, but does not yet wake a caller that is blocked at a latch. Returns the latch's
-    /// opener, which the engine drops after it has sent all results of the batch.
+    /// Sends the result, but does not yet wake a caller that waits at the latch shared by its batch of
+    /// writes. Returns the handle that wakes all those callers when dropped, which the engine does after
+    /// sending the batch's last result.
     pub(in crate::engine) fn send_in_batch(mut self, result: R) -> Option<Opener> {
         let opener = self.opener.take();
         self.send(result);

@@ -80,7 +80,7 @@ pub(crate) struct StandaloneEngine {
     /// Notified when a background disk thread has finished a job. Wait on it with the writer lock.
     job_ended: Condvar,
     /// If expiring keys has failed, for example because the log was full, the worker does not retry before
-    /// this log time.
+    /// this timestamp, in milliseconds on the store's clock.
     expire_after: AtomicU64,
     /// The log index of the last applied entry. `term` is the term of that entry.
     applied: AtomicU64,
@@ -157,7 +157,7 @@ impl StandaloneEngine {
         self.shared.state.tree()
     }
 
-    /// The current log time.
+    /// Returns the current time by the clock that the store uses for log entries and TTLs.
     pub(super) fn now(&self) -> Timestamp {
         self.shared.clock.now()
     }
@@ -223,7 +223,8 @@ impl StandaloneEngine {
         (LogIndex::new(index), Term::new(term))
     }
 
-    /// Starts the thread that serves slow watchers, if `catch_up` asks for it.
+    /// Starts the thread that delivers missed events to watchers which have fallen behind, if `catch_up` asks
+    /// for it.
     fn start_catch_up(&self, catch_up: CatchUp) {
         if catch_up == CatchUp::Start {
             let run = |engine: &Arc<Self>| engine.shared.state.run_catch_up();

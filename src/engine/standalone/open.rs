@@ -136,7 +136,8 @@ impl StandaloneEngine {
 
         match engine.start_threads() {
             Ok(()) => {
-                // Publish a first status, for callers that later find the writer lock taken.
+                // While a write is in progress, status requests get the most recently saved copy of the
+                // status. Call `log_status` once now, so that such a copy exists.
                 engine.log_status();
                 Ok(engine)
             }
@@ -150,7 +151,8 @@ impl StandaloneEngine {
     fn start_threads(&self) -> io::Result<()> {
         let mut writer = self.queue.lock_writer();
         self.start_disk_threads(&mut writer)?;
-        // This fails if the disk is full. The store opens anyway, and stays read-only until there is space.
+        // Even a standalone store has to elect itself Raft leader, which writes to the log and so fails if
+        // the disk is full. The store opens anyway, and stays read-only until there is space.
         let _ = self.begin_term(&mut writer);
         *self.worker.lock() = Some(self.spawn("spinney", |engine| engine.run_worker())?);
         Ok(())

@@ -16,11 +16,12 @@ use crate::consensus::raft::Role;
 use crate::engine::LogStats;
 use crate::error::explain;
 
-/// A status request waits for the writer lock until the writer's current step has run for this long. Apart
-/// from syncs, a step takes microseconds, unless the write is very large or the disk stalls.
+/// Reading the exact status requires the lock that writes hold. A status request waits for it until the
+/// current write has been running for this long, and then uses a saved copy. Apart from disk syncs, a write
+/// takes microseconds, unless it is very large or the disk stalls.
 const STEP_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// If one step of the writer takes longer than this, the status reports that the store has stalled.
+/// If processing one batch of writes takes longer than this, the status reports that the store has stalled.
 const STALL_MIN: Duration = Duration::from_secs(1);
 
 const STALLED: &str = "a write has taken more than 1 s: the disk stalls, or the write is very large";
@@ -34,8 +35,8 @@ pub(super) struct PublishedStatus {
     status: Mutex<LogStatus>,
     /// True while the writer waits for a disk sync. During that time, `status` is up to date.
     is_syncing: AtomicBool,
-    /// When the writer began its current step, in milliseconds since the clock started. One is added, so that
-    /// 0 can mean that the writer is idle.
+    /// When the thread that holds the writer lock began its current operation, in milliseconds since the
+    /// clock started. One is added, so that 0 can mean that the writer is idle.
     busy_since: AtomicU64,
 }
 
@@ -48,7 +49,7 @@ impl PublishedStatus {
         self.busy_since.store(0, Ordering::Relaxed);
     }
 
-    /// Returns how long the writer's current step has taken, or zero if it is idle. `running` is the time
+    /// Returns how long the current write has been running, or zero if there is none. `running` is the time
     /// since the clock started.
     fn busy_for(&self, running: Duration) -> Duration {
         let since = self.busy_since.load(Ordering::Relaxed).checked_sub(1);
@@ -69,7 +70,8 @@ impl StandaloneEngine {
             return status;
         }
 
-        // The writer is busy, so use the copy that was published last.
+        // A write holds the lock, perhaps during a slow disk sync, so return the most recently saved copy of
+        // the status.
         let (stats, mut problems) = published.status.lock().clone();
         if busy_for > STALL_MIN {
             problems.push(Problem::new(ProblemKind::Stalled, STALLED));
@@ -110,7 +112,8 @@ impl StandaloneEngine {
                 snapshot: replica.last_snapshot(),
                 is_taking_snapshot: replica.is_taking_snapshot(),
                 syncs: *syncs,
-                // Without other members, the sync commits the write.
+                // Without other members, a write is committed as soon as it is synced, so the commit
+                // latencies are the sync times.
                 commits: *syncs,
             })
         } else {

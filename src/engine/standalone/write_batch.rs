@@ -43,7 +43,8 @@ const QUICK_BATCH_MAX: Duration = Duration::from_millis(2);
 /// The replica and everything else that is needed to write. The writer lock protects it.
 pub(super) struct Writer {
     pub(super) replica: Replica,
-    /// The clock reading that is passed to the replica. It is refreshed before each step and after each sync.
+    /// The current time as it is passed to Raft and the state machine. It is refreshed before each input and
+    /// after each disk sync.
     now: ClockReading,
     /// How long to wait before retrying, if the next attempt to expire keys fails.
     expiry_pause: Duration,
@@ -59,7 +60,8 @@ pub(super) struct Writer {
     pub(super) syncs: SyncTimes,
     /// The result of the most recent snapshot, for the caller of `take_snapshot` that is waiting for it.
     pub(super) snapshot_result: Option<Result<(), String>>,
-    /// Problems that were reported to `tracing`.
+    /// The store's problems, such as a full disk, that have already been logged, so that each is logged only
+    /// when it appears or ends.
     #[cfg(feature = "tracing")]
     reported: crate::base::problem::ReportedProblems,
 }
@@ -72,7 +74,7 @@ pub(super) enum DirectWrite {
     Waiting(Arc<Oneshot<Answer>>),
 }
 
-/// One write on its way to the replica.
+/// A write that is waiting to be appended to the log, with the means to send its result.
 pub(super) struct QueuedWrite {
     command: Command,
     /// The encoded command, as the log stores it.
@@ -88,8 +90,8 @@ impl QueuedWrite {
         Self { command, payload, responder: None }
     }
 
-    /// Creates and returns the channel on which the caller will receive the result. If the caller will block
-    /// at a latch, pass that latch's `opener`.
+    /// Creates and returns the channel on which the caller will receive the result. If the caller will wait
+    /// at a latch shared by its whole batch, pass the `opener` that releases that latch when dropped.
     pub(super) fn attach_responder(
         &mut self,
         opener: Option<Opener>,
@@ -107,7 +109,8 @@ impl QueuedWrite {
 struct WaitingCallers {
     /// The token (sequence number) of the caller at the front of `callers`.
     first: u64,
-    /// One slot per token. A slot becomes `None` when its caller has received the result.
+    /// The callers of pending writes, in the order of their sequence numbers, starting at `first`. A slot
+    /// becomes `None` when its caller has received the result.
     callers: VecDeque<Option<Caller>>,
     /// If a caller performs its write on its own thread, its result is stored here instead of being sent.
     own_result: Option<Answer>,
@@ -134,8 +137,8 @@ impl WaitingCallers {
         self.callers.get_mut(usize::try_from(offset).ok()?)
     }
 
-    /// Sends `result` to the caller with this token. If that caller is blocked at a latch, it wakes only when
-    /// the returned opener is dropped.
+    /// Sends `result` to the caller whose write has the sequence number `token`. A blocked caller wakes only
+    /// when the returned handle is dropped, so that all callers of a batch can be woken together.
     fn answer(&mut self, token: u64, result: Answer) -> Option<Opener> {
         let caller = self.get(token)?;
         // Take only the responder and clear the slot in place, because moving the large `Caller` struct would
@@ -170,8 +173,9 @@ impl WaitingCallers {
     }
 }
 
-/// Collects the outputs of one call to the replica. Results are sent immediately, but callers that are
-/// blocked at a latch are woken together when this struct is dropped.
+/// Collects the actions that one call to Raft and the state machine asks for, such as a disk sync. The
+/// results of writes are sent immediately, but blocked callers are woken together when this struct is
+/// dropped.
 struct StepOutputs<'a> {
     engine: &'a StandaloneEngine,
     callers: &'a mut WaitingCallers,
@@ -232,7 +236,9 @@ impl Writer {
         }
     }
 
-    /// Calls the replica with the last reading of the clock. [`StandaloneEngine::finish`] executes the outputs.
+    /// Runs `call` on the replica (Raft, the log and the tree) with the last reading of the clock. The
+    /// actions that it asks for, such as disk syncs, are queued until [`StandaloneEngine::finish`] carries
+    /// them out.
     pub(super) fn call(
         &mut self,
         engine: &StandaloneEngine,
@@ -292,7 +298,8 @@ impl StandaloneEngine {
         } else if proposals.len() == 1
             && let Some(Proposal { token, command, .. }) = proposals.next()
         {
-            // A single write has an input of its own, which avoids allocating a `Vec`.
+            // For a single write, use `Input::Propose` instead of `Input::ProposeAll`, which avoids
+            // allocating a `Vec`.
             drop(proposals);
             self.step(writer, Input::Propose { token, command });
         } else {
@@ -322,8 +329,9 @@ impl StandaloneEngine {
             return;
         }
 
-        // The attempt has failed only if it left a key that was due when it began. Other keys may have become
-        // due during the sync, and the worker expires those right away.
+        // Back off if expiry has failed, for example on a full log. It has failed only if a key remains that
+        // was already due at `began`. Other keys may have become due during the sync, and the worker expires
+        // those right away.
         if self.shared.state.is_anything_due(began) {
             self.postpone_expiry(self.now().after(writer.expiry_pause));
             writer.expiry_pause = (writer.expiry_pause * 2).min(EXPIRY_PAUSE_MAX);
@@ -361,14 +369,16 @@ impl StandaloneEngine {
         })
     }
 
-    /// Passes `input` to the replica, and executes all outputs that result from it.
+    /// Passes `input` to the replica (Raft, the log and the tree), and carries out all resulting actions,
+    /// such as syncing the log.
     pub(super) fn step(&self, writer: &mut Writer, input: Input) {
         writer.read_clock(self);
         writer.call(self, |replica, now, outputs| replica.step(now, input, outputs));
         self.finish(writer);
     }
 
-    /// Executes the replica's outputs until it produces no more, and then marks the writer as idle.
+    /// Carries out the actions that Raft and the state machine ask for, such as disk syncs, until there are
+    /// no more, and then marks the writer as idle.
     pub(super) fn finish(&self, writer: &mut Writer) {
         loop {
             while let Some(output) = writer.outputs.pop_front() {
@@ -380,7 +390,7 @@ impl StandaloneEngine {
             }
         }
 
-        // Publish the position for threads that do not hold the writer lock.
+        // Publish the index and term of the last applied entry for threads that do not hold the writer lock.
         let EntryId { term, index } = writer.replica.applied();
         self.applied.store(index.get(), Ordering::Relaxed);
         self.term.store(term.get(), Ordering::Relaxed);

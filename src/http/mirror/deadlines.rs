@@ -40,11 +40,14 @@ impl ConnectionClock {
         self.began = self.began.max(Timestamp::new(began_ms));
     }
 
-    /// Returns the time until `deadline`; zero if it has passed.
+    /// Returns the time until the `deadline` of a mirror's request, or zero if it has passed.
     ///
-    /// Returns `None` if the member's log time has jumped back so far that this clock leaves the request less
-    /// than half of the time that the member's log time would. The caller must then close the connection,
-    /// because if the member is right, every later request would be cut short too.
+    /// The deadline refers to the cluster's clock. The member's estimate of that clock, `reading.log_time`,
+    /// can jump backwards, so this uses the connection's own estimate, which only moves forwards.
+    ///
+    /// Returns `None` if the two differ so much that the request gets less than half of the time that the
+    /// member's estimate would give it. The caller must then close the connection, because if the member is
+    /// right, every later request would be cut short too.
     pub(super) fn time_left(&mut self, deadline: Timestamp, reading: ClockReading) -> Option<Duration> {
         self.observe(reading);
         let left = deadline.since(self.began.after(reading.running));

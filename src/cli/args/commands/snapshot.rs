@@ -58,7 +58,7 @@ pub(crate) struct SnapshotRestore {
     pub(crate) prefix: Option<OsString>,
     #[command(flatten)]
     pub(crate) mode: ImportMode,
-    /// Accepted with one member. With several, as in etcd, it is rejected: only the first member is restored
+    /// Accepted if it lists one member. Several are rejected, because a restored cluster starts with one
     #[arg(long, value_name = "NAME=URL", hide = true)]
     pub(crate) initial_cluster: Option<String>,
     /// Accepted and ignored: `serve --name` sets the name

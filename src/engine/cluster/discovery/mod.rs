@@ -35,24 +35,27 @@ use crate::state::replica::Input;
 pub(super) use founder_memory::InitialMemberMemory;
 pub(super) use prober::Prober;
 
-/// The average number of ticks between two rounds of probing other servers.
+/// The average number of ticks between two rounds of probes, in which this member asks other servers which
+/// cluster and history their data belongs to.
 const PAUSE_TICKS: u32 = 50;
 
-/// The maximum number of standbys that a member without a leader probes. If every member probed all the
-/// others, a large cluster would flood itself with connections.
+/// A member without a leader asks at most this many non-voting members (standbys) where the cluster's current
+/// members are. If every member probed all the others, a large cluster would flood itself with connections.
 const STANDBYS_ASKED_MAX: usize = 3;
 
-/// While a cluster is being formed, the pause between rounds of probes starts at the minimum and doubles up
-/// to the maximum. It starts short because initial members are usually started together.
+/// While a cluster is being formed, each initial member repeatedly asks the others about their state. The
+/// pause between these rounds starts at the minimum and doubles up to the maximum. It starts short because
+/// initial members are usually started together.
 const BOOTSTRAP_PAUSE_TICKS_MIN: u32 = 2;
 const BOOTSTRAP_PAUSE_TICKS_MAX: u32 = 25;
 
-/// Probes other servers for their profiles while the member runs, and acts on their replies.
+/// Asks other servers which cluster and history their data belongs to, while this member runs. Depending on
+/// the replies, the member keeps serving, waits, joins again or stops.
 pub(super) struct Discovery {
     prober: Prober,
     founders: InitialMemberMemory,
-    /// The round of probes in progress: the channel on which its replies arrive, and the replies received so
-    /// far.
+    /// Set while this member is asking other servers to describe their data. It holds the channel on which
+    /// its replies arrive, and the replies received so far.
     round: Option<(Receiver<Reply>, Vec<Reply>)>,
     ticks_until_round: u32,
     bootstrap_pause_ticks: u32,
@@ -77,20 +80,24 @@ impl Discovery {
         }
     }
 
-    /// Returns the addresses at which this member should join again, if it has just found some.
+    /// If the cluster has removed this member during its absence, and running members have just been found,
+    /// returns their addresses so that it can ask to join again. They are returned only once.
     pub(super) fn take_rejoin_addresses(&mut self) -> Option<Vec<String>> {
         self.rejoin_at.take()
     }
 
-    /// Skips the pause before the next round of probes.
+    /// Makes this member ask the other servers about their state at the next tick, instead of after the usual
+    /// pause.
     pub(super) fn ask_soon(&mut self) {
         self.ticks_until_round = 0;
     }
 
-    /// Starts a round of probes if one is due, and handles the replies that have arrived.
+    /// Asks other servers to describe their cluster and data, if that is due, and acts on the replies that
+    /// have arrived. This is how a member notices that its own data conflicts with theirs.
     pub(super) fn tick(&mut self, local: &mut LocalMember) {
         if local.endpoint.has_later_boot() && !local.status.lock().is_caught_up {
-            // A peer has seen a newer process of this member, and will never accept this one.
+            // A peer has seen a more recently started process with our member id, for example one that runs
+            // on a copy of our data directory. It will never accept this process, so stop.
             local.retire(local.stop_reason_of_kind(StopKind::RunsElsewhere));
         }
         if local.has_stopped() || local.close_deadline.is_some() {
@@ -118,7 +125,8 @@ impl Discovery {
         };
         self.ticks_without_leader = 0;
         if !local.found_members.is_empty() && raft.membership().contains(leader) {
-            // Our membership contains the leader, so the log provides the current addresses from now on.
+            // `found_members` holds addresses that other servers gave us while we had no leader. Now our own
+            // membership contains the leader, so the log provides current addresses, and these can go.
             local.found_members.clear();
             local.set_peers();
         }
@@ -128,7 +136,8 @@ impl Discovery {
     }
 
     fn begin_round(&mut self, local: &mut LocalMember) {
-        // The pause varies, so that members which started together do not ask at the same moment.
+        // Randomize the pause until the next round, so that members which started together do not all query
+        // their peers at the same moment.
         self.ticks_until_round = PAUSE_TICKS / 2 + random() as u32 % PAUSE_TICKS;
         if local.replica.raft().is_bootstrapping() {
             self.ticks_until_round = self.bootstrap_pause_ticks;
@@ -142,7 +151,8 @@ impl Discovery {
         self.round = Some((self.prober.ask(local.own_state(), targets), Vec::new()));
     }
 
-    /// Returns the addresses to probe in the next round. In a healthy cluster there are none.
+    /// Returns the addresses of the servers that this member should now ask to describe their cluster and
+    /// data. In a healthy cluster there are none.
     fn targets(&self, local: &LocalMember) -> Vec<Target> {
         let raft = local.replica.raft();
         let membership = raft.membership();
@@ -155,9 +165,10 @@ impl Discovery {
 
         let is_searching = local.standing.is_forgotten || self.ticks_without_leader >= self.election_ticks;
         if !is_searching && !local.standing.phases.is_starting() {
-            // A member that has a leader normally probes nobody. There are two exceptions, in which another
-            // cluster may appear at a configured address without knowing ours: the settings describe a
-            // cluster other than ours, or we lead a restored cluster, whose former members may boot again.
+            // A member that has a leader normally need not ask other servers about their data. But in two
+            // cases, a separate cluster that knows nothing of ours could appear at the configured addresses,
+            // so we keep asking there: if our config describes a different cluster than our data does, and if
+            // we lead a cluster restored from a backup, whose former members may start again.
             let was_restored = local.replica.state().tree().lineage().has_ancestors();
             let keeps_watch = config.describes_other_cluster(local.replica.identity(), membership)
                 || was_restored && raft.role() == Role::Leader;
@@ -170,7 +181,8 @@ impl Discovery {
         }
 
         if is_searching && local.votes.is_automatic() {
-            // All voters that this member knows may have been replaced. A standby can then lead it to the new ones.
+            // This member finds no leader, perhaps because all voters that it knows have been replaced. So
+            // also ask a few connected non-voting members, which may know the new voters.
             let standbys = membership.learners.iter().filter(|member| local.sessions.contains_key(member));
             for standby in standbys.take(STANDBYS_ASKED_MAX) {
                 Target::add_all(&mut targets, &membership.contacts[standby].peer_addresses);
@@ -190,9 +202,9 @@ impl Discovery {
         targets
     }
 
-    /// Handles the replies to the current round of probes. Each profile is acted on as soon as it arrives,
-    /// because other addresses may take seconds to reply. Decisions that need all replies are made when the
-    /// round is complete.
+    /// Handles the replies of the servers that were asked to describe their cluster and data. Each reply is
+    /// acted on as soon as it arrives, because other addresses may take seconds to reply. Decisions that need
+    /// all replies are made when the round is complete.
     fn collect_replies(&mut self, local: &mut LocalMember) {
         let Some((receiver, mut replies)) = self.round.take() else { return };
         loop {
@@ -221,14 +233,14 @@ impl Discovery {
             Decision::Bootstrap(founders) => pass_to_raft(local, founders),
             Decision::Wait(reason) => local.standing.waiting = Some(reason),
             Decision::Serve => local.standing.waiting = None,
-            // `consider` has already acted on these when the reply arrived. Do not act again, because the
-            // reply may be seconds old by now.
+            // A single reply is enough to make this member rejoin or stop, so `consider` already did that
+            // when the reply arrived. Do not act again, because the reply may be seconds old by now.
             Decision::Join(_) | Decision::Retire(_) => {}
         }
     }
 
-    /// Compares another server's profile with ours. As a result, this member may stop, join again, or hold
-    /// back its requests until a conflict is resolved.
+    /// Compares another server's description of its cluster and data with our own. As a result, this member
+    /// may stop, join again, or hold back its requests until a conflict is resolved.
     pub(super) fn consider(&mut self, local: &mut LocalMember, reply: &Reply) {
         if local.has_stopped() {
             return;
@@ -249,13 +261,15 @@ impl Discovery {
                 local.standing.phases.note_rival(rival);
                 local.standing.waiting = Some(reason);
             }
-            // These decisions need the replies from all addresses, so they are left to `collect_replies`.
+            // One server's reply is not enough for these decisions. `collect_replies` makes them once all
+            // servers that we asked have replied.
             Decision::Bootstrap(_) | Decision::Join(_) | Decision::Serve | Decision::Wait(_) => {}
         }
     }
 
-    /// Responds to another member's profile with our own. We act on its profile first, so that the response
-    /// already shows if it has made this member stop.
+    /// Another server has sent its profile, which describes its cluster and data. Returns our own profile as
+    /// the response. We compare the two first, so that if a conflict makes this member stop, the response
+    /// already says so.
     pub(super) fn answer_introduction(&mut self, local: &mut LocalMember, mut peer: Profile) -> JoinResponse {
         let is_log_disputed = disputes_log(&local.replica, &peer.data);
         peer.is_log_disputed = is_log_disputed;
@@ -286,8 +300,9 @@ pub(super) fn answer_search(local: &LocalMember, cluster: ClusterId) -> JoinResp
     older_versions::answer_search(&local.profile(), cluster)
 }
 
-/// If this member has no leader, connects to the members that `peer` reports as running. This applies only
-/// with the setting `voters`, where all members that we know may have been replaced or have moved.
+/// If this member has no leader, connects to the members that `peer` reports as running. This applies only if
+/// the membership is managed automatically (the option `voters`), because then all members that we know may
+/// have been replaced or have moved.
 fn dial_members_of(local: &mut LocalMember, peer: &Profile) {
     let raft = local.replica.raft();
     let is_searching = local.votes.is_automatic() && raft.leader().is_none() && !raft.is_bootstrapping();
@@ -298,8 +313,9 @@ fn dial_members_of(local: &mut LocalMember, peer: &Profile) {
     }
 }
 
-/// Records whether the log of the sender of `reply` has diverged from ours, so that it contains writes that
-/// we lack. That member will exit, so the members that continue have to report the lost writes too.
+/// Records whether the member that sent `reply` has committed log entries that contradict ours, which means
+/// that it stores writes that we lack. That member will exit, so this one has to warn the operator about the
+/// lost writes.
 fn note_fork(local: &mut LocalMember, own: &DataSummary, reply: &Reply) {
     let Some(peer) = reply.profile() else { return };
     match peer.conflict_for(own) {
@@ -316,9 +332,10 @@ fn note_fork(local: &mut LocalMember, own: &DataSummary, reply: &Reply) {
 /// Passes the replies of the other initial members to Raft, which decides from them whether this member may
 /// take part with an empty log.
 fn pass_to_raft(local: &mut LocalMember, mut replies: BTreeMap<MemberId, InitialMemberReply>) {
-    // A failed probe does not always mean that a member is down. If it is connected to us, it is running. And
-    // if a member that joined later is connected, the membership has changed, so any initial member may be
-    // running at an address that we do not know.
+    // Raft should be told that an initial member is unreachable only if it really seems to be down, and a
+    // failed request does not prove that. If it is connected to us, it is running. And if a member that
+    // joined later is connected, the membership has changed, so any initial member may be running at an
+    // address that we do not know.
     let has_later_member = local.sessions.keys().any(|&member| !is_initial_member(member));
     for (member, reply) in &mut replies {
         let is_running = has_later_member || local.sessions.contains_key(member);

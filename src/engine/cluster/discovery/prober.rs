@@ -15,7 +15,8 @@ use crate::engine::cluster::join::protocol::{JoinMessage, JoinQuestion, JoinResp
 use crate::lineage::{OwnState, Reply, ReplySource, Response, Target};
 use crate::state::tree::VERSION_WITH_LINEAGE;
 
-/// Asks other servers for their profiles.
+/// Asks other servers for their profiles, which say what state they are in, and which cluster and history
+/// their data belongs to.
 #[derive(Clone)]
 pub(in crate::engine::cluster) struct Prober {
     secret: Option<Secret>,
@@ -32,12 +33,13 @@ struct ProbeRound {
 
 impl Prober {
     pub(in crate::engine::cluster) fn new(secret: Option<Secret>, config: &NetConfig) -> Self {
-        // A member answers from memory, so the answer needs no more time than the handshake.
+        // These requests use the join protocol, but unlike a real join they wait for no commit: the other
+        // member answers from memory. So the handshake timeout is enough for the response.
         Self { secret, config: NetConfig { join_timeout: config.handshake_timeout, ..config.clone() } }
     }
 
-    /// Sends this member's profile to all `targets` and asks for theirs. The returned channel receives one
-    /// reply per address, and closes after the last one.
+    /// Sends this member's profile (a description of its state and data) to all `targets` and asks for
+    /// theirs. The returned channel receives one reply per address, and closes after the last one.
     ///
     /// Each address gets its own thread, so that a slow one does not delay the others. The threads are not
     /// joined, because network timeouts limit how long they run.
@@ -106,7 +108,8 @@ impl ProbeRound {
     }
 }
 
-/// Classifies a failed probe: is no member there, is one there that did not answer, or did this machine fail?
+/// Classifies the error of a request to another server's address: no member runs there (`Absent`), one does
+/// but gave no answer (`Silent`), connecting timed out (`TimedOut`), or the failure was local (`NotAsked`).
 fn response_for(error: &NetError) -> Response {
     match error {
         NetError::TimedOut | NetError::Unanswered | NetError::Refused(_) | NetError::Tls { .. } => {

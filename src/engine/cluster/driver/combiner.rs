@@ -26,8 +26,8 @@ pub(crate) struct Combiner<T> {
     /// The protected state. It is `None` before [`Combiner::start`], after [`Combiner::stop`], and while the
     /// lock holder has taken it out to work on it.
     state: Mutex<Option<Box<T>>>,
-    /// True if events may be waiting. The lock holder checks this after unlocking, so that it misses no
-    /// event.
+    /// True if events may be waiting. A thread sets this before it tries the lock, and returns if the lock is
+    /// taken. The lock holder checks the flag after unlocking, so that it handles that thread's events too.
     is_wanted: AtomicBool,
 }
 
@@ -56,9 +56,9 @@ impl<T> Combiner<T> {
     pub(crate) fn run(&self, turn: impl Fn(&mut T) -> bool) -> TurnResult {
         self.is_wanted.store(true, Ordering::SeqCst);
         for _ in 0..TURNS_MAX {
-            // This fence stands between setting the flag and trying the lock. For the lock holder, it stands
-            // between unlocking and reading the flag. So at least one of the two threads sees what the other
-            // did.
+            // A thread with a new event sets `is_wanted` and then tries the lock. The lock holder unlocks and
+            // then reads `is_wanted`. Both pass this fence between their two steps, so either the first gets
+            // the lock or the second sees the flag, and no event is left unhandled.
             fence(Ordering::SeqCst);
             if !self.is_wanted.load(Ordering::SeqCst) {
                 return TurnResult::Done;

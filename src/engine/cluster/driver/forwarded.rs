@@ -17,8 +17,8 @@ use crate::state::tree::Command;
 /// The space in the tree that the leader has reserved for forwarded writes that it has not applied yet.
 pub(crate) struct ForwardedWrites {
     admission: Arc<Admission>,
-    /// The reservations for each forwarded message, oldest first. Each group is released when the log index
-    /// stored with it has been applied.
+    /// The space in the tree that is reserved for each batch of writes that a follower has forwarded, oldest
+    /// first. Each group is released when the log index stored with it has been applied.
     reserved: VecDeque<(LogIndex, Vec<Reservation>)>,
 }
 
@@ -46,15 +46,16 @@ impl ForwardedWrites {
         reservations
     }
 
-    /// Keeps `reservations` until everything that is now in the log has been applied. Call this after Raft
-    /// has handled the message for which they were made.
+    /// Keeps the tree space that is reserved for a follower's forwarded writes until everything that is now
+    /// in the log has been applied. Call this after Raft has handled the message for which they were made.
     pub(crate) fn hold(&mut self, raft: &Raft, reservations: Vec<Reservation>) {
         if !reservations.is_empty() {
             self.reserved.push_back((raft.last().index, reservations));
         }
     }
 
-    /// Ends the reservations of applied entries, and all of them if this member no longer leads.
+    /// Releases the tree space that was reserved for forwarded writes which have now been applied. Releases
+    /// all of it if this member is no longer the leader.
     pub(crate) fn release(&mut self, raft: &Raft) {
         let is_over = |end: LogIndex| raft.role() != Role::Leader || end <= raft.applied().index;
         while self.reserved.front().is_some_and(|(end, _)| is_over(*end)) {

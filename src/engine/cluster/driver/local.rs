@@ -26,14 +26,16 @@ use crate::state::replica::wire::{Extras, VERSION_WITH_EXTRAS, VERSION_WITH_SPAC
 use crate::state::replica::{ClockReading, Input, Output, Replica};
 use crate::state::tree::{VERSION_WITH_LINEAGE, VERSION_WITH_V3};
 
-/// The token for an input to the replica whose answer nobody waits for. Other tokens match answers to
-/// requests.
+/// Each request to Raft carries a token, a number that comes back with the answer and identifies the caller.
+/// This one is for internal requests whose answer nobody waits for.
 pub(crate) const NO_TOKEN: u64 = 0;
 
-/// State of this member that all parts of the driver use.
+/// This member's Raft state machine, pending requests and connections. The event loop owns it, and lends it
+/// to the code that handles joins and publishes the status.
 pub(crate) struct LocalMember {
     pub(crate) replica: Replica,
-    /// Outputs of the replica that the driver has yet to execute.
+    /// The actions that Raft and the state machine have asked for, such as sending a message or syncing the
+    /// log, and that the event loop has yet to carry out.
     pub(crate) outputs: Vec<Output>,
     pub(crate) clock: Clock,
     pub(crate) endpoint: Arc<Endpoint>,
@@ -47,8 +49,8 @@ pub(crate) struct LocalMember {
     /// The session id and protocol version of every open connection, including connections to peers whose
     /// data has not been checked yet or conflicts with ours.
     pub(crate) connections: BTreeMap<MemberId, (SessionId, u16)>,
-    /// The current session with each peer whose data is compatible with ours. Only these peers count as
-    /// connected.
+    /// The id of the current connection with each peer whose data is compatible with ours. Only these peers
+    /// count as connected.
     pub(crate) sessions: BTreeMap<MemberId, SessionId>,
     /// Version of the protocol that each peer uses.
     pub(crate) versions: BTreeMap<MemberId, u16>,
@@ -97,7 +99,8 @@ impl LocalMember {
         }
     }
 
-    /// Passes `input` to the replica. The resulting outputs collect in `self.outputs`.
+    /// Passes `input` to the replica, which combines Raft, the log and the tree. The actions that it asks for
+    /// collect in `self.outputs`.
     pub(crate) fn step(&mut self, input: Input) {
         self.step_at(self.clock.read(), input);
     }
@@ -139,8 +142,9 @@ impl LocalMember {
     /// Stops this member, unless it has stopped already.
     pub(crate) fn retire(&mut self, reason: StopReason) {
         if !self.has_stopped() {
-            // Make Raft persist that the cluster already exists. Otherwise this member could try to create it
-            // again if the peer that told us is down at the next start.
+            // This member tried to form a new cluster with an empty directory, but a peer says that the
+            // cluster already exists. Make Raft persist that. Otherwise this member could try again at its
+            // next start, if that peer is down then.
             if reason.kind() == StopKind::MustRejoin {
                 self.step(Input::BootstrapReplies([(OUTSIDER, InitialMemberReply::MustRejoin)].into()));
             }
@@ -152,8 +156,8 @@ impl LocalMember {
     /// Stores why the replica has stopped, tells the peers, and publishes the reason in the status. Only the
     /// first call has an effect.
     ///
-    /// This is the only place where the driver waits for a sync. The reason must be on disk first, because
-    /// the program may exit as soon as it sees the status.
+    /// This is the only place where the event loop waits for a disk sync. The reason must be on disk first,
+    /// because the program may exit as soon as it sees the status.
     pub(crate) fn record_stop(&mut self, reason: StopReason) {
         if self.standing.has_stopped() {
             return;
@@ -208,22 +212,25 @@ impl LocalMember {
 
     /// Sends a Raft message to a peer.
     pub(crate) fn send(&mut self, envelope: &Envelope) {
-        // Drop the message if the peer is connected but its data is unchecked or conflicts with ours. With
-        // the setting `voters`, also drop it if the peer is not connected: replaced members stay in the
-        // membership for a long time, and must not slow down every round of heartbeats.
+        // Drop the message if the peer is connected but its data is unchecked or conflicts with ours. If
+        // voters are replaced automatically, also drop it if the peer is not connected: replaced members stay
+        // in the membership for a long time, and must not slow down every round of heartbeats.
         if !self.sessions.contains_key(&envelope.to)
             && (self.votes.is_automatic() || self.connections.contains_key(&envelope.to))
         {
             return;
         }
 
-        // The peer must receive our greeting, and the reason for its removal, before the message itself.
+        // A peer accepts our Raft messages only after our greeting, which summarizes our data, so send that
+        // first if it is due. Likewise, before telling a peer that it was removed, tell it whether that was
+        // on request, so that it knows whether to join again.
         self.greet_if_due(envelope.to);
         if matches!(envelope.message, Message::Removed { .. }) {
             self.votes.explain_removal(&self.endpoint, envelope.to);
         }
 
-        // Attach our clocks and the state of our log space, if the peer's version understands them.
+        // Attach our current time, and a report on whether our log is full, if the peer's version understands
+        // them.
         let clock = self.clock;
         let version = self.versions.get(&envelope.to).copied().unwrap_or_default();
         let extras = if version >= VERSION_WITH_EXTRAS {
@@ -254,8 +261,9 @@ impl LocalMember {
             .map(|(member, known)| (*member, addresses_to_dial(known, &self.known_peers)))
             .collect();
 
-        // The network stops dialling a learner after a few attempts. Exempt the learners without a name: they
-        // were added in advance for a server that does not know yet which members to dial.
+        // The network gives up dialling the members in `learners` after a few attempts, and leaves it to them
+        // to connect. Keep nameless learners out of that set: an operator added them in advance, for a server
+        // that does not know yet which members to dial.
         let mut learners = raft.membership().learners.clone();
         learners.retain(|learner| members.get(learner).is_some_and(|known| !known.name.is_empty()));
 

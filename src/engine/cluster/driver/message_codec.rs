@@ -38,7 +38,8 @@ pub(crate) fn decode(bytes: &[u8], from: MemberId, to: MemberId) -> Option<(Enve
     wire::decode(bytes).ok().filter(|(envelope, _)| envelope.from == from && envelope.to == to)
 }
 
-/// Sends a report about voters. Errors are ignored, because a fresh report is sent on every new connection.
+/// Tells a peer how many voters this member is configured for, and whether it wants to be one. Errors are
+/// ignored, because a fresh report is sent on every new connection.
 pub(crate) fn send_report(endpoint: &Endpoint, to: MemberId, report: &Report) {
     let _ = endpoint.send(to, Priority::Urgent, encode_report(report));
 }
@@ -49,19 +50,22 @@ fn encode_report(report: &Report) -> Vec<u8> {
     bytes
 }
 
-/// Decodes a report. Returns `None` for any other message.
+/// Decodes the report in which a peer says how many voters it is configured for, and whether it wants to be
+/// one. Returns `None` for any other message.
 pub(crate) fn decode_report(bytes: &[u8]) -> Option<Report> {
     codec::decode(bytes.strip_prefix(&[0])?).ok()
 }
 
-/// Sends a greeting. No later message overtakes it, because it has the highest priority. Returns whether it was queued.
+/// Sends a greeting, the summary of our data that a peer checks before it accepts our Raft messages. No later
+/// message overtakes it, because it has the highest priority. Returns whether it was queued.
 pub(crate) fn send_greeting(endpoint: &Endpoint, to: MemberId, greeting: &Greeting) -> bool {
     let mut bytes = GREETING_PREFIX.to_vec();
     codec::encode_into(greeting, &mut bytes);
     endpoint.send(to, Priority::Urgent, bytes).is_ok()
 }
 
-/// Decodes a greeting. Returns `None` for any other message.
+/// Decodes a greeting, in which a peer summarizes its data so that we can check it for conflicts with ours.
+/// Returns `None` for any other message.
 pub(crate) fn decode_greeting(bytes: &[u8]) -> Option<Greeting> {
     codec::decode(bytes.strip_prefix(&GREETING_PREFIX)?).ok()
 }

@@ -55,33 +55,35 @@ use pending_requests::{PendingRequest, RequestError, RequestKind, RequestStage, 
 /// Maximum number of events handled before the log is synced.
 const EVENTS_PER_TURN_MAX: usize = 1024;
 
-/// Once this many writes, or this many reads, are queued, they go to the replica as a batch even if the
-/// previous batch is still in progress.
+/// New requests are normally collected until the previous batch has finished. Once this many writes, or this
+/// many reads, are queued, they are passed to Raft without waiting for that.
 const BATCH_REQUESTS: usize = 1024;
 
-/// If the driver has just answered at least this many reads, it assumes that several callers are active, and
-/// yields its thread so that their next reads can share a batch.
+/// If the member's event loop has just answered at least this many reads, it assumes that several callers are
+/// active, and yields its thread so that their next reads can share a batch.
 const CONCURRENT_READS_MIN: usize = 2;
 
 /// How long a member that shuts down waits for the transfer of its leadership and for pending requests.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The request token of the linearizable read with which a member catches up at startup. It cannot collide
-/// with the tokens of callers, which count up from 1.
+/// The token (request id) of the linearizable read with which a member catches up at startup. It cannot
+/// collide with the tokens of callers, which count up from 1.
 const CATCH_UP: u64 = u64::MAX;
 
-/// The state of a member's event loop. Whichever thread holds the lock of the [`combiner`] runs it.
+/// The state of a member's event loop. Whichever thread holds the lock of the [`combiner`] runs it. It feeds
+/// requests, messages and ticks to Raft, and carries out the resulting actions.
 pub(super) struct Driver {
     pub(super) local: LocalMember,
     pub(super) events: Receiver<DriverEvent>,
     pub(super) peer_events: Receiver<net::Event>,
     pub(super) workers: Workers,
-    /// Wakes the tick thread when the driver is ready to shut down, so that the thread closes it.
+    /// Wakes the background thread that drives the timer ticks. The event loop uses this when it is ready to
+    /// shut down, because that thread performs the shutdown.
     pub(super) tick_thread: WakeSignal,
     pub(super) forwarded: ForwardedWrites,
     pub(super) join: JoinState,
-    /// Joins the cluster again if it removes this member for being absent. `None` without the setting
-    /// `voters`.
+    /// Joins the cluster again if it removes this member for being absent. `None` unless the membership is
+    /// managed automatically (the option `voters`).
     pub(super) rejoin: Option<Rejoin>,
     pub(super) shared: Arc<Shared>,
     pub(super) discovery: Discovery,
@@ -93,15 +95,17 @@ pub(super) struct Driver {
     /// Whether this member has asked another one to lead, because it is closing.
     pub(super) has_transferred_leadership: bool,
     /// The highest log index received from a leader, and the bytes received of an incoming snapshot. While
-    /// this pair grows, [`catch_up`](super::catch_up) keeps waiting.
+    /// this pair grows, a starting member is making progress, so `open` keeps waiting for it to catch up.
     pub(super) received: (LogIndex, u64),
     /// The commit index at the last tick.
     pub(super) last_commit: LogIndex,
-    /// True once `last_commit` has been written to the log file.
+    /// True once the commit index seen at the last tick has been written to the log file, so that it is not
+    /// written again.
     pub(super) is_last_commit_recorded: bool,
 }
 
-/// How many requests the driver answered while it executed one list of the replica's outputs.
+/// How many requests the event loop has just answered. It uses the counts to decide whether to yield briefly,
+/// so that those callers' next requests can form one batch.
 #[derive(Default)]
 struct AnswerCount {
     writes: usize,
@@ -117,7 +121,8 @@ impl AnswerCount {
 }
 
 impl Driver {
-    /// Connects to the peers, and starts the linearizable read of the [`catch_up`](super::catch_up).
+    /// Connects to the peers, and starts a linearizable read. When that read completes, this member has
+    /// caught up with what the cluster committed while it was down.
     pub(super) fn start(&mut self) {
         self.local.set_peers();
         let raft = self.local.replica.raft();
@@ -159,7 +164,8 @@ impl Driver {
             has_more |= self.handle_events();
         }
 
-        // Start the queued requests, and then flush, so that one sync covers all that this turn has appended.
+        // Start the queued requests, and then flush, so that one sync covers all that this iteration of the
+        // event loop has appended to the log.
         self.begin_requests();
         self.execute_outputs();
         let now = self.local.clock.read();
@@ -181,10 +187,13 @@ impl Driver {
     fn begin_cluster(&mut self) {
         let LocalMember { replica, versions, clock, .. } = &self.local;
         let identity = replica.identity();
-        // A member that starts a cluster alone chose a random cluster id, which is unique without a stamp.
+        // The first command normally carries a random stamp, which distinguishes this cluster from an earlier
+        // one with the same id. A member that starts alone needs none, because its cluster id is random
+        // already.
         let is_alone = replica.raft().membership().is_alone(identity.member);
-        // We do not know the version of a member that has not connected. If it has taken part before, assume
-        // that it may be too old for stamps.
+        // Members older than 0.4 cannot apply the command that gives the cluster a random stamp. We do not
+        // know the version of a member that has not connected, so if it has taken part before, assume that it
+        // may be that old.
         let may_be_older = |member| match versions.get(&member) {
             Some(version) => *version < VERSION_WITH_LINEAGE,
             None => member != identity.member && replica.has_seen(member),
@@ -198,7 +207,9 @@ impl Driver {
         self.local.step(Input::Propose { token: NO_TOKEN, command: codec::encode(&command).into() });
     }
 
-    /// Whether this member leads a cluster whose first leader failed before its first command was committed.
+    /// Returns true if this member is an idle leader, but the command that initializes a new cluster was
+    /// never applied. That happens if the first leader failed before committing it, and it then has to be
+    /// proposed again.
     fn has_first_command_been_lost(&self) -> bool {
         let replica = &self.local.replica;
         let is_idle_leader = replica.raft().role() == Role::Leader
@@ -207,7 +218,8 @@ impl Driver {
         is_idle_leader && replica.state().tree().index() == Index::default()
     }
 
-    /// Handles events in the order in which they came. Returns whether some are left for the next turn.
+    /// Handles events in the order in which they came. Returns whether some are left because the limit for
+    /// one call was reached.
     fn handle_events(&mut self) -> bool {
         for _ in 0..EVENTS_PER_TURN_MAX {
             let mut is_idle = true;
@@ -317,7 +329,8 @@ impl Driver {
         let raft = self.local.replica.raft();
         if !self.has_transferred_leadership && raft.role() == Role::Leader && !raft.membership().is_joint() {
             self.has_transferred_leadership = true;
-            // The answer is not needed, because `has_ended` checks whether this member still leads.
+            // Nobody waits for the answer to this request. The shutdown notices that the transfer has
+            // succeeded when this member is no longer the leader.
             self.local.step(Input::Ask { token: NO_TOKEN, request: Request::Transfer(None) });
         }
     }
@@ -357,8 +370,9 @@ impl Driver {
             return;
         }
 
-        // Use the same clock reading to calculate the remaining time and to step the replica. With two
-        // readings, a pause between them would extend the deadlines.
+        // Raft receives each write's deadline as the time remaining. Use the same clock reading to calculate
+        // that time and to tell Raft the current time. With two readings, a pause between them would extend
+        // the deadlines.
         let reading = self.local.clock.read();
         let now = self.local.clock.monotonic_at(reading);
         let replica = &self.local.replica;
@@ -373,11 +387,12 @@ impl Driver {
             return;
         }
 
-        // While a round of heartbeats is confirming earlier reads, collect new reads here. The replica could
-        // queue them too, but it would start the next round immediately, with only a few reads in it.
+        // While a round of heartbeats is confirming earlier reads, keep new linearizable reads queued, so
+        // that they share the next round. Raft could queue them too, but it would start the next round
+        // immediately, with only a few reads in it.
         let has_round = self.local.requests.reads() > 0;
-        // While a sync runs, collect writes into one batch, because each message to the peers makes several
-        // threads work on every member.
+        // While the log is being synced, keep new writes queued, so that they go out as one batch. Sending
+        // each at once would cost more, because every message makes several threads work on every member.
         let is_syncing = self.local.replica.is_syncing();
         for (kind, is_collecting) in
             [(RequestKind::Read, has_round), (RequestKind::Write, is_syncing), (RequestKind::ToLeader, false)]
@@ -409,13 +424,14 @@ impl Driver {
             net::Event::Join(request) => {
                 self.join.handle_request(&mut self.local, &mut self.discovery, request)
             }
-            // There is nothing to resend here, because the receiver of a snapshot asks again for the chunks
-            // that it missed.
+            // The connection that carries snapshots has room again. Nothing needs to be resent, because the
+            // receiver of a snapshot asks again for any chunks that it missed.
             net::Event::BulkWritable { .. } => {}
         }
     }
 
-    /// Decodes and handles one message from a peer: a greeting, a report about voters, or a Raft message.
+    /// Decodes and handles one message from a peer: a summary of its data (greeting), a report on whether it
+    /// wants to be a voter, or a Raft message.
     fn handle_frame(&mut self, from: MemberId, bytes: &[u8]) {
         if let Some(greeting) = message_codec::decode_greeting(bytes) {
             if let Some(profile) = self.local.receive_greeting(from, greeting) {
@@ -442,8 +458,9 @@ impl Driver {
         let clock = self.local.clock;
         self.local.stats.received(from, &envelope.message, bytes.len(), || clock.read().running);
 
-        // Compare clocks only with the current leader. Messages from a former leader may still arrive, even
-        // after this member has become the leader itself.
+        // To warn about clock skew, compare our clock with the time in the message, but only if it comes from
+        // the current leader. Messages from a former leader may still arrive, even after this member has
+        // become the leader itself.
         let now = clock.read();
         if let Message::Append { clock, .. } = &envelope.message
             && self.local.replica.raft().leader() == Some(from)
@@ -474,12 +491,14 @@ impl Driver {
         }
     }
 
-    /// Executes the replica's outputs in order. Returns the number of results that it sent.
+    /// Carries out the actions that Raft and the state machine have asked for, in order: sending messages,
+    /// syncing the log and answering requests. Returns how many requests it answered.
     fn execute_outputs(&mut self) -> AnswerCount {
         self.forwarded.release(self.local.replica.raft());
         let mut answered = AnswerCount::default();
-        // Dropping the openers of a latch wakes the callers that wait on it. Keep them until the last output,
-        // so that the callers of a batch wake together.
+        // The blocked callers of a batch of writes wait on a shared latch, and dropping any `Opener` of that
+        // latch wakes them all. Keep the openers until all results have been sent, so that the callers wake
+        // together.
         let mut openers = Vec::new();
         let mut outputs = std::mem::take(&mut self.local.outputs);
         for output in outputs.drain(..) {
@@ -532,7 +551,7 @@ impl Driver {
             StopReason::Removed => StopKind::Removed,
             StopReason::LostData => StopKind::LostData,
             StopReason::MustRejoin => StopKind::MustRejoin,
-            // `LocalMember::retire` has recorded the reason.
+            // The engine itself told Raft to stop, in `LocalMember::retire`, which has already recorded why.
             StopReason::Retired => return,
         };
         self.local.record_stop(self.local.stop_reason_of_kind(kind));
@@ -544,8 +563,9 @@ impl Driver {
     /// Blocking writers do not wake until the caller of this function drops `openers`.
     fn answer(&mut self, token: u64, answer: Answer, openers: &mut Vec<Opener>) {
         if token == CATCH_UP {
-            // A member that stopped because its disk turned out to be an old copy still has stale data, so it
-            // does not count as caught up.
+            // This answers the read that a member makes at startup to catch up with its cluster. If the
+            // member has stopped meanwhile, for example because its disk turned out to be an old copy, its
+            // data is still stale.
             if matches!(answer, Answer::Readable) && !self.local.replica.raft().is_stopped() {
                 self.local.status.update(|status| status.is_caught_up = true);
             }
@@ -566,8 +586,9 @@ impl Driver {
             (request, Answer::Refused(ProposalError::NoLeader)) if self.local.close_deadline.is_none() => {
                 self.local.requests.park(token, request, deadline);
             }
-            // The write was dropped as late although its deadline has not passed. That happens only if the
-            // leader had no space for it in the tree: see `forwarded.rs`.
+            // When the leader's tree has no space for a forwarded write, the leader logs a no-op in its
+            // place, which this member sees as `Late`. The write's deadline has not passed, so that must be
+            // the cause here. See `forwarded.rs`.
             (PendingRequest::Write { responder, .. }, Answer::Refused(ProposalError::Late))
                 if deadline > self.local.clock.monotonic() + TICK =>
             {

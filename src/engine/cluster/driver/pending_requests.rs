@@ -126,11 +126,11 @@ pub(crate) enum RequestKind {
 /// How far a request had come when it failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestStage {
-    /// It was waiting for the next batch.
+    /// The request was waiting to be passed to Raft with the next batch.
     Queued,
-    /// It was waiting for a leader to be elected.
+    /// The request was waiting for a leader to be elected.
     Parked,
-    /// It had been passed to the replica.
+    /// The request had been passed to Raft, so a write may still take effect.
     InProgress,
 }
 

@@ -36,17 +36,21 @@ impl LocalMember {
     }
 
     /// Checks the summary of its data that `member` has sent, and starts or stops exchanging Raft messages
-    /// with it accordingly. Returns the member's profile if there is one to act on.
+    /// with it accordingly. If it returns the member's description of itself, the caller has to decide from
+    /// it whether this member must stop.
     pub(crate) fn receive_greeting(&mut self, member: MemberId, greeting: Greeting) -> Option<Profile> {
         let profile = self.gate.receive(&self.replica, member, greeting);
         self.update_admission(member);
         profile
     }
 
-    /// Returns whether the replica may receive this message.
+    /// Returns true if this message may be passed to Raft. It is dropped if the sender's data is unchecked or
+    /// conflicts with ours. Forwarded requests are also dropped while a conflict with another cluster is
+    /// unresolved.
     pub(crate) fn lets_pass(&mut self, envelope: &Envelope) -> bool {
-        // While a server with conflicting data also claims to have a leader, this member holds back its own
-        // requests. Drop the requests of followers for the same reason. The followers will send them again.
+        // A server whose data conflicts with ours also claims to have a leader, and it is not yet clear which
+        // side must stop. Until then we serve no requests, so drop the writes and reads that followers
+        // forward. They will send them again.
         if self.standing.phases.is_contested()
             && matches!(envelope.message, Message::Forward { .. } | Message::ReadIndex { .. })
         {

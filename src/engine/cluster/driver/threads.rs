@@ -20,7 +20,8 @@ use crate::state::replica::{BackgroundJob, StateMachine, SyncJob};
 /// Number of threads for background jobs. With two, a new segment does not wait for a snapshot to be written.
 const JOB_THREADS: usize = 2;
 
-/// Queue of events for the driver. The thread that pushes an event also runs the driver: see [`Combiner`].
+/// The queue of events for the member's event loop (the driver). That loop has no thread of its own, and is
+/// run by whichever thread pushes an event: see [`Combiner`].
 pub(crate) struct EventQueue {
     events: Sender<DriverEvent>,
     combiner: Combiner<Driver>,
@@ -32,21 +33,24 @@ impl EventQueue {
         Arc::new(Self { events, combiner: Combiner::new(), tick_thread })
     }
 
-    /// Pushes an event and runs the driver. Returns false if the driver was closed.
+    /// Queues an event, and runs the member's event loop on this thread unless another thread is running it.
+    /// Returns false if the member has shut down.
     pub(crate) fn push(&self, event: DriverEvent) -> bool {
         let is_open = self.events.send(event).is_ok();
         self.run_pending();
         is_open
     }
 
-    /// Pushes an event for the tick thread to handle. Returns false if the driver was closed.
+    /// Queues an event, and wakes the background tick thread to handle it, so that the calling thread does no
+    /// further work. Returns false if the member has shut down.
     pub(crate) fn post(&self, event: DriverEvent) -> bool {
         let is_open = self.events.send(event).is_ok();
         self.tick_thread.wake();
         is_open
     }
 
-    /// Runs the driver on the events of this queue and of the network, unless another thread runs it.
+    /// Handles the queued local and network events on this thread. If another thread is already running the
+    /// event loop, leaves them to that thread.
     pub(crate) fn run_pending(&self) {
         if self.combiner.run(Driver::turn) == TurnResult::MoreEvents {
             self.tick_thread.wake();
@@ -79,7 +83,8 @@ fn run_syncs(syncs: &Receiver<SyncJob>, endpoint: &Endpoint, results: &EventQueu
         let result = job.run(|envelope| {
             message_codec::send(endpoint, &envelope, None);
         });
-        // If the driver was closed, the result is not needed.
+        // Report the finished sync to the event loop. This fails only if the member has shut down, and then
+        // the result is not needed.
         results.push(DriverEvent::Synced(result));
     }
 }
@@ -90,11 +95,12 @@ fn run_jobs(jobs: &Receiver<BackgroundJob>, results: &EventQueue) {
     }
 }
 
-/// The main function of the tick thread. It runs the driver at each tick, and whenever another thread wakes
-/// it to handle leftover events. When the member shuts down, this thread closes the driver.
+/// The main function of the tick thread. It runs the member's event loop (the driver) at each tick, and
+/// whenever another thread wakes it to handle leftover events. When the member shuts down, this thread closes
+/// the driver.
 pub(crate) fn run_ticks(driver: Box<Driver>, event_queue: &EventQueue, wake: &Receiver<()>) {
     event_queue.combiner.start(driver);
-    // Events may have come before there was a driver.
+    // Handle the events that other threads queued before the event loop was started.
     event_queue.run_pending();
 
     let next_tick = Cell::new(Clock::deadline(TICK));
@@ -126,7 +132,8 @@ pub(crate) fn run_ticks(driver: Box<Driver>, event_queue: &EventQueue, wake: &Re
     }
 }
 
-/// Starts the thread that serves slow watchers, until the state machine is closed.
+/// Starts the thread that delivers missed events to watchers which have fallen behind. It runs until the
+/// state machine is closed.
 pub(crate) fn serve_slow_watchers(state: &Arc<StateMachine>) -> io::Result<JoinHandle<()>> {
     let state = Arc::clone(state);
     spawn("spinney-watch", move || state.run_catch_up())

@@ -15,8 +15,9 @@ use crate::consensus::voters::{Intent, Report, Voters};
 use crate::engine::clock::Clock;
 use crate::engine::cluster::config::{ClusterConfig, TICK};
 
-/// The most time that a single tick adds to the absence of other members. If a tick comes later than this,
-/// this process was itself stalled, and the gap says nothing about the others.
+/// The leader measures how long each member has been unreachable, in order to replace it. One tick adds at
+/// most this much to that time. If a tick comes later, this process was itself stalled, and the gap says
+/// nothing about the others.
 const TICK_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// Passes ticks and connection events to the policy that chooses voters, and exchanges its reports with the
@@ -26,10 +27,11 @@ pub(crate) struct Votes {
     voters: Option<Voters>,
     /// Whether this member wants to vote in normal operation, when it is neither shutting down nor leaving.
     usual_intent: Intent,
-    /// The connected peers whose protocol version supports reports about voters.
+    /// The connected peers whose protocol version supports the reports in which members say whether they want
+    /// to be voters.
     report_recipients: BTreeSet<MemberId>,
-    /// The monotonic time up to which the absence of other members has been counted. Counting ticks alone
-    /// would be too slow on a busy machine, where ticks come late.
+    /// The monotonic time at which we last updated how long each other member has been unreachable. Counting
+    /// ticks alone would be too slow on a busy machine, where ticks come late.
     counted_until: Duration,
     status: VoteStatus,
 }
@@ -40,12 +42,13 @@ pub(crate) struct VoteStatus {
     /// The number of voters that this member is configured to keep. `None` without the setting `voters`.
     pub(crate) count: Option<usize>,
     pub(crate) intent: Intent,
-    /// True while this standby has yet to be promoted because voters are lacking. See
-    /// [`Voters::awaits_vote`].
+    /// True while this non-voting member expects to be promoted, because the cluster has fewer voters than
+    /// configured. See [`Voters::awaits_vote`].
     pub(crate) awaits_vote: bool,
     /// True while this voter waits for the leader to demote it. See [`Voters::is_handing_over`].
     pub(crate) is_handing_over: bool,
-    /// The connected peers whose setting `voters` differs from ours, each with its value.
+    /// The connected peers that are configured for a different number of voters than this member, each with
+    /// its number.
     pub(crate) disagreeing: BTreeMap<MemberId, Option<usize>>,
 }
 
@@ -93,7 +96,8 @@ impl Votes {
             self.report_recipients.insert(peer);
             send_report(endpoint, peer, &voters.report());
         } else {
-            // An older peer sends no report. Treat it like a member without the setting `voters`.
+            // This peer is too old to report whether it wants to be a voter. Treat it like a member that has
+            // the automatic choice of voters turned off.
             self.receive(endpoint, peer, Report::default());
         }
     }
@@ -127,8 +131,8 @@ impl Votes {
     }
 
     fn report_intent(&mut self, endpoint: &Endpoint, raft: &Raft) {
-        // A stopped member keeps its connections open. It abstains, so that the leader does not try to
-        // promote it.
+        // A stopped member keeps its connections open, so it looks available. It reports that it does not
+        // want to vote, so that the leader does not try to promote it.
         let intent = if raft.is_stopped() { self.intent().max(Intent::Abstain) } else { self.intent() };
         if let Some(voters) = &mut self.voters
             && voters.intent() != intent
@@ -138,15 +142,17 @@ impl Votes {
         }
     }
 
-    /// Tells the peers about members that were just removed on request. Call this after each Raft step that
-    /// can change the membership, before the messages of that step are sent.
+    /// Tells the peers about members that were just removed on request and not for being unreachable, because
+    /// such members must not join again by themselves. Call this after each Raft step that can change the
+    /// membership, before the messages of that step are sent.
     pub(crate) fn note_membership(&mut self, endpoint: &Endpoint, raft: &Raft) {
         if self.voters.as_mut().is_some_and(|voters| voters.note_membership(raft)) {
             self.report(endpoint, &self.report_recipients);
         }
     }
 
-    /// Sends a report to a peer that is about to be told of its removal, so that it knows the reason.
+    /// Tells `peer`, which is about to learn that it was removed from the cluster, whether someone requested
+    /// that. It joins again by itself only if it was removed for being unreachable.
     pub(crate) fn explain_removal(&self, endpoint: &Endpoint, peer: MemberId) {
         self.report(endpoint, self.report_recipients.get(&peer));
     }

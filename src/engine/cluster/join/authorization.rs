@@ -13,7 +13,8 @@ use crate::consensus::net::{Credential, JoinRequest, PeerCertificate};
 use crate::engine::cluster::driver::local::LocalMember;
 use crate::engine::cluster::join::place::{JoinPlace, shares_address};
 
-/// Checks that `server` may take `place` in the membership. The error is the message for the server's operator.
+/// Checks that `server` is authorized to join, as a new member or in place of an existing one, as `place`
+/// says. The error is the message for the server's operator.
 pub(super) fn check(
     local: &LocalMember,
     server: &MemberAddresses,
@@ -33,15 +34,15 @@ pub(super) fn check(
     }
 }
 
-/// Returns true if a server that passed [`check`] may also remove stopped members that used its addresses.
-/// Having been added in advance by the user `root` is not enough, because that permission covers only the
-/// server's own place in the membership.
+/// Returns true if a joining server may evict stopped members that used its addresses: it presented the
+/// cluster secret or a certificate, or authentication is off. A server that is admitted only because `root`
+/// added it in advance may not, because that permission covers only its own entry.
 pub(super) fn is_trusted(local: &LocalMember, request: &JoinRequest) -> bool {
     !matches!(request.credential(), Credential::None) || !authenticates_clients(local)
 }
 
-/// Requires that the certificate names every host of the server. If one were enough, the server could list the
-/// address of another member beside its own, and take that member's entry.
+/// Requires that the certificate names every host that the joining server advertises. If one were enough, the
+/// server could list the address of another member beside its own, and take that member's entry.
 fn check_own_hosts(server: &MemberAddresses, certificate: &PeerCertificate) -> Result<(), String> {
     if server.peer_addresses.is_empty() {
         return Err("the new member has no address: give it one that its certificate names".to_owned());
@@ -75,8 +76,8 @@ fn check_replaced_host(
     ))
 }
 
-/// Returns true if `place` is a learner that was added in advance with one of the server's addresses, and
-/// that no process has used yet.
+/// Returns true if the joining server would take over a learner that an operator added in advance with one of
+/// the server's addresses, and that no process has used yet.
 fn was_added_by_root(local: &LocalMember, server: &MemberAddresses, place: JoinPlace) -> bool {
     let Some(member) = place.member() else { return false };
     let membership = local.replica.raft().membership();

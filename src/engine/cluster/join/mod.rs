@@ -77,14 +77,14 @@ pub(super) struct JoinState {
     own: OwnEntry,
     request_timeout: Duration,
     ticks: u64,
-    /// The requests to join for which a linearizable read has completed. Our state is now recent enough to
-    /// authorize them, which the next tick does.
+    /// The requests to join that the next tick will authorize. Each has first waited for a linearizable read,
+    /// so that this member knows whether authentication has been enabled.
     pub(super) checked: Vec<PendingJoin>,
     /// The requests to join that are waiting for another membership change to finish, or for the member that
     /// they replace to stop.
     retries: Vec<PendingJoin>,
-    /// The log index of the membership when `retries` was last processed. A newer membership triggers another
-    /// try.
+    /// The log index of the membership when the waiting requests to join were last retried. They are retried
+    /// again as soon as the membership changes.
     retried_at: LogIndex,
     /// The servers that the leader has added, each with its id, connection and deadline. They get their
     /// response once this member has applied the change.
@@ -112,8 +112,9 @@ impl JoinState {
         self.own.has_published_addresses = false;
     }
 
-    /// Returns true if a joining server that has `waited` this long may keep waiting for the member with the
-    /// same name to stop.
+    /// A joining server replaces a member with the same name, but only once that member has stopped. Returns
+    /// true if a joining server that has `waited` this long may keep waiting for the member with the same
+    /// name to stop.
     fn may_wait_to_replace(&self, waited: Duration) -> bool {
         waited < REPLACE_WAIT_MAX.min(self.request_timeout / 2)
     }
@@ -164,8 +165,9 @@ impl JoinState {
     fn add_member(&mut self, local: &mut LocalMember, pending: PendingJoin) {
         let PendingJoin { addresses, joiner, deadline } = pending;
 
-        // A server that has hung up may have joined through another member since. If we kept its request,
-        // that request would replace the new member as soon as it stops.
+        // Drop the request if the server has hung up, because it may have joined through another member
+        // since. A join replaces a stopped member of the same name, so this stale request could later evict
+        // that very server.
         if joiner.is_abandoned() {
             return;
         }
@@ -190,7 +192,8 @@ impl JoinState {
             return refuse(joiner, why);
         }
 
-        // Do not replace a member that is running, or that has just joined and is still starting.
+        // A joining server replaces the member with the same name. Do not replace a member that is running,
+        // or that has just joined and is still starting.
         if let Some(replaced) = place.replaced() {
             let is_running = replaced == raft.id() || local.sessions.contains_key(&replaced);
             let is_starting =
@@ -200,8 +203,8 @@ impl JoinState {
             }
         }
 
-        // With the setting `voters`, servers come and go and their addresses are reused. So a disconnected
-        // member with the same address is removed to make room.
+        // If the membership is managed automatically, servers come and go and their addresses are reused. So
+        // a disconnected member with the same address is removed to make room.
         let may_evict = local.votes.is_automatic() && authorization::is_trusted(local, &joiner);
         let is_gone = |member| may_evict && member != raft.id() && !local.sessions.contains_key(&member);
         let changes = match place.changes(raft.membership(), addresses.clone(), is_gone) {
@@ -210,7 +213,7 @@ impl JoinState {
         };
 
         // With `expected`, the leader refuses the change if the membership has changed in the meantime,
-        // because another server may have taken the same place.
+        // because another server may have joined with the same name or address.
         let change = Request::Change { changes, expected: Some(raft.membership_index()) };
         if !matches!(place, JoinPlace::Reserved(_)) {
             self.newcomers.expect(addresses, place.replaced());
@@ -225,7 +228,8 @@ impl JoinState {
             return self.retries.push(pending);
         }
 
-        // If no member has the server's name, the conflict is about something else, such as its address.
+        // The server has waited long enough, so refuse it. Usually a running member uses its name. If none
+        // does, report the real conflict instead, such as an address that is in use.
         let PendingJoin { addresses, joiner, .. } = pending;
         let membership = local.replica.raft().membership();
         let place = JoinPlace::find(membership, &addresses);
@@ -258,7 +262,8 @@ impl JoinState {
                 None => refuse(joiner, unexpected()),
             },
             Ok(LeaderResponse::Transfer { .. }) => refuse(joiner, unexpected()),
-            // The leader is still in contact with the member that the server would replace.
+            // The joining server would replace an existing member, but the leader sees that this member is
+            // still running. Wait a little for it to stop.
             Err(LeaderError::Exists) => {
                 self.wait_to_replace(local, PendingJoin { addresses, joiner, deadline })
             }

@@ -26,9 +26,11 @@ pub(super) struct OwnEntry {
     /// True once the cluster has committed `addresses`. If someone else changes them after that, this member
     /// does not change them back until it restarts.
     pub(super) has_published_addresses: bool,
-    /// The earliest tick at which this member may send its next request to the leader.
+    /// The earliest tick at which this member may send its next request to the leader to publish its
+    /// addresses or to promote it.
     next_request: u64,
-    /// How many ticks to wait after the next request to the leader. It doubles each time, up to a limit.
+    /// How many ticks to wait before repeating a request to the leader to publish this member's addresses or
+    /// to promote it. It doubles each time, up to a limit.
     request_ticks: u64,
 }
 
@@ -89,7 +91,9 @@ impl OwnEntry {
         self.next_request = ticks + self.request_ticks;
         self.request_ticks = (2 * self.request_ticks).min(REQUEST_TICKS_MAX);
 
-        // A request that also edits other members is valid only for the membership from which it was built.
+        // Several changes mean that the request also removes our addresses from other members' entries. That
+        // is correct only for the membership that we have seen, so let the leader refuse it if the membership
+        // has changed.
         let expected = if changes.len() > 1 { Some(raft.membership_index()) } else { None };
         let request = Request::Change { changes, expected };
         local.step(Input::Ask { token: NO_TOKEN, request });
@@ -97,8 +101,9 @@ impl OwnEntry {
 
     /// Returns the membership changes that publish this member's addresses.
     ///
-    /// With the setting `voters`, addresses are reused, so the changes also remove our addresses from any
-    /// other member that still lists them. Such a member publishes its new addresses when it starts again.
+    /// If the membership is managed automatically, servers come and go and addresses are reused, so the
+    /// changes also remove our addresses from any other member that still lists them. Such a member publishes
+    /// its new addresses when it starts again.
     fn updates(&self, local: &LocalMember) -> Vec<Change> {
         let raft = local.replica.raft();
         let mut changes = Vec::new();

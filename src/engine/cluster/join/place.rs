@@ -34,8 +34,9 @@ pub(crate) enum Refused {
 }
 
 impl JoinPlace {
-    /// Finds the place for `server`, first by its name and then by its addresses. No membership change may be
-    /// in progress.
+    /// Decides whether the joining `server` replaces a member with the same name, takes an entry that an
+    /// operator reserved for its address, or is added as a new member. No membership change may be in
+    /// progress.
     pub(crate) fn find(membership: &Membership, server: &MemberAddresses) -> Self {
         for (&member, known) in &membership.contacts {
             if known.name == server.name {
@@ -65,8 +66,8 @@ impl JoinPlace {
         }
     }
 
-    /// Returns the membership changes that put `server` in this place. The last change contains the server's
-    /// addresses.
+    /// Returns the membership changes that let `server` join: as a new member, in an entry reserved for it,
+    /// or as the replacement of a member. The last change contains the server's addresses.
     ///
     /// If another member uses one of those addresses, it is removed if `is_gone` returns true for it.
     /// Otherwise the server is refused.

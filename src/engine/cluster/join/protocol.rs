@@ -16,8 +16,8 @@ use crate::lineage::Profile;
 /// Version of this protocol.
 pub const VERSION: u16 = 4;
 
-/// Ids from this value upwards are never given to members. They mark a sender from another cluster: see
-/// [`outsider`].
+/// Ids from this value upwards are never given to members. In a request to a version before 0.4, such a
+/// sender id says that the sender's data belongs to another cluster: see [`outsider`].
 pub const OUTSIDER: MemberId = MemberId::new(1 << 63);
 
 /// Returns the pseudo id that a server uses as the sender of a [`JoinQuestion::CheckInitialMember`] when its
@@ -52,8 +52,9 @@ pub struct JoinMessage {
 pub enum JoinQuestion {
     /// Add a member with this name and these addresses.
     Join(MemberAddresses),
-    /// Bootstrap: may this initial member take part, although its directory is empty? Only the member `to`
-    /// may answer.
+    /// Sent by an initial member that starts with an empty directory. It asks whether it may help to form the
+    /// cluster, which it may not if it has taken part before and lost its data. Only the member `to` may
+    /// answer.
     CheckInitialMember {
         /// The cluster to which the sender expects both members to belong.
         cluster: ClusterId,
@@ -67,8 +68,9 @@ pub enum JoinQuestion {
         /// The cluster of the sender, which is looking for members because it cannot reach a leader.
         cluster: ClusterId,
     },
-    /// Sends the sender's profile and asks for the recipient's. Since version 0.4, members use this instead
-    /// of `CheckInitialMember` and `FindMembers`.
+    /// Describes the sender's state and data, and asks the recipient for the same, so that both can detect
+    /// conflicting data. Since version 0.4, members use this instead of `CheckInitialMember` and
+    /// `FindMembers`.
     Introduce(Box<Profile>),
 }
 

@@ -22,13 +22,14 @@ pub(in crate::engine::cluster) struct Rejoin {
     applicant: Applicant,
     /// While a background thread is asking to join, the channel on which its result will arrive.
     request: Option<Receiver<Result<Identity, JoinFailure>>>,
-    /// The new id that the cluster has assigned, kept here until the replica is ready to switch to it.
+    /// The member id that the cluster assigned when this removed member joined again. It is kept here until
+    /// the local Raft state is ready to switch to it.
     new_id: Option<MemberId>,
-    /// The log index of the membership when this member started or last joined. Only a requested removal
-    /// after this index keeps it from joining again.
+    /// The log index of the membership when this member started or last joined. If an operator removes it
+    /// after this index, it stays out. An earlier removal does not keep it from joining again.
     first_membership: LogIndex,
-    /// How many leaders this process had seen when it last joined. A higher count means that it has had a
-    /// leader under its current id.
+    /// How many leaders this process had seen when it last joined the cluster again. If the current count is
+    /// higher, it has had a leader under its current member id, and so has really taken part.
     earlier_leaders: u64,
 }
 
@@ -43,12 +44,14 @@ impl Rejoin {
     pub(in crate::engine::cluster) fn handle_removal(&self, local: &mut LocalMember) -> bool {
         let raft = local.replica.raft();
 
-        // A leader sends no entries to a member that it removes for being absent. So if the removal is in our
+        // Find out whether we were removed automatically, in which case we join again, or on request. A
+        // leader sends no entries to a member that it removes for being absent. So if the removal is in our
         // own log, someone requested it.
         let in_log = if raft.membership().contains(raft.id()) { None } else { Some(raft.membership_index()) };
 
-        // A peer may also report the removal as requested. Ignore that if we have never had a leader, because
-        // then this member was opened after its removal, or never connected.
+        // A peer may also tell us that an operator requested our removal, which normally keeps us from
+        // joining again. Ignore that if we have not had a leader yet. This member was then started after its
+        // removal, or never connected, and may join.
         let has_had_leader = local.status.get().leader_changes > self.earlier_leaders;
         let reported = if has_had_leader { local.votes.requested_removal(raft.id()) } else { None };
 
@@ -62,8 +65,9 @@ impl Rejoin {
         true
     }
 
-    /// Advances the attempt to join again. `found` contains the addresses of members that can add this one,
-    /// if any were just discovered. Returns the new member id once the replica is ready to switch to it.
+    /// Advances this member's attempt to join again after the cluster removed it for being unreachable.
+    /// `found` contains the addresses of members that can add this one, if any were just discovered. Returns
+    /// the new member id once the replica is ready to switch to it.
     pub(in crate::engine::cluster) fn tick(
         &mut self,
         local: &mut LocalMember,

@@ -19,10 +19,10 @@ use crate::engine::clock::Clock;
 use crate::engine::cluster::config::without_scheme;
 use crate::error::Error;
 
-/// Pause before the members are asked again.
+/// The pause before a server repeats its request to join, after no member has accepted it.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Minimum timeout for one response.
+/// A joining server waits at least this long for a member's response, even if its overall deadline is closer.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 /// The handshake timeout for the first attempt at each address. It is short because other servers that are
@@ -79,8 +79,9 @@ impl Applicant {
         let mut deadline = Clock::deadline(self.timeout);
         // Remember a refusal across retries. It is a more useful error than a later failure to connect.
         let mut refusal = None;
-        // A member takes up to half of the timeout to refuse a name that is in use. So give each member more
-        // than that on the first attempt.
+        // If our name belongs to a running member, the member that we ask waits up to half of the timeout for
+        // it to stop, and only then refuses. Wait longer than that on the first attempt, so that we receive
+        // the refusal instead of timing out.
         let mut timeouts =
             Timeouts { handshake: FIRST_HANDSHAKE_TIMEOUT, response_min: self.timeout / 4 * 3 };
 

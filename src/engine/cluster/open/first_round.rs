@@ -83,7 +83,8 @@ impl FirstRound {
     }
 }
 
-/// Returns the replies that arrive in time.
+/// Asks the servers at `targets` to describe their cluster and data, and returns the replies that arrive
+/// within [`REPLIES_TIMEOUT`].
 fn ask(prober: &Prober, own: &OwnState, targets: Vec<Target>) -> Vec<Reply> {
     let replies = prober.ask(own.clone(), targets);
     let deadline = Clock::deadline(REPLIES_TIMEOUT);

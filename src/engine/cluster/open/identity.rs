@@ -39,11 +39,13 @@ pub(super) fn existing_member(
         return Ok(Some(existing));
     }
 
-    // What remains is an initial member without entries.
+    // From here on, the directory belongs to one of the cluster's initial members, and its log contains no
+    // entries.
     let refuse = |reason: &str| Error::InvalidSetting { setting: "dir", reason: reason.to_owned() };
     if !cluster.join.is_empty() {
-        // The log may be empty because the disk was lost, while the cluster still relies on entries that were
-        // acknowledged under this member's id.
+        // Refuse the option `join` with this directory, because it would keep the old member id. The log may
+        // be empty because the disk was lost, while the cluster still relies on entries that were
+        // acknowledged under that id.
         return Err(refuse(
             "belongs to an initial member without entries: empty the directory to join as a new member",
         ));
@@ -58,8 +60,9 @@ pub(super) fn existing_member(
         return Ok(Some(identity));
     }
 
-    // Otherwise, start afresh. That is allowed if the cluster never started, or if this member now runs alone
-    // and so gets a new cluster id.
+    // The identity in this empty log does not follow from the config, so discard the log and start afresh.
+    // That is allowed if the cluster never started, or if this member now runs alone and so gets a new
+    // cluster id.
     let has_started = term.max(min_log_position.term) > Term::default();
     if !recovery.is_empty() || has_started && !is_alone {
         return Err(refuse(
@@ -141,8 +144,8 @@ pub(super) fn initial_members(cluster: &ClusterConfig, addresses: &MemberAddress
         if name == cluster.name {
             local = MemberId::new(id);
         }
-        // Each member publishes its client addresses later, because the initial membership must be the same
-        // for all.
+        // Leave the client addresses empty. All initial members must derive exactly the same membership, and
+        // each knows only its own client addresses, so it publishes them later.
         let addresses =
             MemberAddresses { name: name.to_owned(), peer_addresses, client_addresses: Vec::new() };
         members.push((MemberId::new(id), addresses));

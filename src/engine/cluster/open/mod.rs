@@ -82,10 +82,12 @@ struct MemberOpener<'a> {
     disk: Arc<dyn Disk>,
     config: StoreConfig,
     cluster: &'a ClusterConfig,
-    /// When to give up waiting for the peers, according to the setting `wait_for_peers`.
+    /// When to give up waiting for the peers, which a member with an empty directory does if the option
+    /// `wait_for_peers` is set.
     deadline: Instant,
-    /// The address of a member that told an earlier attempt that the cluster already exists. The next attempt
-    /// asks there too, because the address may not be in the settings.
+    /// If an earlier attempt to form a new cluster was told that the cluster already exists, the address of
+    /// the member that said so. The next attempt asks there too, because the address may not be in the
+    /// config.
     cluster_known_at: Option<String>,
 }
 
@@ -103,8 +105,9 @@ impl MemberOpener<'_> {
             self.check_stop_reason()?;
         } else {
             cluster.check_addresses()?;
-            // There is no log, so a stored reason for stopping refers to data that the operator has since
-            // removed.
+            // A member that stops permanently leaves a file that prevents it from starting again. There is no
+            // log, so the operator has since removed the data that the file was about, and the file can go
+            // too.
             stop_file::clear(&*self.disk)?;
         }
 
@@ -128,11 +131,14 @@ impl MemberOpener<'_> {
         }
     }
 
-    /// Refuses a directory whose member has stopped for good.
+    /// Fails if the data directory contains a file which says that its member has stopped permanently, for
+    /// example because it was removed from the cluster.
     fn check_stop_reason(&self) -> Result<(), Error> {
         match stop_file::read(&*self.disk)? {
             None => Ok(()),
-            // The operator has added the setting `voters`, with which a removed member joins again by itself.
+            // This member stopped because it was removed from the cluster. The operator has since set the
+            // option `voters`, with which a removed member joins again by itself, so delete the file that
+            // prevents its start.
             Some(reason) if reason.kind() == StopKind::Removed && self.cluster.voters.is_some() => {
                 Ok(stop_file::clear(&*self.disk)?)
             }
@@ -150,8 +156,9 @@ impl MemberOpener<'_> {
 
         match decision {
             Decision::Retire(reason) => {
-                // Ignore a failure to store the reason: the reason itself is the more useful error, and the
-                // next start checks with the peers again.
+                // The peers' replies show that this member must not start. Record that on disk, but ignore a
+                // failure to do so: the reason for not starting is the more useful error, and the next start
+                // asks the peers again.
                 if is_bootstrapping {
                     let _ = persist_rejection(unopened, first_round.founder_replies);
                 } else {

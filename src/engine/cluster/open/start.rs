@@ -52,8 +52,9 @@ impl BoundListeners {
         let listeners = listen(cluster)?;
         let addresses = own_addresses(cluster, &listeners[0])?;
 
-        // Check the listeners before joining. A member that is added and then may not listen would remain in
-        // the membership without ever running.
+        // A listener that other machines can reach may be refused if peers are not authenticated. Check that
+        // before joining, because a member that is added and then fails this check would remain in the
+        // membership without ever running.
         for listener in &listeners {
             net::check(listener, config.may_be_reached(secret.as_ref()))?;
         }
@@ -86,7 +87,7 @@ pub(super) fn replica_config(config: &StoreConfig, cluster: &ClusterConfig) -> r
     }
 }
 
-/// Starts the network, the threads and the driver.
+/// Starts the network, the threads and the event loop of a member whose data has been opened.
 pub(super) fn start(
     mut replica: Replica,
     mut standing: Standing,
@@ -95,7 +96,8 @@ pub(super) fn start(
     config: StoreConfig,
     cluster: &ClusterConfig,
 ) -> Result<Arc<ClusterEngine>, Error> {
-    // With the setting `voters`, the member may have to join again while it runs.
+    // If the membership is managed automatically, the cluster removes members that are unreachable for long.
+    // So keep what this member needs in order to join again while it runs.
     let has_automatic_voters = cluster.voters.is_some();
     let applicant = if has_automatic_voters { Some(net.applicant(cluster)) } else { None };
     let BoundListeners { mut listeners, secret, config: net_config, addresses } = net;
@@ -106,15 +108,15 @@ pub(super) fn start(
     let discovery = Discovery::new(Prober::new(secret.clone(), &net_config), first_round.founders, cluster);
     standing.addresses.clone_from(&addresses.peer_addresses);
     if is_bootstrapping {
-        // A member with an empty log has no data that it could serve by mistake, so `open` need not wait for
-        // it to check with its peers again.
+        // A starting member normally serves no clients until it has checked that its data does not conflict
+        // with its peers'. A member with an empty log has no such data, so skip that wait.
         standing.phases.finish_starting();
     }
 
     let clock = Clock::start(replica.state().tree().time()).with_faults(cluster.clock_faults);
     let outputs = persist_boot(&mut replica, &clock)?;
 
-    // Start the network. Its events queue up until the driver runs.
+    // Start the network. Its events queue up until the member's event loop runs.
     let local =
         LocalIdentity { cluster: identity.cluster, member: identity.member, boot: replica.raft().boot() };
     let (event_sender, events) = unbounded();
@@ -139,7 +141,8 @@ pub(super) fn start(
     let status = Arc::new(SharedStatus::new(status));
     status.set_applied(replica.applied());
 
-    // Assemble the driver, and hand it to the tick thread.
+    // Assemble the state of the member's event loop (the driver), and hand it to the thread that drives the
+    // timer ticks.
     let peer_addresses = addresses.peer_addresses.clone();
     let shared = Shared::new(identity, config, clock, replica.state());
     let next_latch = Arc::default();
@@ -202,12 +205,13 @@ pub(super) fn persist_rejection(
 }
 
 /// Writes the boot id, which identifies this start of the member, to disk before any peer can see it. Returns
-/// the outputs of the replica that the driver still has to execute.
+/// the other actions that Raft has asked for meanwhile, which the event loop has to carry out.
 fn persist_boot(replica: &mut Replica, clock: &Clock) -> Result<Vec<Output>, Error> {
     step_durably(replica, clock, Input::Tick)
 }
 
-/// Steps the replica and runs its syncs on this thread. Returns the other outputs.
+/// Passes `input` to the replica, and performs the disk syncs that it asks for on this thread. Returns its
+/// other requested actions, such as messages to send.
 fn step_durably(replica: &mut Replica, clock: &Clock, input: Input) -> Result<Vec<Output>, Error> {
     let mut outputs = Vec::new();
     replica.step(clock.read(), input, &mut outputs);

@@ -28,8 +28,8 @@ use crate::lineage::{StopKind, StopReason, WaitReason};
 use crate::state::replica::Replica;
 use replication_stats::Traffic;
 
-/// If the driver has not published a status for this long, the member is reported as stalled. Shorter gaps
-/// are normal on a busy machine.
+/// The member's event loop publishes its status at every tick. If it has not done so for this long, the
+/// member is reported as stalled. Shorter gaps are normal on a busy machine.
 const STALL_MIN: Duration = Duration::from_secs(2);
 
 /// Status of a member and of its cluster, as far as the member knows. Published at each tick, and when it
@@ -53,10 +53,11 @@ pub(crate) struct ClusterStatus {
     /// True while this member is checking at startup whether its peers belong to another cluster. It must not
     /// serve clients until the check is done.
     pub(crate) is_checking_peers: bool,
-    /// What this member waits for, apart from the initial members in `bootstrap_waiting_for`.
+    /// Why this member cannot serve yet, for example because another server has conflicting data. Waiting for
+    /// the other initial members of a new cluster is recorded separately, in `bootstrap_waiting_for`.
     pub(super) waiting: Option<WaitReason>,
-    /// The URLs at which this process serves HTTP clients, waiting for the driver to pick them up. The member
-    /// advertises them if no client URLs are configured.
+    /// The URLs at which this process serves HTTP clients, waiting for the member's event loop to pick them
+    /// up. The member advertises them if no client URLs are configured.
     pub(super) offered_client_urls: Vec<String>,
     /// Whether this member stays a learner, because its config says so.
     pub(crate) stays_learner: bool,
@@ -97,7 +98,7 @@ impl ClusterStatus {
         self.stopped.clone()
     }
 
-    /// The text of [`stop_reason`](Self::stop_reason).
+    /// Returns a message that explains why this member has stopped, or `None` while it is running.
     pub(crate) fn why_stopped(&self) -> Option<String> {
         self.stop_reason().map(|reason| reason.to_string())
     }
@@ -128,7 +129,8 @@ impl ClusterStatus {
         Some(WaitReason::Founders(self.bootstrap_waiting_for.iter().map(describe).collect()))
     }
 
-    /// Returns a problem if this status is old. The driver publishes one at every tick, so it must be stuck.
+    /// Returns a problem if this status is old. The member's event loop publishes one at every tick, so it
+    /// must be stuck.
     pub(super) fn stall(&self) -> Option<Problem> {
         let silence = Clock::since(self.published);
         if silence < STALL_MIN {
@@ -219,7 +221,8 @@ impl ClusterStatus {
             problems.push(Problem::new(kind, text).about(subject));
         };
 
-        // An absent standby is not a problem, because it has usually been replaced for good.
+        // If voters are chosen automatically, do not report unreachable non-voting members (standbys). They
+        // are usually servers that were shut down for good and have been replaced.
         let is_missed = |peer: &&PeerStatus| self.absent_standbys().all(|standby| standby != peer.member);
         for peer in self.peers.iter().filter(|peer| !peer.is_connected).filter(is_missed) {
             let name = self.name_of(peer.member);
@@ -267,15 +270,16 @@ impl ClusterStatus {
 
     /// Iterates over the peers that must support a command before it may be written to the log.
     ///
-    /// With the setting `voters`, this skips the standbys that have not been connected since this member
-    /// started. Most of them never return, and the cluster does not depend on them.
+    /// If voters are chosen automatically, this skips the non-voting members that have not been connected
+    /// since this member started. Most of them never return, and the cluster does not depend on them.
     pub(super) fn peers_with_versions(&self) -> impl Iterator<Item = &PeerStatus> {
         let is_needed =
             |peer: &PeerStatus| self.votes.count.is_none() || self.membership.is_voter(peer.member);
         self.peers.iter().filter(move |peer| peer.version > 0 || is_needed(peer))
     }
 
-    /// Problems with the number of voters.
+    /// Returns warnings if one more failed voter would cost the majority, or if members are configured for
+    /// different numbers of voters.
     pub(crate) fn voter_problems(&self) -> impl Iterator<Item = Problem> {
         let shown = |count: Option<usize>| count.map_or("none".to_owned(), |count| count.to_string());
         let differing = self.votes.disagreeing.iter().map(move |(&member, &count)| {
@@ -317,8 +321,9 @@ impl ClusterStatus {
         Some(Problem::new(ProblemKind::NoSpareVoter, text))
     }
 
-    /// Iterates over the standbys that once joined but are not connected now. Most of them have been replaced
-    /// for good. Yields nothing without the setting `voters`.
+    /// Iterates over the non-voting members (standbys) that once joined but are not connected now. Most of
+    /// them have been replaced for good. Yields nothing unless voters are chosen automatically (the option
+    /// `voters`).
     pub(crate) fn absent_standbys(&self) -> impl Iterator<Item = MemberId> {
         let has_run =
             |member| self.membership.contacts.get(member).is_some_and(|known| !known.name.is_empty());
@@ -355,7 +360,7 @@ pub(crate) struct PeerStatus {
 }
 
 impl PeerStatus {
-    /// Status of a member before the driver has published one.
+    /// Returns the initial status of a peer: not connected, and with nothing known about it.
     pub(super) fn unconnected(member: MemberId) -> Self {
         Self {
             member,
@@ -369,8 +374,8 @@ impl PeerStatus {
     }
 }
 
-/// The newest status, shared by the driver and its readers. Values that change with each request are atomics,
-/// so that publishing them wakes no reader.
+/// The newest status, which the member's event loop writes and other threads read. Values that change with
+/// each request are atomics, so that publishing them wakes no reader.
 #[derive(Debug)]
 pub(crate) struct SharedStatus {
     cluster: Mutex<ClusterStatus>,
@@ -413,7 +418,7 @@ impl SharedStatus {
     }
 
     /// Locks the status to read it without copying it. Release the guard quickly, because it can block the
-    /// driver.
+    /// member's event loop.
     pub(super) fn lock(&self) -> parking_lot::MutexGuard<'_, ClusterStatus> {
         self.cluster.lock()
     }
@@ -459,7 +464,8 @@ impl SharedStatus {
         self.cluster.lock().offered_client_urls = urls;
     }
 
-    /// Takes the URLs that were passed to `offer_client_urls`. The list is empty if there are no new ones.
+    /// Removes and returns the URLs that this process's HTTP server has asked the member to advertise to
+    /// clients. The list is empty if there are no new ones.
     pub(super) fn take_offered_client_urls(&self) -> Vec<String> {
         std::mem::take(&mut self.cluster.lock().offered_client_urls)
     }

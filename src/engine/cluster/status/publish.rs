@@ -43,7 +43,9 @@ impl Publisher {
         self.published = None;
     }
 
-    /// Publishes the status: counters always, the rest at each tick and when [`PublishedState`] has changed.
+    /// Copies this member's state into the status that other threads read. Cheap counters are copied at every
+    /// call. The rest is copied at each tick, and whenever the role, term, leader or membership changes, or
+    /// the log fails.
     pub(crate) fn publish(&mut self, local: &mut LocalMember, is_tick: bool) {
         let raft = local.replica.raft();
         let new = PublishedState {

@@ -82,7 +82,8 @@ struct Samples {
     /// sent.
     in_flight: Option<(LogIndex, Duration)>,
     count: f64,
-    /// Mean in seconds. `squares` is the sum of squared differences from it (Welford, 1962).
+    /// The mean latency in seconds. Together with `squares`, the sum of squared differences from the mean, it
+    /// gives the standard deviation (Welford, 1962).
     mean: f64,
     squares: f64,
 }

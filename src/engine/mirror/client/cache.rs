@@ -44,7 +44,8 @@ pub struct Cache {
     pub header: CacheHeader,
     /// The mirrored keys and their recent history.
     pub image: Image,
-    /// Identifies the store that `image` came from. `None` if the member sent no lineage.
+    /// Identifies the store that the cached keys came from, including its restores from backups. `None` if
+    /// the member did not say.
     pub lineage: Option<Lineage>,
     /// The values that the mirror's settings were using. If the newest edit was invalid, these are older than
     /// `image`.
@@ -88,7 +89,8 @@ impl Cache {
         }
 
         for state in &self.states {
-            // A state that is too large for a frame is left out. The rest of the cache is still of use.
+            // Leave out a saved copy of settings that is too large to encode. The rest of the cache is still
+            // of use.
             let _ = protocol::encode(&(STATE_FORMAT, state), &mut bytes);
         }
 

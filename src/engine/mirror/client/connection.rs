@@ -205,7 +205,8 @@ impl Connection {
         Ok(Some(frame))
     }
 
-    /// Whether bytes are left after [`Connection::next_frame`] has returned all complete frames.
+    /// Returns true if the start of an incomplete frame is buffered. Call this after
+    /// [`Connection::next_frame`] has returned all complete frames.
     pub(super) fn has_partial_frame(&self) -> bool {
         self.buffer.len() > self.decoded
     }

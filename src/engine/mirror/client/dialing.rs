@@ -30,8 +30,8 @@ pub(super) struct Dialer {
 }
 
 impl MirrorState {
-    /// Closes the connection and the attempts that the session has given up, so that their threads and members stop
-    /// working on them.
+    /// Closes the connection and the attempts to connect that the mirror has given up, so that their threads
+    /// and members stop working on them.
     pub(super) fn close_unwanted_sockets(&mut self) {
         if self.session.connection().is_none() {
             self.accepted = None;
@@ -77,8 +77,8 @@ impl MirrorEngine {
         }
     }
 
-    /// Runs one connection attempt. If the session accepts the member, hands the connection to the reader
-    /// thread.
+    /// Runs one connection attempt. If the mirror decides to follow the member that answers, hands the
+    /// connection to the reader thread.
     fn dial(&self, mut attempt: Attempt) {
         // A member without a leader responds only after `timeout_ms`. Keep that short enough for the response
         // to arrive before `connect` gives up.

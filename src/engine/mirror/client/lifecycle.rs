@@ -43,8 +43,8 @@ impl MirrorEngine {
 
     fn new(store: StoreConfig, config: MirrorConfig) -> Self {
         let loaded = config.cache.as_ref().map_or(Ok(None), |path| {
-            // Allow for the tree twice, because the cache also stores copies of the directories with
-            // settings.
+            // Limit the size of the cache file to the mirrored data plus another `tree_bytes`, because the
+            // file also contains separate copies of the last valid settings.
             let bytes_max = content_bytes_max(&store).saturating_add(store.tree_bytes);
             Cache::load(path, &config.cache_header(), bytes_max)
                 .map_err(|why| format!("the cache {} was ignored: {why}", path.display()))
@@ -62,8 +62,9 @@ impl MirrorEngine {
             session.set_cache_position(cache.image.position, cache.lineage.clone());
         }
 
-        // A mirror asks its member for past edits. Its own edit log starts at the highest index, so that it
-        // never claims to cover any.
+        // A mirror keeps no log of past edits, and asks its member for them. Its state machine still needs an
+        // `EditLog`, so create one that starts at the highest possible index, and thus never claims to cover
+        // any edit.
         let edits = EditLog::new(store.edits, Index::new(u64::MAX));
         let state =
             Arc::new(StateMachine::new(Tree::new(), History::new(store.history, Index::default()), edits));
@@ -146,7 +147,8 @@ impl MirrorEngine {
         let problem = inner.session.problem();
         drop(inner);
 
-        // An image may have arrived just before this thread took the lock.
+        // A member's copy of the data may have arrived just before this thread took the lock. The cache is
+        // not needed then.
         if has_content {
             return Ok(());
         }
@@ -164,8 +166,8 @@ impl MirrorEngine {
         }
     }
 
-    /// Returns a warning if the cache file was unusable, or is being replaced because the cluster's data does
-    /// not continue it. Call this right after [`MirrorEngine::connect`].
+    /// Returns a warning if the cache file was unusable, or is being replaced because the cluster's data
+    /// comes from another store or predates a restore. Call this right after [`MirrorEngine::connect`].
     pub(crate) fn start_warning(&self) -> Option<String> {
         let (Some(cache), Some(path)) = (&self.cached, &self.config.cache) else {
             return self.cache_warning.clone();
@@ -213,7 +215,8 @@ impl MirrorEngine {
         self.step(|inner, _| {
             inner.session.close();
             inner.to_cache = None;
-            // Join only the dialers that are done. The others exit by themselves when their attempts end.
+            // Each connection attempt has its own thread. Join only those that are done, because the others
+            // may be blocked on the network. They exit by themselves when their attempts end.
             threads.extend(inner.dialers.extract_if(.., |dialer| dialer.is_done).map(|dialer| dialer.thread));
         });
         self.shared.state.close();

@@ -64,8 +64,8 @@ use connection::{Connection, Socket};
 use dialing::Dialer;
 use remembered::RememberedSettings;
 
-/// Extra time, on top of `request_timeout`, for two operations that can be slow: downloading the first image,
-/// and `Live::applied`.
+/// Extra time, on top of `request_timeout`, for two operations that can be slow: downloading the initial copy
+/// of the mirrored keys, and waiting in `Live::applied` for all processes to apply an edit.
 const LONG_WAIT: Duration = Duration::from_secs(60);
 
 /// The options that only mirrors have. The options of all stores are in [`StoreConfig`].
@@ -86,12 +86,12 @@ pub(crate) struct MirrorEngine {
     pub(crate) config: MirrorConfig,
     started: Instant,
     inner: Mutex<MirrorState>,
-    /// Notified after each update of the session in `inner`, for threads that wait for it to reach some
-    /// state.
+    /// Notified whenever the mirror's connection or requests may have changed. Threads wait on it with the
+    /// lock `inner`, for example for the first data to arrive.
     changed: Condvar,
     wake_writer: Condvar,
-    /// Keeps the tree, its history and the session's position consistent with each other. Hold this lock to
-    /// change them, or to read them together.
+    /// Keeps the tree, its history and the record of how far the mirror has caught up consistent with each
+    /// other. Hold this lock to change them, or to read them together.
     content: Mutex<()>,
     /// The content that the cache file had when the mirror started.
     cached: Option<Cache>,
@@ -124,9 +124,9 @@ struct MirrorState {
 
 /// Where the result of a request is delivered.
 enum ReplyTarget {
-    /// The caller expects the changes that a write has made.
+    /// Delivers the member's reply as a [`WriteResult`], the list of changes that a write has made.
     Pending(Responder<Answer>),
-    /// The caller expects the member's reply as it is.
+    /// Delivers the member's reply without converting it. This is used for queries.
     Ask(Responder<Result<Reply, Error>>),
 }
 
@@ -166,7 +166,8 @@ impl MirrorEngine {
         result
     }
 
-    /// Like [`MirrorEngine::step`], for code that already holds the lock. It delivers no results, because
+    /// Runs `action` on the mirror's already locked state, and wakes the background threads that have new
+    /// work. Unlike [`MirrorEngine::step`], it does not deliver the results of finished requests, because
     /// callers must not be woken under the lock.
     fn step_locked<R>(
         &self,
@@ -176,7 +177,8 @@ impl MirrorEngine {
         let now = self.running();
         let result = action(inner, now);
 
-        // The action may have set a deadline that the sleeping writer thread would miss.
+        // The writer thread enforces timeouts, and sleeps until the next one. Wake it if `action` has set an
+        // earlier deadline, or has queued bytes to send.
         let next_tick = inner.session.tick(now);
         let would_oversleep = next_tick.is_some_and(|next| inner.wake_at.is_none_or(|wake| next < wake));
         inner.close_unwanted_sockets();
@@ -282,8 +284,9 @@ impl MirrorEngine {
         }
     }
 
-    /// Remembers the active values of some settings, so that they can fall back on those values when they
-    /// next start. The cache file is updated after the next call of [`MirrorEngine::report`].
+    /// Remembers the values that typed settings currently run with, so that they can start with these values
+    /// next time if the stored ones are invalid. The cache file is updated after the next call of
+    /// [`MirrorEngine::report`].
     pub(crate) fn remember_settings(&self, state: CachedSettings) {
         if self.process.is_current() {
             self.inner.lock().settings.update(state);

@@ -17,20 +17,22 @@ use std::time::Duration;
 
 use crate::engine::mirror::protocol::{HEARTBEAT_BUSY, PROGRESS_TIMEOUT};
 
-/// How long a mirror waits for its member to make progress before it escalates to the next [`ProgressStage`].
+/// While its member completes no request, a mirror takes one further step after each such interval: it sends
+/// a test read, then tries other members, and finally moves to one of them.
 const STEP: Duration = HEARTBEAT_BUSY;
 
 const _: () = assert!(3 * STEP.as_millis() == PROGRESS_TIMEOUT.as_millis());
 
-/// A mirror without requests starts to test its member after this long without any sign of progress. The
-/// interval is long, because each test costs the cluster a linearizable read.
+/// A mirror that has no requests pending checks that its member still works after this long without new
+/// changes or answers. The interval is long, because each check costs the cluster a linearizable read.
 const IDLE_MAX: Duration = Duration::from_millis(13_500);
 
 /// The slowest upload speed that a mirror allows for, in bytes per second. A large write gets enough extra
 /// time to reach the member at this speed.
 const UPLOAD_RATE_MIN: f64 = 64_000.0;
 
-/// How far the mirror has escalated while it waits for progress. The module documentation shows the stages.
+/// How far a mirror has escalated while its member completes no request. It first waits, then sends a test
+/// read (`Checking`), then tries other members (`Doubted`), and is finally ready to leave (`Overdue`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ProgressStage {
     Idle,
@@ -52,14 +54,14 @@ enum ReaderActivity {
 pub(super) struct Progress {
     stage: ProgressStage,
     next_step_at: Duration,
-    /// Time at which the mirror began to wait for progress.
+    /// When the mirror began to wait for its member to complete a request.
     waiting_since: Duration,
     reader: ReaderActivity,
 }
 
 impl Progress {
-    /// Starts to track a new connection. The member is considered overdue unless it sends data within
-    /// `timeout`.
+    /// Starts to track a new connection. If the member sends no data within `timeout`, the mirror may move to
+    /// another member.
     pub(super) fn new(now: Duration, timeout: Duration) -> Self {
         let reader = ReaderActivity::Applying(now);
         let mut progress =
@@ -68,12 +70,14 @@ impl Progress {
         progress
     }
 
-    /// Records that the member has shown that it works, which cancels any escalation.
+    /// Records that the member has shown that it works, for example by completing a write. The mirror then
+    /// stops testing it and looking for another member.
     pub(super) fn confirm(&mut self, now: Duration) {
         self.enter(ProgressStage::Idle, now, IDLE_MAX);
     }
 
-    /// Starts to wait for progress, unless the mirror is waiting already.
+    /// Starts the timer within which the member has to complete a write or a linearizable read, unless that
+    /// timer is running already.
     pub(super) fn expect(&mut self, now: Duration) {
         if self.stage == ProgressStage::Idle {
             self.waiting_since = now;
@@ -81,8 +85,8 @@ impl Progress {
         }
     }
 
-    /// Restarts the wait, so that the member becomes overdue if it makes no progress within `timeout` from
-    /// now.
+    /// Restarts the member's timeout. If it does not show within `timeout` from now that it works, the mirror
+    /// may move to another member.
     pub(super) fn expect_within(&mut self, now: Duration, timeout: Duration) {
         self.enter(ProgressStage::Waiting, now, timeout.saturating_sub(2 * STEP));
     }
@@ -96,8 +100,9 @@ impl Progress {
         }
     }
 
-    /// Records that bytes have arrived. If they continue a transfer, the time since the previous bytes does not count
-    /// against the member, because its answer may be queued behind that transfer.
+    /// Records that bytes have arrived. If they continue a large frame or batch of changes, the member's
+    /// timeout is extended by the time since the previous bytes, because the answer that we wait for may be
+    /// queued behind that data.
     pub(super) fn mark_received(&mut self, now: Duration, continues_transfer: bool) {
         if continues_transfer && let ReaderActivity::Listening(since) = self.reader {
             self.next_step_at += now.saturating_sub(since);
@@ -114,8 +119,8 @@ impl Progress {
         self.reader = ReaderActivity::Listening(now);
     }
 
-    /// Escalates to the next stage if that is due. Returns true if the mirror should now test the member with
-    /// a linearizable read.
+    /// If the member has completed no request for too long, moves one stage closer to leaving it. Returns
+    /// true if the mirror should now test the member with a linearizable read.
     ///
     /// Each call advances by at most one stage, however much time has passed. Otherwise a mirror whose own
     /// process was paused would leave a healthy member.
@@ -140,7 +145,7 @@ impl Progress {
         self.next_step_at
     }
 
-    /// Whether the member has made all progress that the mirror was waiting for.
+    /// Returns true if the mirror is not waiting for its member to answer, or to show that it still works.
     pub(super) fn is_idle(&self) -> bool {
         self.stage == ProgressStage::Idle
     }

@@ -24,8 +24,9 @@ impl Provenance {
         let welcome = &greeting.welcome;
         check_succession(self.lineage.as_ref(), greeting.lineage.as_ref())?;
 
-        // If the member has no leader, treat a mismatch as transient. The member may just be lagging, or be
-        // left over from a cluster that was replaced.
+        // The member's data may be older than the mirror's, or from another cluster. If the member has no
+        // leader, treat that as a transient error, because it may just be lagging, or be left over from a
+        // cluster that was replaced.
         let is_other = own.cluster != welcome.cluster;
         let is_behind = welcome.index < own.index || (is_other && welcome.index == own.index);
         if !welcome.has_leader && (is_other || is_behind) {
@@ -39,15 +40,18 @@ impl Provenance {
             )));
         }
 
-        // A member of version 0.3 sends no lineage, so it has passed the check above. But if a later version
-        // created the mirror's cluster, such a member cannot belong to it.
+        // A member of version 0.3 does not say which store its data comes from, so `check_succession` cannot
+        // reject it. But if the mirror's data is from a cluster created by 0.4 or later (`is_stamped`), such
+        // an old member cannot belong to that cluster.
         if greeting.is_old_member && self.lineage.as_ref().is_some_and(Lineage::is_stamped) {
             return Err(ForeignData::Stranger.into());
         }
         Ok(())
     }
 
-    /// Checks that an image of `lineage` at `position` may replace the content.
+    /// Checks that a complete copy of the data (an image) from a member may replace the mirror's data.
+    /// `lineage` identifies the store that the copy comes from, and `position` the point in that store's
+    /// history.
     pub(super) fn check_image(
         &self,
         lineage: Option<&Lineage>,

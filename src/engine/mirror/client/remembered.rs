@@ -30,10 +30,12 @@ pub struct CachedSettings {
 /// so that the same settings can fall back on it when they start again.
 #[derive(Clone, Default)]
 pub(super) struct RememberedSettings {
-    /// The cluster to which the indexes of the states belong.
+    /// The cluster from which the remembered settings were read. Their indexes mean nothing in another
+    /// cluster.
     cluster: ClusterId,
     lineage: Option<Lineage>,
-    /// The states, ordered by the time of their last update, oldest first.
+    /// The last values of each instance of the settings, ordered by the time of their last update, oldest
+    /// first.
     states: Vec<CachedSettings>,
 }
 
@@ -42,8 +44,9 @@ impl RememberedSettings {
     pub(super) fn restore(cache: &Cache) -> Self {
         let image = &cache.image;
         let mut states = cache.states.clone();
-        // Version 0.3 did not save settings separately. It wrote the cache only while all settings in the
-        // header were using the values in the image, so take the values from there.
+        // A cache file of version 0.3 contains no separate copies of the settings in use. That version wrote
+        // the file only while the program ran with the values in the cached tree (`image`), so take them from
+        // there.
         if states.is_empty() {
             for directory in &cache.header.settings {
                 let standing = Standing { active: image.position.index, problem: None };
@@ -64,9 +67,9 @@ impl RememberedSettings {
         self.states.push(state);
     }
 
-    /// Called when an image at `position` replaces the mirror's data. Forgets the remembered settings that
-    /// cannot be part of the image's history, because they come from another cluster or lineage, or from a
-    /// later index.
+    /// Called when a complete copy from a member, taken at `position`, replaces the mirror's data. Forgets
+    /// the remembered settings that cannot be earlier versions of the new data, because they come from
+    /// another cluster, from before a restore, or from a later index.
     pub(super) fn forget_foreign(&mut self, position: Position, lineage: Option<&Lineage>) {
         let is_other_lineage = match (&self.lineage, lineage) {
             (Some(own), Some(other)) => own.relation_to(other) != Relation::Same,
@@ -87,9 +90,10 @@ impl RememberedSettings {
     /// Returns the remembered settings in the form in which they are saved in a cache file together with
     /// `image`.
     pub(super) fn into_cached(mut self, image: &Image) -> Vec<CachedSettings> {
-        // If the values are still current, save them with the newest index. Another process may report a
-        // later index for the same values. Once the edit log no longer covers both indexes, the cached values
-        // would otherwise seem too old to start with.
+        // If the settings in use equal the mirror's current data, save them with the current index. A process
+        // must not start with settings older than another has applied, and another may report a later index
+        // for these same values. Once the edit log can no longer show that they are the same, the cached ones
+        // would seem too old.
         for state in &mut self.states {
             if let (Some(SentNode(active)), Some(current)) =
                 (&state.content, image.root.descendant(&state.directory))

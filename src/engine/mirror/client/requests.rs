@@ -29,13 +29,14 @@ const SENT_BYTES_MAX: usize = 4 << 20;
 /// precisely than a local timeout could.
 const ANSWER_GRACE: Duration = Duration::from_millis(250);
 
-/// The writes of a broken connection stay blocked for this long after their last deadline. The margin covers
-/// the differences between the members' clocks.
+/// When a connection breaks with writes unanswered, the mirror asks its next member to make the cluster
+/// reject those writes, so that they cannot be applied after newer ones. This ban (a fence) lasts until their
+/// latest deadline plus this margin, which covers the differences between the members' clocks.
 pub(super) const FENCE_MARGIN: Duration = Duration::from_secs(1);
 
 /// The longest timeout that is sent with a write, even if `request_timeout` is longer. If the connection
-/// breaks, a fence has to block the write until its deadline, and members create no fence for more than ten
-/// minutes.
+/// breaks, the mirror asks the cluster to reject the unanswered write until its deadline, and members accept
+/// such a ban (a fence) for at most ten minutes.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// The timeout of the linearizable read with which a mirror tests whether its member works.
@@ -51,8 +52,8 @@ const HEADER_BYTES_MAX: usize = 32;
 /// caller.
 pub(super) struct Requests<T> {
     unsent: VecDeque<PendingRequest<T>>,
-    /// Writes that are held back until the lost writes of a broken connection can no longer be applied. They
-    /// are older than all requests in `unsent`.
+    /// New writes that are not sent yet, because unanswered writes of a broken connection could still be
+    /// applied after them and undo them. They are older than all requests in `unsent`.
     held: VecDeque<PendingRequest<T>>,
     /// The unanswered requests of the current connection, keyed by request number. Each is stored with the
     /// deadline that was sent to the member.
@@ -75,7 +76,8 @@ struct PendingRequest<T> {
     bytes: usize,
     deadline: Duration,
     /// Who receives the result. This is `None` after a sent request has timed out. The request is still
-    /// tracked, because a write must be blocked by a fence if the connection breaks.
+    /// tracked, because if the connection breaks, the mirror must ask the cluster to reject its unanswered
+    /// writes.
     caller: Option<T>,
 }
 
@@ -115,8 +117,9 @@ impl<T> PendingRequest<T> {
         matches!(self.ask, Ask::Write(_) | Ask::Revert(..))
     }
 
-    /// Returns true if this request must not be reordered with other writes when a connection breaks. That
-    /// applies to all writes except TTL renewals.
+    /// Returns true if the cluster must be told to reject this request when the connection breaks before its
+    /// answer, because it could otherwise be applied late and undo a newer write. That applies to all writes
+    /// except TTL renewals.
     fn needs_fence(&self) -> bool {
         self.is_write() && !is_renewal(&self.ask)
     }
@@ -243,7 +246,8 @@ impl<T> Requests<T> {
         self.next_number += 1;
     }
 
-    /// Asks the member for a linearizable read, unless it still has to answer the previous one.
+    /// Tests whether the member still works by asking it for a linearizable read, unless it still has to
+    /// answer the previous one.
     pub(super) fn send_check(&mut self, log_time: Timestamp, outbox: &mut Vec<u8>) {
         if self.check.is_none() {
             let number = self.next_number;
@@ -292,8 +296,8 @@ impl<T> Requests<T> {
     /// Handles the end of the connection. Unanswered reads are queued again. Unanswered writes fail with
     /// `cause`, unless `can_resend_writes` says that the member has not run them.
     ///
-    /// If writes that could still be applied have to be blocked by a fence, returns the latest of their
-    /// deadlines.
+    /// If some writes could still be applied, returns the latest of their deadlines. The caller must have the
+    /// cluster reject them until then, so that they cannot undo newer writes.
     pub(super) fn disconnect(
         &mut self,
         can_resend_writes: bool,

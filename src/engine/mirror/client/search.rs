@@ -28,8 +28,8 @@ const PARALLEL_MAX: usize = 2;
 /// The time between the starts of parallel connection attempts while no request is pending.
 const START_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum number of parallel connection attempts while a request is pending. With four, a mirror can get
-/// past three unresponsive addresses before it is due to leave its current member.
+/// Maximum number of parallel connection attempts while a request is pending. With four, a mirror whose
+/// member has stalled finds a working one in time, even if the first three addresses do not respond.
 pub(super) const URGENT_PARALLEL_MAX: usize = 4;
 /// The time between the starts of parallel connection attempts while a request is pending.
 const URGENT_START_INTERVAL: Duration = Duration::from_millis(100);
@@ -67,19 +67,21 @@ pub enum ConnectError {
 pub(super) enum Urgency {
     /// Nobody is waiting. The mirror needs the connection only to receive changes.
     Idle,
-    /// A lease will need a renewal soon.
+    /// No request is pending, but the mirror has written a key with a TTL, and may soon need the connection
+    /// to renew it.
     LeaseRuns,
     /// A caller is waiting for the result of a request.
     RequestWaits,
 }
 
-/// An address, with the results of its attempts in the current search.
+/// The address of a member, and how the attempts to connect to it have failed since the mirror began to look
+/// for a connection.
 struct Endpoint {
     address: Address,
     is_configured: bool,
     failures: u32,
     last_error: Option<ConnectError>,
-    /// Start of the pause before the next attempt.
+    /// When the backoff before the next attempt to connect to this address began.
     paused_at: Duration,
     /// The length of the pause before the next attempt, as a random fraction of the longest allowed pause. It
     /// is stored as a fraction so that the pause shrinks if a request makes reconnecting urgent.
@@ -99,7 +101,8 @@ impl Endpoint {
     }
 
     fn pause_ends_at(&self, urgency: Urgency) -> Duration {
-        // A server that has refused the mirror will refuse it again, however urgent the request is.
+        // Shorten the backoff for an urgent request only after a transient failure. A server that has refused
+        // the mirror would just refuse it again.
         let is_transient = matches!(self.last_error, None | Some(ConnectError::Transient(_)));
         let max = if is_transient && urgency != Urgency::Idle { URGENT_PAUSE_MAX } else { PAUSE_MAX };
         self.paused_at + self.doubled(PAUSE_MIN, max).mul_f64(self.pause_share)
@@ -111,7 +114,7 @@ impl Endpoint {
     }
 }
 
-/// An attempt whose result has not arrived yet.
+/// An attempt to connect to a member, whose result has not arrived yet.
 #[derive(Clone)]
 pub(super) struct RunningAttempt {
     pub(super) id: ConnectionId,
@@ -165,12 +168,13 @@ impl Search {
         }
     }
 
-    /// Returns the time of the next attempt, or `None` if a running one has to end first.
+    /// Returns when the next connection attempt may start, or `None` if a running one has to end first.
     pub(super) fn next_start_at(&self, urgency: Urgency) -> Option<Duration> {
         self.start_times(urgency).map(|(_, time)| time).min()
     }
 
-    /// Starts an attempt if one is due.
+    /// If a connection attempt is due, picks its address, records it as running, and returns it for the
+    /// caller to carry out.
     pub(super) fn start(&mut self, now: Duration, urgency: Urgency) -> Option<RunningAttempt> {
         let (position, _) = self.start_times(urgency).find(|(_, time)| *time <= now)?;
         let endpoint = self.endpoints.remove(position);
@@ -217,7 +221,7 @@ impl Search {
         self.running.iter().any(|attempt| attempt.id == id)
     }
 
-    /// Gives up all running attempts.
+    /// Gives up all running connection attempts.
     pub(super) fn cancel(&mut self) {
         self.running.clear();
     }
@@ -255,7 +259,8 @@ impl Search {
         }
     }
 
-    /// Whether each address has failed in this search.
+    /// Returns true if connecting has failed at least once at every known address since the mirror began to
+    /// look for a member.
     pub(super) fn has_tried_all(&self) -> bool {
         self.endpoints.iter().all(|endpoint| endpoint.failures > 0)
     }

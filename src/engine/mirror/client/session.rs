@@ -41,13 +41,14 @@ use crate::engine::mirror::protocol::{
 use crate::error::Error;
 use crate::state::tree::OperationRef;
 
-/// After another member has answered a probe, the mirror gives its current member this much longer to
-/// recover. If an election caused the delay, all members recover at about the same time, and there is no need
-/// to move.
+/// When its member has stalled and another one has answered a test connection, the mirror gives its current
+/// member this much longer to recover. If an election caused the delay, all members recover at about the same
+/// time, and there is no need to move.
 const ELECTION_GRACE: Duration = Duration::from_millis(200);
 
-/// If a member could not create the [`Fence`] that blocks the writes of the previous connection, the mirror
-/// reconnects to ask again. It does so only once the current connection is this old.
+/// After a connection breaks, the mirror asks its next member to make the cluster reject the unanswered
+/// writes (a [`Fence`]). If that fails, the mirror reconnects to ask again, but only once the current
+/// connection is this old.
 const FENCE_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The state machine of a mirror. It decides where to connect, when to send requests, and when to leave a
@@ -60,16 +61,17 @@ pub struct Session<T> {
     search: Search,
     requests: Requests<T>,
     link: Option<MemberLink>,
-    /// The point in the cluster's history that the mirror's data has reached. `None` until the first image is
-    /// loaded.
+    /// The point in the cluster's history that the mirror's data has reached. `None` until the first copy of
+    /// the data is loaded.
     position: Option<Position>,
-    /// Identifies the store that the mirror's data came from. Until the first image is loaded, this is the
-    /// lineage from the cache file.
+    /// Identifies the store that the mirror's data came from. Until the first copy of the data is loaded, it
+    /// describes the data in the cache file.
     lineage: Option<Lineage>,
-    /// The position of the data that the cache file contained at startup, if there was a usable one.
+    /// The point in the cluster's history that the cache file's data had reached at startup. `None` without a
+    /// usable cache.
     cached: Option<Position>,
-    /// True after a member has sent invalid data. The next connection then asks for a full image instead of
-    /// resuming.
+    /// True after a member has sent invalid data. The next connection then asks for a complete copy of the
+    /// mirrored keys instead of only the missed changes.
     needs_image: bool,
     /// Set while writes that were sent on a broken connection could still be applied. New writes wait until
     /// it is cleared.
@@ -109,7 +111,8 @@ struct MemberLink {
     is_ready: bool,
     has_leader: bool,
     opened_at: Duration,
-    /// How long the mirror waits for each part of an image before it considers leaving the member.
+    /// How long the mirror waits for each part of the initial copy of the data before it considers leaving
+    /// the member.
     timeout: Duration,
     progress: Progress,
     alternative: Alternative,
@@ -121,15 +124,15 @@ struct MemberLink {
 enum Alternative {
     NotNeeded,
     Wanted,
-    /// The member at `address` has answered a probe. The mirror waits until `move_at` before it moves there,
-    /// in case its current member recovers.
+    /// The member at `address` has answered a test connection. The mirror waits until `move_at` before it
+    /// moves there, in case its current member recovers.
     Found {
         address: Address,
         move_at: Duration,
     },
 }
 
-/// A connection attempt that the session wants its engine to make.
+/// A connection attempt that the mirror's state machine, which does no I/O itself, asks its caller to make.
 #[derive(Clone, Debug)]
 pub struct Attempt {
     /// Address to connect to.
@@ -145,7 +148,8 @@ pub struct Attempt {
 pub struct Greeting {
     /// The frame with which the member has accepted the mirror.
     pub welcome: Welcome,
-    /// Identifies the store that the member's data comes from. `None` if the member sent no lineage.
+    /// Identifies the store that the member's data comes from. `None` if the member did not say, as in
+    /// version 0.3.
     pub lineage: Option<Lineage>,
     /// Whether the member knows only version 1 of the protocol.
     pub is_old_member: bool,
@@ -198,9 +202,9 @@ impl<T> Session<T> {
             return Err(Error::Closed);
         }
 
-        // While the cluster appears to have lost its data, refuse all requests except those that renew a TTL.
-        // The error would end a service registration for good, although it has to continue if the right
-        // cluster returns. A renewal that also recreates a missing key is exempt, too.
+        // While the cluster appears to have lost its data, fail requests at once, except writes that contain
+        // a TTL renewal. Those keep service registrations alive. This error would end a registration
+        // permanently, although it should continue if the right cluster returns.
         let keeps_lease =
             matches!(&ask, Ask::Write(command) if command.operations().any(OperationRef::is_renewal));
         if let Some(error) = self.lost_data_error()
@@ -260,8 +264,9 @@ impl<T> Session<T> {
             hello.position = self.position;
         }
 
-        // While the mirror is still connected, the attempt is only a probe, which asks for no data and no
-        // fence.
+        // If the mirror is still connected, this attempt only tests whether another member works. Only a real
+        // connection asks for data, and for the rejection of an earlier connection's unanswered writes (the
+        // fence).
         if self.link.is_none() {
             hello.prefixes = self.prefixes.clone();
             hello.fence = self.fence;
@@ -274,8 +279,9 @@ impl<T> Session<T> {
     }
 
     fn urgency(&self, now: Duration) -> Urgency {
-        // A starting mirror accepts data that differs from its cache only after it has tried every address.
-        // Retry quickly, or the start could time out and use the cache although such a server is available.
+        // At startup, a mirror accepts a server whose data is older than its cache, or unrelated to it, only
+        // after it has tried every address. Go through them quickly. Otherwise the start could time out and
+        // use the cache although such a server is available.
         let is_about_to_use_cache = self.position.is_none() && self.cached.is_some();
         if self.requests.len() > 0 {
             Urgency::RequestWaits
@@ -308,11 +314,12 @@ impl<T> Session<T> {
         };
         self.search.cancel();
 
-        // If the mirror is still connected, this was a probe. Remember that the other member works.
+        // If the mirror is still connected, this attempt only tested whether another member works. Remember
+        // that it does, in case the current member does not recover.
         if let Some(link) = &mut self.link {
             link.alternative = Alternative::Found { address, move_at: now + ELECTION_GRACE };
-            // Test the current member again, because its previous check may have timed out just before an
-            // election ended.
+            // Give the current member another test read before leaving it. Its previous one may have failed
+            // only because of an election that has just ended.
             self.send_check(now);
             return false;
         }
@@ -339,16 +346,17 @@ impl<T> Session<T> {
     /// Checks that the mirror should follow the member at `address`, which has responded to `hello`.
     fn check(&self, address: &Address, hello: &Hello, greeting: &Greeting) -> Result<(), ConnectError> {
         let welcome = &greeting.welcome;
-        // Compare with the position that was sent in `hello`, if any. The current connection may have
-        // delivered more changes since then, which would make the other member seem to be behind.
+        // Check that the member is not behind the mirror. Use the mirror's position from when `hello` was
+        // sent, if it has one. The current connection may have delivered more changes since then, which would
+        // make the other member seem to be behind.
         if let Some(own) = hello.position.or(self.position) {
             if own.cluster != welcome.cluster && !self.search.is_configured(address) {
                 return Err(ConnectError::Foreign("it belongs to another cluster".to_owned()));
             }
             self.provenance_at(own).check_member(greeting)?;
         } else if let Some(cached) = self.cached {
-            // A starting mirror may accept data that does not continue its cache, but only after it has tried
-            // every address.
+            // A starting mirror may accept data that is older than its cache or unrelated to it, but only
+            // after it has tried every address.
             let is_last_resort = welcome.has_leader && self.search.has_tried_all();
             if !is_last_resort && self.provenance_at(cached).check_member(greeting).is_err() {
                 return Err(ConnectError::Transient("it has other or older data than the cache".to_owned()));
@@ -375,8 +383,9 @@ impl<T> Session<T> {
         }
     }
 
-    /// Checks that the mirror may advance to `position`, before it applies the member's changes or image. On
-    /// success, the mirror adopts the member's lineage.
+    /// Checks that the mirror may advance to `position`, before it applies the member's changes, or a
+    /// complete copy of the data if `is_image` is true. On success, records which store the mirror's data now
+    /// comes from.
     ///
     /// # Errors
     ///
@@ -384,7 +393,8 @@ impl<T> Session<T> {
     /// data.
     pub fn accept_position(&mut self, position: Position, is_image: bool) -> Result<(), ConnectError> {
         let Some(link) = &self.link else { return Err(ConnectError::from(None)) };
-        // Individual changes can only continue data from the same cluster. Anything else requires an image.
+        // Individual changes can only continue data from the same cluster. Anything else requires a complete
+        // copy of the data (an image).
         let is_same_cluster = self.position.is_some_and(|own| own.cluster == position.cluster);
         let goes_back = self.position.is_some_and(|own| position.index < own.index);
         if link.welcome.cluster != position.cluster || goes_back || !(is_image || is_same_cluster) {
@@ -395,8 +405,8 @@ impl<T> Session<T> {
             self.provenance_at(own).check_image(link.lineage.as_ref(), position)?;
         }
 
-        // Members of earlier versions send no lineage. Keep the known lineage if such a member belongs to the
-        // same cluster.
+        // Adopt the member's lineage, which identifies the store that its data comes from. Members before
+        // version 0.4 send none, so keep the known lineage if such a member belongs to the same cluster.
         if self.lineage != link.lineage && (link.lineage.is_some() || !is_same_cluster) {
             self.lineage.clone_from(&link.lineage);
         }
@@ -441,10 +451,10 @@ impl<T> Session<T> {
             link.progress.confirm(now);
         }
 
-        // Decide how long the member may take to show progress.
+        // Adjust the timeout after which the mirror gives up on this member and moves to another.
         if frame.position.is_none() && !self.requests.awaits_answer() {
-            // The mirror is queued for an image. Keep waiting, because it would have to queue at any other
-            // member, too.
+            // This heartbeat means that the mirror is waiting in the member's queue for a complete copy of
+            // the data. Extend the timeout, because it would have to queue at any other member, too.
             link.progress.expect_within(now, link.timeout);
         } else if !frame.has_leader || (is_first_position && !link.welcome.has_leader) {
             link.progress.expect(now);
@@ -455,7 +465,8 @@ impl<T> Session<T> {
             self.current_at = Some(now);
         }
 
-        // The member knows nothing about this mirror's settings on a new connection, so send all reports.
+        // On a new connection, the member does not know which version of its typed settings this mirror runs
+        // with, so report that for every settings directory.
         if is_first_position {
             for directory in self.merged_reports().into_keys() {
                 self.send_report(directory, true);
@@ -464,8 +475,8 @@ impl<T> Session<T> {
         self.send(now);
     }
 
-    /// Records that a part of an image has arrived. This restarts the member's timeout, because the member
-    /// cannot answer any request before it has sent the whole image.
+    /// Records that a part of a complete copy of the data (an image) has arrived. This restarts the member's
+    /// timeout, because the member cannot answer any request before it has sent the whole image.
     pub fn mark_image_part(&mut self, now: Duration) {
         if let Some(link) = &mut self.link {
             link.progress.expect_within(now, link.timeout);
@@ -544,7 +555,8 @@ impl<T> Session<T> {
             self.search.record_failure(now, link.id, &link.address, error);
         }
 
-        // If some writes have an unknown outcome, the next member must block them.
+        // If some writes were unanswered, they could still be applied after newer ones. Remember to ask the
+        // next member to make the cluster reject them.
         if let Some(last) = self.requests.disconnect(can_resend_writes, || self.search.error()) {
             self.fence = Some(Fence { connection: link.id, until: last.after(FENCE_MARGIN) });
         }
@@ -574,21 +586,22 @@ impl<T> Session<T> {
             self.send_check(now);
         }
 
-        // Search for another member for as long as the current one is in doubt.
+        // Search for another member for as long as the current one seems to have stalled.
         let Some(link) = &mut self.link else { return };
         if !link.progress.is_doubted() {
             link.alternative = Alternative::NotNeeded;
             self.search.cancel();
         } else if link.alternative == Alternative::NotNeeded {
             link.alternative = Alternative::Wanted;
-            // If this connection never became ready, continue the previous search, so that its timeouts keep
-            // growing.
+            // Start trying the other addresses afresh. But if this connection never delivered the initial
+            // data, keep the earlier failure counts, so that the connection timeouts keep growing.
             if link.is_ready {
                 self.search.restart_beside(now, &link.address);
             }
         }
 
-        // Leave an overdue member if it is silent, or if another member is known to work.
+        // Once the member has completed no request for too long, leave it if it does not even send
+        // heartbeats, or if another member is known to work.
         if !link.progress.is_overdue() || !link.progress.is_listening() {
             return;
         }
@@ -611,8 +624,8 @@ impl<T> Session<T> {
     /// Asks the connected member for a linearizable read, to test whether it still works.
     fn send_check(&mut self, now: Duration) {
         let log_time = self.log_time(now);
-        // Send no check while waiting for the initial data, because any request would let this mirror jump
-        // the member's queue for images.
+        // Send no test read while waiting for the initial copy of the data. A member sends such copies to
+        // mirrors with pending requests first, so the read would let this mirror jump the queue.
         if let Some(link) = &mut self.link
             && link.is_ready
         {
@@ -620,11 +633,12 @@ impl<T> Session<T> {
         }
     }
 
-    /// Reconnects if new writes are held back because the member could not create a [`Fence`] against the
-    /// previous connection's writes, for example during an election.
+    /// New writes are held back while unanswered writes of the previous connection could still be applied.
+    /// The member normally ends that wait by making the cluster reject the old writes (a [`Fence`]). If it
+    /// could not, for example during an election, this reconnects to ask again.
     ///
-    /// A fence can only be requested in `Hello`. Without one, the new writes would have to wait for a whole
-    /// `request_timeout`.
+    /// Reconnecting is necessary because a fence can only be requested in `Hello`. Without one, the new
+    /// writes would have to wait for a whole `request_timeout`.
     fn retry_fence(&mut self, now: Duration) {
         if let Some(link) = &self.link
             && self.requests.has_held()
@@ -684,7 +698,8 @@ impl<T> Session<T> {
             return;
         }
 
-        // Once the deadlines of the lost writes have passed, they can no longer be applied.
+        // New writes are held back while unanswered writes of a broken connection could still be applied.
+        // Once the deadlines of those have passed, they cannot be, so stop holding writes back.
         if self.fence.is_some_and(|fence| log_time >= fence.until) {
             self.fence = None;
         }

@@ -20,12 +20,13 @@ use crate::state::watch::History;
 /// Maximum size of one write to the socket. Deadlines are checked in between.
 const WRITE_BYTES_MAX: usize = 64 << 10;
 
-/// Changes or image parts that have been received, but cannot be applied until the rest arrives.
+/// Parts of a batch of changes, or of a complete copy of the data (an image), that have been received, but
+/// cannot be applied until the rest arrives.
 struct Incoming {
     changes: Vec<Arc<Change>>,
     image: ImageLoader,
-    /// The size of the buffered changes, or of the image's nodes so far. The image's history is not counted,
-    /// because the loader limits it separately.
+    /// The bytes buffered so far, either for a batch of changes or for the nodes of a complete copy of the
+    /// data. The history that comes with such a copy is not counted, because it has its own limit.
     bytes: usize,
 }
 
@@ -44,14 +45,15 @@ impl MirrorEngine {
         }
     }
 
-    /// Waits for the next connection that the session accepts. Returns `None` if the mirror is closed.
+    /// Waits for the next connection to a member that the mirror has decided to follow. Returns `None` if the
+    /// mirror is closed.
     fn next_connection(&self) -> Option<(ConnectionId, Connection)> {
         let mut inner = self.inner.lock();
         self.changed.wait_while(&mut inner, |inner| inner.accepted.is_none() && !inner.session.is_closed());
         inner.accepted.take()
     }
 
-    /// Reads and applies frames until the session has left the member, or the connection fails.
+    /// Reads and applies frames until the mirror has decided to leave this member, or the connection fails.
     fn follow(self: &Arc<Self>, id: ConnectionId, connection: &mut Connection) -> Result<(), ConnectError> {
         let image = ImageLoader::within(self.shared.config.history);
         let mut incoming = Incoming { changes: Vec::new(), image, bytes: 0 };
@@ -80,7 +82,7 @@ impl MirrorEngine {
             self.step(|inner, now| inner.session.mark_listening(now));
             connection.receive()?;
 
-            // The session may have left the member while this thread was waiting.
+            // Another thread may have given up this connection while this one was waiting for bytes.
             let mut inner = self.inner.lock();
             if inner.session.connection() != Some(id) {
                 return Ok(());
@@ -99,7 +101,8 @@ impl MirrorEngine {
         // several connections.
         if frame.position.is_none() && !frame.changes.is_empty() {
             if incoming.bytes > content_bytes_max(&self.shared.config) {
-                // The next connection asks for an image, which may be far smaller.
+                // The batch of changes is too large to buffer. After this error, the next connection asks for
+                // a complete copy of the current data instead, which may be far smaller.
                 return Err(ConnectError::Invalid(
                     "its changes do not fit (setting `history_bytes`)".to_owned(),
                 ));
@@ -109,8 +112,8 @@ impl MirrorEngine {
             return Ok(());
         }
 
-        // A position completes the batch. Apply all its changes at once, so that readers never see half a
-        // transaction.
+        // Only the last frame of a batch of changes carries a position. Apply all its changes at once, so
+        // that readers never see half a transaction.
         if let Some(position) = frame.position {
             let _content = self.content.lock();
             let mut changes = std::mem::take(&mut incoming.changes);
@@ -152,7 +155,8 @@ impl MirrorEngine {
     ) -> Result<(), ConnectError> {
         self.inner.lock().session.mark_image_part(self.running());
 
-        // An image supersedes any changes that are still buffered.
+        // An image is a complete copy of the mirrored data, so it supersedes any changes that are still
+        // buffered.
         if !std::mem::take(&mut incoming.changes).is_empty() {
             incoming.bytes = 0;
         }
@@ -167,7 +171,7 @@ impl MirrorEngine {
         let invalid = |error| ConnectError::Invalid(format!("its image is invalid: {error}"));
         let Some(image) = incoming.image.add(part).map_err(invalid)? else { return Ok(()) };
 
-        // That was the last part, so the image can replace the mirror's data.
+        // That was the last part, so the complete copy (the image) can now replace the mirror's data.
         incoming.bytes = 0;
         let _content = self.content.lock();
         let own = self.step(|inner, _| {
@@ -178,13 +182,14 @@ impl MirrorEngine {
         Ok(())
     }
 
-    /// Replaces the mirror's data with `image`. `own` is the index of the old data, if there is any. The
-    /// caller must hold the `content` lock.
+    /// Replaces the mirror's data with `image`, a complete copy from a member or from the cache file. `own`
+    /// is the index of the old data, if there is any. The caller must hold the `content` lock.
     pub(super) fn install(self: &Arc<Self>, image: Image, own: Option<Index>) {
         let Image { root, history: changes, history_from, position, time } = image;
 
-        // The member could not resume from the old data, so the image's history may not be a continuation of
-        // it. Leave a gap in the history after the old index, which forces existing watchers to resync.
+        // The member sent a complete copy because it could not send just the changes since the mirror's old
+        // index. So the history in that copy may not continue what watchers have seen. Leave a gap in the
+        // history after the old index, which forces existing watchers to resync.
         let before = own.map_or(0, |own| own.get() + 1).max(history_from.get().saturating_sub(1));
         let mut history = History::new(self.shared.config.history, Index::new(before).min(position.index));
         for change in changes.into_iter().filter(|change| change.index().get() > before) {
@@ -194,8 +199,9 @@ impl MirrorEngine {
         history.pass_to(position.index);
 
         let tree = Tree::from_root(self.config.prefixes.select(&root), 0, position.index, time);
-        // Update the session before the tree. If the image comes from another cluster, leases then notice the
-        // new cluster id and end before they can see the new data.
+        // Record the new cluster id and index before replacing the tree. If the new data comes from another
+        // cluster, this process's locks and leases then notice the new id and end before they can see that
+        // data.
         self.step(|inner, now| {
             inner.session.set_position(now, position);
             inner.settings.forget_foreign(position, inner.session.lineage());

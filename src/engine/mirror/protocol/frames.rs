@@ -45,7 +45,8 @@ pub enum ToMirror {
     /// again.
     Goodbye(Option<Failure>),
     /// Identifies the store that all following data comes from. The member sends it before `Welcome`. A new
-    /// store has no lineage yet, so it sends this frame before its first change instead.
+    /// store gets this identity only with its first write, so it sends this frame before its first change
+    /// instead.
     Lineage(Lineage),
 }
 
@@ -60,13 +61,14 @@ pub struct Hello {
     /// Keys to mirror.
     pub prefixes: Prefixes,
     /// The point that the mirror's copy has reached, so that the member can resume from there. If this is
-    /// `None`, the member sends a complete image.
+    /// `None`, the member sends a complete copy of the mirrored keys.
     pub position: Option<Position>,
-    /// If an earlier connection broke while writes were unanswered, this asks the member to block those
-    /// writes.
+    /// If an earlier connection broke while writes were unanswered, this asks the member to make the cluster
+    /// reject those writes, so that they cannot be applied after newer ones.
     pub fence: Option<Fence>,
     /// How long the member may wait, in milliseconds, for the two things that it does before it responds:
-    /// making a linearizable read, and creating the requested `fence`.
+    /// making a linearizable read, and making the cluster reject the unanswered writes of an earlier
+    /// connection, if `fence` asks for that.
     pub timeout_ms: u64,
 }
 
@@ -89,7 +91,7 @@ pub struct Position {
 pub struct Stamp {
     /// Index of the change.
     pub index: Index,
-    /// Log time of the change.
+    /// When the change was made, by the cluster's clock.
     pub time: Timestamp,
 }
 
@@ -99,16 +101,17 @@ impl From<&Change> for Stamp {
     }
 }
 
-/// Asks a member to block the unanswered writes of a broken connection. Otherwise such a write could arrive
-/// late and undo a newer one.
+/// Asks a member to make the cluster reject the unanswered writes of a broken connection. Otherwise such a
+/// write could arrive late and undo a newer one.
 ///
 /// The member creates the key [`ConnectionId::fence_key`]. Every write of that connection is conditional on
 /// the absence of this key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fence {
-    /// The broken connection whose writes must be blocked.
+    /// The broken connection whose unanswered writes the cluster must reject.
     pub connection: ConnectionId,
-    /// The writes must stay blocked until this log time, by which all their deadlines have passed.
+    /// The cluster must reject the broken connection's writes until this time on its clock. By then, all
+    /// their deadlines have passed.
     pub until: Timestamp,
 }
 
@@ -125,8 +128,9 @@ pub struct Welcome {
     /// True if the member could make a linearizable read, which proves that it has a leader and that `index`
     /// is current.
     pub has_leader: bool,
-    /// True if the member has created the [`Fence`] that [`Hello`] asked for. The first position that the
-    /// member sends is then later than the creation of the fence.
+    /// True if the cluster now rejects the unanswered writes of the mirror's previous connection, as
+    /// [`Hello`] asked (see [`Fence`]). The first data that the member sends then includes any of those
+    /// writes that were applied.
     pub is_fenced: bool,
     /// Client URLs of all members.
     pub client_urls: Vec<String>,
@@ -146,9 +150,10 @@ pub struct Changes {
     /// The position that the mirror reaches by applying the changes.
     ///
     /// If this is `None`, the mirror must buffer the changes until a later frame contains a position, or
-    /// until an image replaces them. It is also `None` in heartbeats while the mirror waits for an image.
+    /// until a complete copy of the data (an image) replaces them. It is also `None` in heartbeats while the
+    /// mirror waits for an image.
     pub position: Option<Position>,
-    /// Current log time of the member.
+    /// The current time by the cluster's clock. The mirror uses it to compute the deadlines of its requests.
     pub time: Timestamp,
     /// Whether the member knows a leader.
     pub has_leader: bool,
@@ -161,7 +166,7 @@ pub struct Changes {
 pub struct Request {
     /// The member repeats this number in its [`Answer`]. A mirror numbers its requests in increasing order.
     pub number: u64,
-    /// Log time after which the request must not be applied.
+    /// The time, by the cluster's clock, after which the request must not be applied.
     pub deadline: Timestamp,
     /// The operation to run.
     pub ask: Ask,
@@ -174,18 +179,21 @@ pub enum Ask {
     Write(Command),
     /// Makes a linearizable read. The reply is [`Reply::Done`].
     Latest,
-    /// Runs `Store::get_latest`. The reply is [`Reply::Node`].
+    /// Reads the node at this key linearizably, like `Store::get_latest`. The reply is [`Reply::Node`].
     Node(Key),
-    /// Runs `Store::revert_with_note`. The reply is [`Reply::Changes`].
+    /// Restores the directory to its content at this index, and records the string as a note on that edit.
+    /// The reply is [`Reply::Changes`].
     Revert(Key, Index, String),
-    /// Runs `Live::members` for the settings in this directory. The reply is [`Reply::Members`].
+    /// Asks which version of the settings in this directory each member and its mirrors use, like
+    /// `Live::members`. The reply is [`Reply::Members`].
     Members(Key),
-    /// Runs `Live::applied` for the settings in this directory. The reply is [`Reply::Done`].
+    /// Waits until all processes that use the settings in this directory have applied the change with this
+    /// index, like `Live::applied`. The reply is [`Reply::Done`].
     Applied(Key, Index),
-    /// Runs `Store::edits`. The reply is [`Reply::Edits`].
+    /// Lists the past edits at and below this key, like `Store::edits`. The reply is [`Reply::Edits`].
     Edits(Key),
-    /// Runs `Store::get_at`. The reply is [`Reply::Node`], or [`Reply::Done`] if the key did not exist at
-    /// that index.
+    /// Reads the node as it was at this earlier index, like `Store::get_at`. The reply is [`Reply::Node`], or
+    /// [`Reply::Done`] if the key did not exist at that index.
     NodeAt(Key, Index),
     /// Asks which earlier versions of its settings the mirror may start with, if it cannot use the current
     /// version. The reply is [`Reply::Fallback`].
@@ -215,7 +223,7 @@ pub enum Reply {
     Node(#[serde(with = "image::subtree")] Node),
     /// Which version of some settings each member and its mirrors are using.
     Members(Vec<MemberState>),
-    /// Edits, oldest first.
+    /// The past edits of the requested key or directory, oldest first.
     Edits(Vec<SentEdit>),
     /// The earlier versions of its settings that the mirror may start with.
     Fallback(FallbackPlan),
@@ -260,8 +268,8 @@ pub struct Followed {
     pub problem: Option<Problem>,
     /// True if the process validates writes to the settings, and refuses invalid ones before they are stored.
     pub has_guard: bool,
-    /// Encoded reports about the individual keys of the settings. A mirror leaves this empty if it has
-    /// already sent the same reports on this connection.
+    /// Encoded reports that list which keys the settings type reads, ignores and treats as secret. A mirror
+    /// leaves this empty if it has already sent the same reports on this connection.
     pub keys: Vec<u8>,
 }
 
@@ -273,7 +281,8 @@ pub struct MemberState {
     pub member: String,
     /// The number of mirrors that this row summarizes, or 0 if the row describes the member itself.
     pub mirrors: u64,
-    /// State of the settings.
+    /// Which version of the settings this member or its mirrors use, and why they reject a newer one, if they
+    /// do.
     pub state: Followed,
     /// True if the member that answered the request is connected to the member that this row describes.
     pub is_reachable: bool,

@@ -19,7 +19,8 @@ use crate::base::node::Node;
 use crate::state::tree::{ImageError, Loader, NodeImages, decode_changes, encode_change};
 use crate::state::watch::HistoryLimits;
 
-/// Once a part of the history has reached this size, further changes go into the next part.
+/// The recent changes that accompany a complete copy of the mirrored keys are sent in parts. Once a part has
+/// reached this size, further changes go into the next one.
 const PART_BYTES: usize = 64 << 10;
 
 /// The tag byte that starts each chunk of encoded nodes. Snapshots use the same tag.
@@ -30,13 +31,14 @@ const NODES: u8 = 2;
 pub struct Image {
     /// The root of a tree that contains only the mirrored nodes.
     pub root: Node,
-    /// All changes of the prefixes from `history_from` to the position, oldest first.
+    /// All changes to the mirrored keys from the index `history_from` up to the moment of this copy, oldest
+    /// first.
     pub history: Vec<Arc<Change>>,
     /// `history` is complete from this index on. The value is at most `position.index + 1`.
     pub history_from: Index,
     /// The point in the cluster's history that `root` reflects.
     pub position: Position,
-    /// Log time at which the image was taken.
+    /// When this copy was taken, by the cluster's clock.
     pub time: Timestamp,
 }
 
@@ -48,7 +50,8 @@ pub enum ImagePart {
     History(#[serde(with = "codec::bytes")] Vec<u8>),
     /// The next batch of encoded nodes from the image's tree.
     Nodes(#[serde(with = "codec::bytes")] Vec<u8>),
-    /// Ends the image. The member then sends a [`Changes`](super::Changes) frame to report its own state.
+    /// The last part, which completes the copy of the mirrored keys. The member then sends a
+    /// [`Changes`](super::Changes) frame to report its own state.
     End { history_from: Index, position: Position, time: Timestamp },
 }
 
@@ -101,7 +104,7 @@ impl Image {
     }
 }
 
-/// Builds an image from its parts.
+/// Reassembles a complete copy of the mirrored keys (an image) from the parts in which it was sent.
 #[derive(Default)]
 pub struct ImageLoader {
     nodes: Loader,

@@ -67,14 +67,16 @@ pub const UPGRADE_1: &str = "spinney-mirror/1";
 /// Otherwise the frame could exceed the member's size limit, and the member would close the connection.
 pub const REASON_CHARS_MAX: usize = 1_000;
 
-/// A mirror remembers the active values of at most this many sets of settings. This also limits the number of
-/// cached versions that it lists in a [`FallbackQuestion`].
+/// A mirror remembers the last valid values of at most this many instances of typed settings, so that they
+/// can start while the stored values are invalid. This also limits the number of cached versions that it
+/// lists in a [`FallbackQuestion`].
 pub const CACHED_STATES_MAX: usize = 256;
 
 /// A member sends a heartbeat to an idle mirror if it has sent nothing else for this long.
 pub const HEARTBEAT_IDLE: Duration = Duration::from_secs(5);
 
-/// The shorter heartbeat interval that a member uses while the mirror is waiting for an answer or an image.
+/// The shorter heartbeat interval that a member uses while the mirror is waiting for an answer or for its
+/// copy of the data.
 pub const HEARTBEAT_BUSY: Duration = Duration::from_millis(500);
 
 /// If a mirror has waited this long for its member to complete a write or a linearizable read, it moves to a
@@ -95,7 +97,9 @@ pub const NAME_BYTES_MAX: usize = 256;
 pub struct ConnectionId(pub u128);
 
 impl ConnectionId {
-    /// Returns the key of the connection's [`Fence`]. No write of the connection is applied while it exists.
+    /// Returns the key that a member creates after this connection has broken, to keep its unanswered writes
+    /// from being applied late. Every write of the connection is conditional on this key not existing. See
+    /// [`Fence`].
     #[must_use]
     pub fn fence_key(self) -> Key {
         Key::from_canonical(&format!("/_spinney/fences/{:032x}", self.0))

@@ -85,8 +85,8 @@ pub(super) fn isolate<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Node {
     tree::graft(nodes, OWN_DIRECTORY)
 }
 
-/// Validates and normalizes a list of prefixes. The error text is worded to follow the name of the option
-/// `mirror` in a message.
+/// Validates and normalizes a list of prefixes. The error text is worded to continue a message that begins
+/// with the option's name, as in "`mirror` has 70 prefixes".
 impl TryFrom<Vec<Key>> for Prefixes {
     type Error = String;
 
