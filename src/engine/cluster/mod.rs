@@ -199,8 +199,8 @@ impl ClusterEngine {
         drop(status);
 
         // One member is not known to support `version`. etcd's v3 API can only be enabled when all members
-        // support it, and older members are refused from then on. So if it is enabled, which a revision other
-        // than 0 shows, that member supports it too.
+        // support it, and older members are refused from then on. So if it is enabled (the revision is not
+        // 0), that member supports it too.
         let is_settled = version <= VERSION_WITH_V3 && self.shared.state.tree().revision() != 0;
         if is_settled { Ok(()) } else { Err(Error::NotUpgraded { member }) }
     }

@@ -36,8 +36,8 @@ impl LocalMember {
     }
 
     /// Checks the summary of its data that `member` has sent, and starts or stops exchanging Raft messages
-    /// with it accordingly. If it returns the member's description of itself, the caller has to decide from
-    /// it whether this member must stop.
+    /// with it accordingly. Returns the sender's description of itself, from which the caller decides whether
+    /// this member must stop, or `None` if the sender is not connected.
     pub(crate) fn receive_greeting(&mut self, member: MemberId, greeting: Greeting) -> Option<Profile> {
         let profile = self.gate.receive(&self.replica, member, greeting);
         self.update_admission(member);

@@ -30,8 +30,8 @@ pub(super) struct Dialer {
 }
 
 impl MirrorState {
-    /// Closes the connection and the attempts to connect that the mirror has given up, so that their threads
-    /// and members stop working on them.
+    /// Closes the sockets of the connection and the connection attempts that the mirror has given up, so that
+    /// their threads and members stop working on them.
     pub(super) fn close_unwanted_sockets(&mut self) {
         if self.session.connection().is_none() {
             self.accepted = None;

@@ -114,7 +114,7 @@ impl Endpoint {
     }
 }
 
-/// An attempt to connect to a member, whose result has not arrived yet.
+/// A connection attempt whose result has not arrived yet.
 #[derive(Clone)]
 pub(super) struct RunningAttempt {
     pub(super) id: ConnectionId,
