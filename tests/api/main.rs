@@ -19,11 +19,14 @@ mod model;
 #[cfg(all(feature = "connect", feature = "http"))]
 mod on_mirror;
 mod paths;
+// `third_version` uses the macros of this module.
+#[macro_use]
 mod second_version;
 mod settings;
 mod store;
 #[path = "../support/mod.rs"]
 mod support;
+mod third_version;
 mod threads;
 #[cfg(feature = "tracing")]
 mod tracing;
