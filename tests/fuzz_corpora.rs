@@ -1,203 +1,185 @@
-//! What the fuzzer has found worth keeping, replayed on every run: no nightly compiler, no libFuzzer.
+//! Replays the inputs that the fuzzer has collected. This needs neither a nightly compiler nor libFuzzer.
 //!
-//! `fuzz/README.md` says how the files came about and how to fuzz on.
+//! `fuzz/README.md` explains where the files come from, and how to find more.
 
 #![expect(clippy::unwrap_used, reason = "what is not as expected fails the test")]
 
 use std::path::Path;
 
-#[path = "../fuzz/bodies/command.rs"]
-mod command;
-#[cfg(feature = "cli")]
-#[path = "../fuzz/bodies/duration.rs"]
-mod duration;
-#[cfg(feature = "cli")]
-#[path = "../fuzz/bodies/file.rs"]
-mod file;
-#[cfg(feature = "cluster")]
-#[path = "../fuzz/bodies/frame.rs"]
-mod frame;
-#[cfg(feature = "cluster")]
-#[path = "../fuzz/bodies/handshake.rs"]
-mod handshake;
-#[cfg(feature = "v3")]
-#[path = "../fuzz/bodies/http2_authority.rs"]
-mod http2_authority;
-#[cfg(feature = "http")]
-#[path = "../fuzz/bodies/http_request.rs"]
-mod http_request;
-#[path = "../fuzz/bodies/image.rs"]
-mod image;
-#[cfg(feature = "cluster")]
-#[path = "../fuzz/bodies/joining.rs"]
-mod joining;
-#[path = "../fuzz/bodies/key.rs"]
-mod key;
-#[path = "../fuzz/bodies/log_recovery.rs"]
-mod log_recovery;
-#[path = "../fuzz/bodies/message.rs"]
-mod message;
-#[cfg(feature = "connect")]
-#[path = "../fuzz/bodies/mirror.rs"]
-mod mirror;
-#[cfg(feature = "cli")]
-#[path = "../fuzz/bodies/pem.rs"]
-mod pem;
-#[cfg(feature = "cli")]
-#[path = "../fuzz/bodies/proxy_events.rs"]
-mod proxy_events;
-#[cfg(feature = "cli")]
-#[path = "../fuzz/bodies/settings_json.rs"]
-mod settings_json;
-#[path = "../fuzz/bodies/snapshot.rs"]
-mod snapshot;
-#[path = "../fuzz/bodies/tree_model.rs"]
-mod tree_model;
-#[cfg(feature = "v3")]
-#[path = "../fuzz/bodies/v3_call.rs"]
-mod v3_call;
-#[path = "../fuzz/bodies/v3_key.rs"]
-mod v3_key;
-#[cfg(feature = "v3")]
-#[path = "../fuzz/bodies/v3_message.rs"]
-mod v3_message;
+#[path = "../fuzz/bodies"]
+mod bodies {
+    pub(crate) mod command;
+    #[cfg(feature = "cli")]
+    pub(crate) mod duration;
+    #[cfg(feature = "cli")]
+    pub(crate) mod file;
+    #[cfg(feature = "cluster")]
+    pub(crate) mod frame;
+    #[cfg(feature = "cluster")]
+    pub(crate) mod handshake;
+    #[cfg(feature = "v3")]
+    pub(crate) mod http2_authority;
+    #[cfg(feature = "http")]
+    pub(crate) mod http_request;
+    pub(crate) mod image;
+    #[cfg(feature = "cluster")]
+    pub(crate) mod joining;
+    pub(crate) mod key;
+    pub(crate) mod log_recovery;
+    pub(crate) mod message;
+    #[cfg(feature = "connect")]
+    pub(crate) mod mirror;
+    #[cfg(feature = "cli")]
+    pub(crate) mod pem;
+    #[cfg(feature = "cli")]
+    pub(crate) mod proxy_events;
+    #[cfg(feature = "cli")]
+    pub(crate) mod settings_json;
+    pub(crate) mod snapshot;
+    pub(crate) mod tree_model;
+    #[cfg(feature = "v3")]
+    pub(crate) mod v3_call;
+    pub(crate) mod v3_key;
+    #[cfg(feature = "v3")]
+    pub(crate) mod v3_message;
+}
 
 #[test]
 fn key() {
-    replay("key", key::run);
+    replay("key", bodies::key::run);
 }
 
 #[test]
 fn command() {
-    replay("command", command::run);
+    replay("command", bodies::command::run);
 }
 
 #[test]
 #[ignore = "long"]
 fn tree_model() {
-    replay("tree_model", tree_model::run);
+    replay("tree_model", bodies::tree_model::run);
 }
 
 #[test]
 fn image() {
-    replay("image", image::run);
+    replay("image", bodies::image::run);
 }
 
 #[test]
 fn log_recovery() {
-    replay("log_recovery", log_recovery::run);
+    replay("log_recovery", bodies::log_recovery::run);
 }
 
 #[test]
 fn snapshot() {
-    replay("snapshot", snapshot::run);
+    replay("snapshot", bodies::snapshot::run);
 }
 
 #[cfg(feature = "cluster")]
 #[test]
 fn frame() {
-    replay("frame", frame::run);
+    replay("frame", bodies::frame::run);
 }
 
 #[cfg(feature = "cluster")]
 #[test]
 fn handshake() {
-    replay("handshake", handshake::run);
+    replay("handshake", bodies::handshake::run);
 }
 
 #[test]
 fn message() {
-    replay("message", message::run);
+    replay("message", bodies::message::run);
 }
 
 #[cfg(feature = "cluster")]
 #[test]
 #[ignore = "long"]
 fn joining() {
-    replay("joining", joining::run);
+    replay("joining", bodies::joining::run);
 }
 
 #[cfg(feature = "http")]
 #[test]
 fn http_request() {
-    replay("http_request", http_request::run);
+    replay("http_request", bodies::http_request::run);
 }
 
 #[cfg(feature = "cli")]
 #[test]
 fn env_file() {
-    replay("env_file", file::env);
+    replay("env_file", bodies::file::env);
 }
 
 #[cfg(feature = "cli")]
 #[test]
 fn properties_file() {
-    replay("properties_file", file::properties);
+    replay("properties_file", bodies::file::properties);
 }
 
 #[cfg(feature = "cli")]
 #[test]
 fn yaml_file() {
-    replay("yaml_file", file::yaml);
+    replay("yaml_file", bodies::file::yaml);
 }
 
 #[cfg(feature = "cli")]
 #[test]
 fn json_file() {
-    replay("json_file", file::json);
+    replay("json_file", bodies::file::json);
 }
 
 #[cfg(feature = "cli")]
 #[test]
 fn settings_json() {
-    replay("settings_json", settings_json::run);
+    replay("settings_json", bodies::settings_json::run);
 }
 
 #[cfg(feature = "cli")]
 #[test]
 fn duration() {
-    replay("duration", duration::run);
+    replay("duration", bodies::duration::run);
 }
 
 #[cfg(feature = "cli")]
 #[test]
 fn pem() {
-    replay("pem", pem::run);
+    replay("pem", bodies::pem::run);
 }
 
 #[cfg(feature = "cli")]
 #[test]
 fn proxy_events() {
-    replay("proxy_events", proxy_events::run);
+    replay("proxy_events", bodies::proxy_events::run);
 }
 
 #[cfg(feature = "connect")]
 #[test]
 fn mirror() {
-    replay("mirror", mirror::run);
+    replay("mirror", bodies::mirror::run);
 }
 
 #[cfg(feature = "v3")]
 #[test]
 fn http2_authority() {
-    replay("http2_authority", http2_authority::run);
+    replay("http2_authority", bodies::http2_authority::run);
 }
 
 #[cfg(feature = "v3")]
 #[test]
 fn v3_call() {
-    replay("v3_call", v3_call::run);
+    replay("v3_call", bodies::v3_call::run);
 }
 
 #[test]
 fn v3_key() {
-    replay("v3_key", v3_key::run);
+    replay("v3_key", bodies::v3_key::run);
 }
 
 #[cfg(feature = "v3")]
 #[test]
 fn v3_message() {
-    replay("v3_message", v3_message::run);
+    replay("v3_message", bodies::v3_message::run);
 }
 
 fn replay(target: &str, run: impl Fn(&[u8])) {
