@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 
+use crate::shared::launcher::{Launch as _, Process, spinney};
 use crate::shared::load::{Connection, is_healthy};
 use crate::shared::servers::{Contestant, free_port, own_bytes};
 use crate::shared::waiting::{told, waiting};
@@ -20,26 +21,19 @@ const KEY: &str = "/fleet";
 /// A running `spinney proxy`. Dropping this ends it.
 struct Proxy {
     address: SocketAddr,
-    process: Child,
+    process: Process,
 }
 
 impl Proxy {
     fn start(member: SocketAddr) -> Result<Self> {
         let address = free_port()?;
-        let mut command = Command::new(env!("CARGO_BIN_EXE_spinney"));
+        let mut command = spinney();
         command.args(["proxy", "--listen-client-urls", &format!("http://{address}")]);
         command.args(["--endpoints", &format!("http://{member}"), "--proxy-refresh-interval", "0"]);
-        let process = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+        let process = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).launch();
         let proxy = Self { address, process };
         crate::processes::until("a proxy serves", || is_healthy(address))?;
         Ok(proxy)
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::Result;
+use crate::shared::launcher::{Launch as _, Process, clean_command, etcd, signal_process, spinney};
 use crate::shared::load::{self, Connection, request};
 use crate::shared::servers::{free_port, own_bytes};
 
@@ -38,7 +39,7 @@ struct Member {
     directory: PathBuf,
     clients: SocketAddr,
     peers: SocketAddr,
-    child: Option<Child>,
+    child: Option<Process>,
 }
 
 impl Kind {
@@ -51,32 +52,22 @@ impl Kind {
         }
     }
 
-    fn command(self) -> Command {
-        match self {
-            Self::Spinney => {
-                let mut command = Command::new(env!("CARGO_BIN_EXE_spinney"));
-                command.arg("serve");
-                command
-            }
-            Self::Earlier => {
-                let mut command = Command::new(std::env::var_os("SPINNEY_EARLIER").unwrap_or_default());
-                command.arg("serve");
-                command
-            }
-            Self::Etcd => {
-                let mut command = Command::new("etcd");
-                command.args(["--enable-v2", "--log-level", "error", "--logger", "zap"]);
-                command
-            }
-        }
+    /// Returns the command that starts a server, or `None` if the program is not available.
+    fn command(self) -> Option<Command> {
+        let mut command = match self {
+            Self::Spinney => spinney(),
+            Self::Earlier => clean_command(std::env::var_os("SPINNEY_EARLIER")?),
+            Self::Etcd => return etcd(),
+        };
+        command.arg("serve");
+        Some(command)
     }
 }
 
 impl Trio {
     /// Starts a new cluster below `directory`. Returns `None` if the program is not installed.
     pub(crate) fn start(kind: Kind, directory: &Path) -> Result<Option<Self>> {
-        let is_here = Command::new("etcd").arg("--version").stdout(Stdio::null()).status().is_ok();
-        if kind == Kind::Etcd && !is_here {
+        if kind.command().is_none() {
             return Ok(None);
         }
         let member = |n| {
@@ -98,13 +89,13 @@ impl Trio {
         let founders = each.collect::<Vec<_>>().join(",");
         let Member { name, directory, clients, peers, child } = &mut self.members[member];
         let (clients, peers) = (format!("http://{clients}"), format!("http://{peers}"));
-        let mut command = self.kind.command();
+        let mut command = self.kind.command().ok_or("the program is not installed")?;
         command.args(["--name", name, "--data-dir"]).arg(directory);
         command.args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients]);
         command.args(["--listen-peer-urls", &peers, "--initial-advertise-peer-urls", &peers]);
         command.args(["--initial-cluster", &founders]);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        *child = Some(command.spawn()?);
+        *child = Some(command.launch());
         Ok(())
     }
 
@@ -113,12 +104,12 @@ impl Trio {
     }
 
     pub(crate) fn process(&self, member: usize) -> Result<&Child> {
-        Ok(self.members[member].child.as_ref().ok_or("it does not run")?)
+        Ok(self.members[member].child.as_deref().ok_or("it does not run")?)
     }
 
     /// Returns the private memory, in bytes, of the member that has the most.
     pub(crate) fn own_bytes(&self) -> Result<f64> {
-        let children = self.members.iter().filter_map(|member| member.child.as_ref());
+        let children = self.members.iter().filter_map(|member| member.child.as_deref());
         children.map(own_bytes).try_fold(0.0, |most: f64, bytes| Ok(most.max(bytes?)))
     }
 
@@ -180,16 +171,11 @@ impl Trio {
     /// written.
     pub(crate) fn freeze_leader(&mut self) -> Result<f64> {
         let leader = self.leader()?;
-        self.signal(leader, "STOP")?;
+        signal_process(self.process(leader)?, "STOP");
         let took = self.next_write(leader, Instant::now());
-        self.signal(leader, "CONT")?;
+        signal_process(self.process(leader)?, "CONT");
         self.rest(leader)?;
         took
-    }
-
-    fn signal(&self, member: usize, signal: &str) -> Result<()> {
-        Command::new("kill").args(["-s", signal, &self.process(member)?.id().to_string()]).status()?;
-        Ok(())
     }
 
     fn next_write(&self, gone: usize, began: Instant) -> Result<f64> {
@@ -202,15 +188,6 @@ impl Trio {
         self.wait_until_whole(member)?;
         std::thread::sleep(REST);
         Ok(())
-    }
-}
-
-impl Drop for Trio {
-    fn drop(&mut self) {
-        for child in self.members.iter_mut().filter_map(|member| member.child.as_mut()) {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
     }
 }
 

@@ -2,6 +2,8 @@
 
 #![allow(dead_code, reason = "each benchmark takes what it needs")]
 
+#[path = "../../tests/support/launcher.rs"]
+pub(crate) mod launcher;
 pub(crate) mod load;
 pub(crate) mod servers;
 pub(crate) mod waiting;

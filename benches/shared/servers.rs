@@ -10,7 +10,8 @@ use std::time::Duration;
 use spinney::Store;
 use spinney::http::Server;
 
-use super::{Result, load};
+use super::Result;
+use super::launcher::{Launch as _, Process, start_etcd};
 
 /// Argument that starts this program as a server.
 pub(crate) const FLAG: &str = "--serve";
@@ -18,15 +19,11 @@ pub(crate) const FLAG: &str = "--serve";
 /// Argument after the directory of a server, which enables the v3 API.
 pub(crate) const ENABLE_V3: &str = "--enable-v3";
 
-/// Maximum number of health checks of a starting server, and their interval.
-const TRIES_MAX: usize = 300;
-const PAUSE: Duration = Duration::from_millis(50);
-
 /// A running server. Dropping this ends it.
 pub(crate) struct Contestant {
     pub(crate) name: &'static str,
     pub(crate) address: SocketAddr,
-    process: Child,
+    process: Process,
 }
 
 impl Contestant {
@@ -55,7 +52,7 @@ impl Contestant {
         arguments: impl IntoIterator<Item = &'a OsStr>,
     ) -> Result<Self> {
         let mut process =
-            Command::new(program).args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+            Command::new(program).args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).launch();
         let mut line = String::new();
         BufReader::new(process.stdout.take().ok_or("no output")?).read_line(&mut line)?;
         let address = line.trim().parse()?;
@@ -64,37 +61,9 @@ impl Contestant {
 
     /// Starts etcd in a new directory. Returns `None` if it is not installed.
     pub(crate) fn etcd(directory: &Path) -> Result<Option<Self>> {
-        let (client, peer) = (free_port()?, free_port()?);
-        let (client_url, peer_url) = (format!("http://{client}"), format!("http://{peer}"));
-        let started = Command::new("etcd")
-            .args(["--enable-v2", "--log-level", "error", "--logger", "zap", "--name", "bench"])
-            .arg("--data-dir")
-            .arg(directory)
-            .args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url])
-            .args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url])
-            .args(["--initial-cluster", &format!("bench={peer_url}")])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
-        let process = match started {
-            Ok(process) => process,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error.into()),
-        };
-        let contestant = Self { name: "etcd", address: client, process };
-        contestant.wait_until_it_answers()?;
-        Ok(Some(contestant))
-    }
-
-    fn wait_until_it_answers(&self) -> Result<()> {
-        for _ in 0..TRIES_MAX {
-            if load::is_healthy(self.address) {
-                return Ok(());
-            }
-            std::thread::sleep(PAUSE);
-        }
-        Err(format!("{} does not answer", self.name).into())
+        let address = free_port()?;
+        let process = start_etcd(directory, address, free_port()?);
+        Ok(process.map(|process| Self { name: "etcd", address, process }))
     }
 
     /// Returns the resident memory of the process in bytes.
@@ -118,13 +87,6 @@ impl Contestant {
     /// Returns the private memory of the process in bytes, without mapped files.
     pub(crate) fn own_bytes(&self) -> Result<f64> {
         own_bytes(&self.process)
-    }
-}
-
-impl Drop for Contestant {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

@@ -3,12 +3,13 @@
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin};
+use std::process::ChildStdin;
 use std::sync::mpsc;
 use std::time::Duration;
 
 use spinney::{Error, Store};
 
+use crate::support::launcher::Process;
 use crate::support::links::Links;
 use crate::support::members::{Members, member_of_child};
 use crate::support::{patiently, wait_until};
@@ -48,13 +49,13 @@ pub(crate) struct Facts {
 
 /// Processes of three members, and the links between them.
 pub(crate) struct Processes {
+    running: Vec<Option<Running>>,
     pub(crate) links: Links,
     members: Members,
-    running: Vec<Option<Running>>,
 }
 
 struct Running {
-    child: Child,
+    child: Process,
     words: ChildStdin,
     answers: mpsc::Receiver<String>,
 }
@@ -143,15 +144,6 @@ impl Processes {
         let files = self.members.path(member).read_dir().unwrap().filter_map(Result::ok);
         let files = files.filter(|file| file.file_name().to_string_lossy().ends_with(ending));
         files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).max().unwrap_or(0)
-    }
-}
-
-impl Drop for Processes {
-    fn drop(&mut self) {
-        for running in self.running.iter_mut().flatten() {
-            let _ = running.child.kill();
-            let _ = running.child.wait();
-        }
     }
 }
 

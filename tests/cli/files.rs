@@ -146,7 +146,7 @@ fn a_dry_run_of_an_import_needs_only_the_permission_to_read() {
     };
     let expected = dry_run(&server.url, &[]);
     assert!(expected.0 == 1 && expected.1.contains("+ /app/port = \"9090\""), "{expected:?}");
-    assert_eq!(dry_run(&Proxy::start(&server, &["--readonly"]).1, &[]), expected);
+    assert_eq!(dry_run(&Proxy::start(&server, &["--readonly"]).url, &[]), expected);
 
     server.enable_authentication("reader", "/*");
     assert_eq!(dry_run(&server.url, &["-u", "reader:reader"]), expected);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
 use spinney::Store;
 use spinney::http::{Running, Server as HttpServer};
@@ -10,6 +10,7 @@ use spinney::http::{Running, Server as HttpServer};
 use crate::own::{good, run};
 use crate::servers::{Server, spinney};
 use crate::support::addresses::{free_address, own_host};
+use crate::support::launcher::{Launch as _, Process};
 use crate::support::manual::transcript;
 use crate::support::members::Members;
 use crate::support::wait_until;
@@ -46,7 +47,10 @@ fn without_times(text: &str) -> String {
 }
 
 /// A proxy that ends with the test.
-pub(crate) struct Proxy(Child, pub(crate) String);
+pub(crate) struct Proxy {
+    pub(crate) url: String,
+    _process: Process,
+}
 
 impl Proxy {
     pub(crate) fn start(server: &Server, flags: &[&str]) -> Self {
@@ -54,17 +58,10 @@ impl Proxy {
         let url = format!("http://{address}");
         let mut command = spinney();
         command.args(["proxy", "--listen-client-urls", &url, "--endpoints", &server.url]);
-        let child = command.args(flags).stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        let proxy = Self(child, url);
+        let child = command.args(flags).stdin(Stdio::null()).stderr(Stdio::null()).launch();
+        let proxy = Self { url, _process: child };
         wait_until("the proxy serves", || TcpStream::connect(address).is_ok());
         proxy
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 
@@ -73,7 +70,7 @@ fn the_transcript_of_the_history_is_correct_also_through_a_proxy() {
     let (page, title) = ("docs/guides/history.md", "See and undo edits");
     play(page, title, &Server::spinney(&[]).url, without_times);
     let server = Server::spinney(&[]);
-    play(page, title, &Proxy::start(&server, &[]).1, without_times);
+    play(page, title, &Proxy::start(&server, &[]).url, without_times);
 }
 
 #[test]

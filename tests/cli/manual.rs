@@ -3,13 +3,14 @@
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use spinney::Store;
 
 use crate::history::serve;
 use crate::servers::{LONG_TIMEOUTS, Server, clients, spinney};
 use crate::support::addresses::own_host;
+use crate::support::launcher::{Launch as _, Process, signal_process};
 use crate::support::manual::{Step, play, transcript};
 use crate::support::run::{Run as _, ended};
 use crate::support::{comes, directory, wait_until};
@@ -88,14 +89,7 @@ fn is_large_number(word: &str) -> bool {
 }
 
 /// A running server, and the path of its log.
-struct Serving(Child, std::path::PathBuf);
-
-impl Drop for Serving {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
+struct Serving(Process, std::path::PathBuf);
 
 impl Serving {
     fn start(words: &[&str], directory: &Path, variables: &[(String, String)], number: usize) -> Self {
@@ -103,7 +97,7 @@ impl Serving {
         let mut command = spinney();
         command.args(words).current_dir(directory).envs(variables.iter().cloned());
         command.stdin(Stdio::null()).stderr(File::create(&log).unwrap());
-        Self(command.spawn().unwrap(), log)
+        Self(command.launch(), log)
     }
 
     /// Waits until the server has started and its log is as printed, and shows the difference otherwise.
@@ -117,8 +111,7 @@ impl Serving {
 
     /// Stops the server with SIGINT, as a terminal does.
     fn interrupt(&mut self) {
-        let pid = self.0.id().to_string();
-        assert!(Command::new("kill").args(["-s", "INT", &pid]).status().unwrap().success());
+        signal_process(&self.0, "INT");
         assert!(ended(&mut self.0).expect("it does not end").success());
     }
 

@@ -2,20 +2,21 @@
 
 use std::io::{BufRead as _, BufReader, PipeReader, PipeWriter, Write as _, pipe};
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::own::on;
 use crate::servers::{Server, signal_process, spinney};
+use crate::support::launcher::{Launch as _, Process};
 use crate::support::run::{Run as _, ended};
 
 /// Starts a server whose log is a pipe. Returns when it serves clients, with both ends of the pipe.
-fn serve(data: &Path) -> (Child, BufReader<PipeReader>, PipeWriter) {
+fn serve(data: &Path) -> (Process, BufReader<PipeReader>, PipeWriter) {
     let (log, writer) = pipe().unwrap();
     let mut command = spinney();
     command.args(["serve", "--listen-client-urls", "http://127.0.0.1:0", "--data-dir"]).arg(data);
-    let server = command.stdin(Stdio::null()).stderr(writer.try_clone().unwrap()).spawn().unwrap();
+    let server = command.stdin(Stdio::null()).stderr(writer.try_clone().unwrap()).launch();
     let mut log = BufReader::new(log);
     let mut said = String::new();
     while !said.contains("serves clients on") {

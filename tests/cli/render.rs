@@ -4,7 +4,7 @@ use std::fs::{self, File, Permissions};
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use spinney::Store;
 use spinney::http::{Running, Server as HttpServer};
@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use crate::own::{Outcome, good, run};
 use crate::servers::{Server, spinney};
 use crate::support::addresses::free_addresses;
+use crate::support::launcher::{Launch as _, Process};
 use crate::support::members::Members;
 use crate::support::run::Run as _;
 use crate::support::{comes, directory, wait_until};
@@ -21,15 +22,6 @@ use crate::support::{comes, directory, wait_until};
 struct Site {
     directory: TempDir,
     url: String,
-}
-
-/// A `render --watch` that ends with the test. Its stderr is the file `log`.
-struct Watching(Child);
-
-impl Drop for Watching {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
-    }
 }
 
 fn serve_at(store: &Store, address: SocketAddr) -> Running {
@@ -98,10 +90,11 @@ impl Site {
         err
     }
 
-    fn watch(&self, flags: &[&str]) -> Watching {
+    /// Starts `render --watch`, with its standard error in the file `log`.
+    fn watch(&self, flags: &[&str]) -> Process {
         let mut command = self.command();
         command.arg("--watch").args(flags).stdin(Stdio::null());
-        Watching(command.stderr(File::create(self.path("log")).unwrap()).spawn().unwrap())
+        command.stderr(File::create(self.path("log")).unwrap()).launch()
     }
 
     fn wait_for(&self, name: &str, text: &str) {

@@ -2,12 +2,13 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::Duration;
 
 use crate::own::good;
 use crate::servers::{Server, installed, spinney};
 use crate::skipped;
+use crate::support::launcher::Launch as _;
 use crate::support::manual::{Step, transcript};
 use crate::support::run::Run as _;
 use crate::support::{now, wait_until};
@@ -22,16 +23,6 @@ const LONG_TIMEOUTS: &str = r#"spinney() { command spinney --timeout 1m --total-
 
 /// Beginnings of the lines that commands print only for etcd.
 const ONLY_WITH_ETCD: [&str; 2] = ["omitted hidden keys", "warning: the history"];
-
-/// A process that ends with the test.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// Replaces numbers, which differ from run to run: indexes, and how many changes there are. A lock that has
 /// lost a second of its TTL is one more change.
@@ -188,7 +179,7 @@ fn clients_can_write_again_at_the_address_of_etcd() {
     moved.old.kill();
     let said = moved.new.scratch().join("proxy.log");
     let mut command = moved.shell(&format!("exec {}", proxy[0].0));
-    let _running = Running(command.stderr(File::create(&said).unwrap()).spawn().unwrap());
+    let _running = command.stderr(File::create(&said).unwrap()).launch();
     wait_until("clients can write", || {
         let mut command = spinney();
         command.args(["--endpoints", &url, "--no-sync", "set", "/app/port", "2"]).run().status.success()

@@ -1,75 +1,46 @@
 //! Servers for the tests: `spinney serve`, and etcd if it is installed.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
-use std::thread;
-use std::time::Duration;
+use std::process::{Command, ExitStatus};
 
 use tempfile::TempDir;
 
+use crate::support::addresses::free_addresses;
+use crate::support::launcher::{Launch as _, Process, clean_command, start_etcd};
+pub(crate) use crate::support::launcher::{PEER_URL, clear_settings, installed, signal_process, spinney};
 use crate::support::{QUICK_SEGMENT, is_long_run};
-
-/// Peer URL that the servers advertise. No program listens there.
-pub(crate) const PEER_URL: &str = "http://127.0.0.1:9";
 
 /// Flags of a client that wait long enough for a busy machine, where the hash of a password takes seconds.
 pub(crate) const LONG_TIMEOUTS: [&str; 4] = ["--timeout", "30s", "--total-timeout", "30s"];
 
 /// A server that runs until it is dropped.
 pub(crate) struct Server {
-    child: Child,
+    child: Process,
     pub(crate) url: String,
     /// Id of the member.
     pub(crate) id: String,
     directory: TempDir,
-    /// Log of `spinney serve`.
-    log: Option<BufReader<ChildStderr>>,
-}
-
-/// Returns the path of a program, if it is installed.
-pub(crate) fn installed(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|directory| directory.join(program)).find(|path| path.is_file())
-}
-
-pub(crate) fn spinney() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_spinney"));
-    clear_settings(&mut command);
-    command
+    is_etcd: bool,
 }
 
 /// Returns etcdctl for the v2 API, if it is installed.
 pub(crate) fn etcdctl() -> Option<Command> {
-    let mut command = Command::new(installed("etcdctl")?);
-    clear_settings(&mut command);
+    let mut command = clean_command(installed("etcdctl")?);
     command.env("ETCDCTL_API", "2");
     Some(command)
 }
 
 /// Returns `spinney`. The long run also has etcdctl if it is installed, to check the expectations of a test.
 pub(crate) fn clients() -> impl Iterator<Item = Command> {
-    [Some(spinney()), etcdctl().filter(|_| is_long_run())].into_iter().flatten()
+    let etcdctl = if is_long_run() { etcdctl() } else { None };
+    [Some(spinney()), etcdctl].into_iter().flatten()
 }
 
 /// Starts `spinney serve`. The long run also starts etcd if it is installed.
 pub(crate) fn servers() -> impl Iterator<Item = Server> {
     [Some(Server::spinney(&[])), is_long_run().then(Server::etcd).flatten()].into_iter().flatten()
-}
-
-/// Removes environment variables that would change the behaviour of `command`.
-pub(crate) fn clear_settings(command: &mut Command) {
-    for (name, _) in std::env::vars_os() {
-        let text = name.to_string_lossy().to_ascii_lowercase();
-        if text.starts_with("etcd")
-            || text.ends_with("_proxy")
-            || text == "no_color"
-            || text == "spinney_verify"
-        {
-            command.env_remove(&name);
-        }
-    }
 }
 
 /// Gives `spinney serve` the sizes of [`QUICK_SEGMENT`] in the quick run. The long run keeps the defaults.
@@ -107,40 +78,23 @@ impl Server {
             .arg(directory.path().join("data"))
             .args(["--initial-advertise-peer-urls", PEER_URL])
             .args(flags);
-        let mut child = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut log = BufReader::new(child.stderr.take().unwrap());
-        let mut said = String::new();
-        let url = loop {
-            let from = said.len();
-            assert_ne!(log.read_line(&mut said).unwrap(), 0, "the server ended: {said}");
-            if let Some((_, url)) = said[from..].split_once("serves clients on ") {
-                break url.trim().to_owned();
-            }
-        };
-        Self { child, url, id: String::new(), directory, log: Some(log) }.identified()
+
+        let mut child = command.launch_with_log();
+        let url = child.wait_for_url();
+        Self { child, url, id: String::new(), directory, is_etcd: false }.identified()
     }
 
     /// Starts etcd, if it is installed.
     pub(crate) fn etcd() -> Option<Self> {
-        let program = installed("etcd")?;
-        // Another program may take the ports before etcd does. Then try other ports.
-        (0..5).find_map(|_| Self::try_etcd(&program))
-    }
-
-    fn try_etcd(program: &Path) -> Option<Self> {
         let directory = tempfile::tempdir().unwrap();
-        let (url, peer) = (free_url(), free_url());
-        let mut command = Command::new(program);
-        clear_settings(&mut command);
-        command.args(["--enable-v2", "--name", "default", "--data-dir"]).arg(directory.path().join("data"));
-        command.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);
-        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", PEER_URL]);
-        command.args(["--initial-cluster", &format!("default={PEER_URL}")]);
-        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        let mut server = Self { child, url, id: String::new(), directory, log: None };
-        server.comes_up().then(|| server.identified())
+        let addresses = free_addresses(2);
+        let child = start_etcd(&directory.path().join("data"), addresses[0], addresses[1])?;
+
+        let url = format!("http://{}", addresses[0]);
+        Some(Self { child, url, id: String::new(), directory, is_etcd: true }.identified())
     }
 
+    /// Asks the server for its member id. This is skipped for TLS, because `request` speaks plain HTTP only.
     fn identified(mut self) -> Self {
         if !self.url.starts_with("http://") {
             return self;
@@ -149,19 +103,6 @@ impl Server {
         let (_, rest) = members.split_once("\"id\":\"").unwrap_or_else(|| panic!("{members}"));
         self.id = rest[..rest.find('"').unwrap()].to_owned();
         self
-    }
-
-    fn comes_up(&mut self) -> bool {
-        for _ in 0..600 {
-            if self.child.try_wait().unwrap().is_some() {
-                return false;
-            }
-            if self.try_request("GET", "/health", "").is_some_and(|answer| answer.contains("true")) {
-                return true;
-            }
-            thread::sleep(Duration::from_millis(50));
-        }
-        panic!("etcd does not come up");
     }
 
     #[cfg(target_os = "linux")]
@@ -179,7 +120,7 @@ impl Server {
 
     /// Closes the reading end of the server's stderr.
     pub(crate) fn close_stderr(&mut self) {
-        self.log = None;
+        self.child.stderr = None;
     }
 
     /// Sends a signal to the process.
@@ -189,19 +130,17 @@ impl Server {
 
     /// Kills the process and waits for its end.
     pub(crate) fn kill(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.child.kill_and_wait();
     }
 
     /// Waits for the process to end. Returns its status, its log and its directory.
     pub(crate) fn wait(mut self) -> (ExitStatus, String, TempDir) {
         let mut said = String::new();
-        if let Some(mut log) = self.log.take() {
+        if let Some(mut log) = self.child.stderr.take() {
             log.read_to_string(&mut said).unwrap();
         }
         let status = self.child.wait().unwrap();
-        let directory = std::mem::replace(&mut self.directory, TempDir::new().unwrap());
-        (status, said, directory)
+        (status, said, self.directory)
     }
 
     /// Sends a request over a new connection, and returns the whole response.
@@ -241,8 +180,8 @@ impl Server {
 
     /// Raises the index by writes, so that the sessions can tell indexes from other numbers.
     pub(crate) fn raise_index(&self, writes: usize) {
-        // Only Spinney has transactions, and a log that is read.
-        if self.log.is_some() {
+        // One transaction is much faster than many requests, but etcd's v2 API does not offer transactions.
+        if !self.is_etcd {
             let operations = vec![r#"{"set": "/_raise", "value": "1"}"#; writes].join(",");
             let transaction = format!(r#"{{"operations": [{operations}]}}"#);
             let answer = self.request("POST", "/spinney/v1/txn", &transaction);
@@ -279,26 +218,10 @@ impl Server {
     }
 }
 
-pub(crate) fn signal_process(child: &Child, signal: &str) {
-    let status = Command::new("kill").args([format!("-{signal}"), child.id().to_string()]).status().unwrap();
-    assert!(status.success());
-}
-
 fn request(method: &str, path: &str, form: &str, connection: &str) -> String {
     format!(
         "{method} {path} HTTP/1.1\r\nHost: test\r\nConnection: {connection}\r\nContent-Type: \
          application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
         form.len()
     )
-}
-
-fn free_url() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    format!("http://{}", listener.local_addr().unwrap())
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.kill();
-    }
 }

@@ -4,50 +4,16 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::process::{Child, ChildStderr, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
 use crate::servers::{Server, signal_process, spinney};
 use crate::support::certificates::Authority;
 use crate::support::http_client::Client;
+use crate::support::launcher::Launch as _;
 use crate::support::now;
 use crate::support::run::{Run as _, ended};
-
-/// A server with a command of the test. It is killed when it is dropped.
-struct Serving {
-    child: Child,
-    log: BufReader<ChildStderr>,
-}
-
-impl Serving {
-    fn start(mut command: Command) -> Self {
-        let mut child = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        let log = BufReader::new(child.stderr.take().unwrap());
-        Self { child, log }
-    }
-
-    /// Returns the log up to the first line that contains `words`.
-    fn log_until(&mut self, words: &str) -> String {
-        let mut said = String::new();
-        while !said.contains(words) {
-            assert_ne!(self.log.read_line(&mut said).unwrap(), 0, "the server ended: {said}");
-        }
-        said
-    }
-
-    /// Returns the URL for clients.
-    fn url(&mut self) -> String {
-        let said = self.log_until("serves clients on ");
-        said.split_once("serves clients on ").unwrap().1.trim().to_owned()
-    }
-}
-
-impl Drop for Serving {
-    fn drop(&mut self) {
-        let _ = (self.child.kill(), self.child.wait());
-    }
-}
 
 fn serve(data: &Path, flags: &[&str]) -> Command {
     let mut command = spinney();
@@ -63,7 +29,7 @@ fn the_service_manager_is_notified_of_start_and_stop() {
     manager.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let mut command = serve(&directory.path().join("data"), &[]);
     command.env("NOTIFY_SOCKET", &socket).env("WATCHDOG_USEC", "200000");
-    let mut server = Serving::start(command);
+    let mut server = command.launch_with_log();
     let wait_for = |expected: &str| {
         let mut message = [0; 100];
         let mut is_expected = || {
@@ -75,12 +41,12 @@ fn the_service_manager_is_notified_of_start_and_stop() {
     };
     wait_for("EXTEND_TIMEOUT_USEC=60000000");
     wait_for("READY=1");
-    let url = server.url();
+    let url = server.wait_for_url();
     TcpStream::connect(url.strip_prefix("http://").unwrap()).unwrap();
     wait_for("WATCHDOG=1");
-    signal_process(&server.child, "TERM");
+    signal_process(&server, "TERM");
     wait_for("STOPPING=1");
-    assert_eq!(ended(&mut server.child).unwrap().code(), Some(0));
+    assert_eq!(ended(&mut server).unwrap().code(), Some(0));
 }
 
 #[test]
@@ -101,8 +67,8 @@ fn a_lack_of_file_descriptors_is_logged() {
         .args(["serve", "--listen-client-urls", "http://127.0.0.1:0", "--data-dir"])
         .arg(directory.path().join("data"));
     let started = now();
-    let mut server = Serving::start(command);
-    let url = server.url();
+    let mut server = command.launch_with_log();
+    let url = server.wait_for_url();
     let connect = |_| TcpStream::connect(url.strip_prefix("http://").unwrap()).unwrap();
     let clients: Vec<_> = (0..90).map(connect).collect();
     let begins = server.log_until("problem: ");
@@ -117,7 +83,7 @@ fn an_expired_certificate_is_in_the_metrics_and_the_log() {
     let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new("ours"));
     authority.sign_expired("server", "localhost");
     let file = authority.word("server.crt");
-    let mut server = Serving::start(serve(
+    let mut server = serve(
         directory.path(),
         &[
             "--listen-client-urls",
@@ -127,8 +93,9 @@ fn an_expired_certificate_is_in_the_metrics_and_the_log() {
             "--key-file",
             &authority.word("server.key"),
         ],
-    ));
-    let address = server.url().strip_prefix("http://").unwrap().parse().unwrap();
+    )
+    .launch_with_log();
+    let address = server.wait_for_url().strip_prefix("http://").unwrap().parse().unwrap();
     let metrics = Client::new(address).unwrap().call("GET", "/metrics", None).unwrap().text();
     let end = format!("\nspinney_certificate_expiry_timestamp_seconds{{file=\"{file}\"}} 1580515200\n");
     assert!(metrics.contains(&end) && metrics.contains("\nspinney_problems 1\n"), "{metrics}");
@@ -148,14 +115,14 @@ fn a_restarted_member_ignores_flags_for_the_first_start() {
             "--initial-advertise-peer-urls",
             "http://127.0.0.1:9",
         ];
-        Serving::start(serve(&data, &[&peer[..], flags].concat()))
+        serve(&data, &[&peer[..], flags].concat()).launch_with_log()
     };
     let mut server = start(&["--name", "a", "--initial-cluster", "a=http://127.0.0.1:9"]);
     // The first response means that the member has written to its log.
-    let url = server.url();
+    let url = server.wait_for_url();
     assert!(spinney().args(["--endpoints", &url, "ls"]).run().status.success());
-    signal_process(&server.child, "TERM");
-    assert_eq!(ended(&mut server.child).unwrap().code(), Some(0));
+    signal_process(&server, "TERM");
+    assert_eq!(ended(&mut server).unwrap().code(), Some(0));
     for flags in [
         &["--name", "a", "--initial-cluster", "a=http://127.0.0.1:9", "--initial-cluster-state", "existing"]
             [..],
@@ -167,8 +134,8 @@ fn a_restarted_member_ignores_flags_for_the_first_start() {
         let said = server.log_until("serves clients on ");
         let notes = ["already belongs to a member", "is ignored after the first start; the members are a"];
         assert!(notes.iter().any(|note| said.contains(note)), "{flags:?}: {said}");
-        signal_process(&server.child, "TERM");
-        assert_eq!(ended(&mut server.child).unwrap().code(), Some(0));
+        signal_process(&server, "TERM");
+        assert_eq!(ended(&mut server).unwrap().code(), Some(0));
     }
 }
 
@@ -195,7 +162,7 @@ fn quotes_and_line_breaks_of_environment_files_are_removed() {
     let mut command = spinney();
     command.arg("serve").current_dir(directory.path()).env("ETCD_LISTEN_CLIENT_URLS", "'http://127.0.0.1:0'");
     command.env("ETCD_DATA_DIR", "data\r").env("ETCD_NAME", "\"n1\"\r");
-    let said = Serving::start(command).log_until("serves clients on ");
+    let said = command.launch_with_log().log_until("serves clients on ");
     assert!(said.contains("data is open") && said.contains("member n1 serves"), "{said}");
     assert!(directory.path().join("data").is_dir());
     let output = serve(Path::new("data\r"), &[]).current_dir(directory.path()).run();
@@ -213,7 +180,7 @@ fn config_files_of_etcd_are_read() {
     let mut command = spinney();
     command.current_dir(directory.path()).args(["serve", "--name", "n2", "--config-file"]).arg(&file);
     command.env("ETCD_DATA_DIR", "elsewhere");
-    let said = Serving::start(command).log_until("serves clients on ");
+    let said = command.launch_with_log().log_until("serves clients on ");
     assert!(said.contains("data is open") && said.contains("member n1 serves"), "{said}");
     assert!(said.contains("flags and variables are ignored") && said.contains("unheard-of"), "{said}");
     for (text, why) in [
@@ -282,7 +249,7 @@ fn a_key_without_line_breaks_is_read_and_no_error_shows_an_invalid_key() {
         command.arg("--key-file").arg(&key).arg("--data-dir").arg(directory.path().join("data"));
         command
     };
-    Serving::start(start(&flat)).url();
+    start(&flat).launch_with_log().wait_for_url();
     let secret = &flat[40..flat.len() - 30];
     for text in [&flat[..flat.len() - 30], &flat.replace("-----END", "!-----END")] {
         let said = String::from_utf8(start(text).run().stderr).unwrap();

@@ -5,7 +5,7 @@ mod mirrors;
 mod proxy;
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 
@@ -14,6 +14,7 @@ use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 use crate::servers::{Server, clients, spinney};
 use crate::support::certificates::Authority;
 use crate::support::http_client::FOREVER;
+use crate::support::launcher::{Launch as _, Process};
 use crate::support::run::Run as _;
 
 impl Authority {
@@ -241,7 +242,7 @@ fn invalid_certificate_files_are_reported() {
 
 /// A proxy. It is killed when it is dropped.
 struct Proxy {
-    child: Child,
+    _process: Process,
     url: String,
     /// Lines of its log.
     log: Receiver<String>,
@@ -258,10 +259,10 @@ impl Proxy {
         if files.iter().any(|(flag, _)| *flag == "--trusted-ca-file") {
             command.arg("--client-cert-auth");
         }
-        let mut child = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut child = command.launch_with_log();
         let (lines, (sender, log)) = (BufReader::new(child.stderr.take().unwrap()).lines(), channel());
         thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        let mut proxy = Self { child, url: String::new(), log };
+        let mut proxy = Self { _process: child, url: String::new(), log };
         proxy.url = proxy.wait_for_line("serves clients on ");
         proxy
     }
@@ -276,13 +277,6 @@ impl Proxy {
             skipped.push(line);
         }
         panic!("{text:?} is not in {skipped:?}");
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

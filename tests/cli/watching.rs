@@ -1,21 +1,22 @@
 //! Watches that return several changes, which recorded sessions cannot contain.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 
 use crate::servers::{Server, clients, servers, signal_process, spinney};
+use crate::support::launcher::{Launch as _, Process};
 use crate::support::run::Run as _;
 
 /// A running `watch` or `exec-watch`. It is killed when it is dropped.
 struct Watching {
-    child: Child,
+    child: Process,
     lines: BufReader<ChildStdout>,
 }
 
 impl Watching {
     fn start(mut client: Command, server: &Server, arguments: &[&str]) -> Self {
         client.arg("--endpoints").arg(&server.url).args(arguments);
-        let mut child = client.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut child = client.stdin(Stdio::null()).stdout(Stdio::piped()).launch();
         let lines = BufReader::new(child.stdout.take().unwrap());
         Self { child, lines }
     }
@@ -28,13 +29,6 @@ impl Watching {
 
     fn lines(&mut self, count: usize) -> String {
         (0..count).map(|_| self.line()).collect()
-    }
-}
-
-impl Drop for Watching {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -74,7 +68,7 @@ fn a_watch_does_not_continue_in_another_store() {
     let endpoints = format!("{},{}", servers[0].url, servers[1].url);
     let mut client = spinney();
     client.args(["--no-sync", "--endpoints", &endpoints, "watch", "-f", "--after-index", &index, "/w"]);
-    let mut child = client.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child = client.stdout(Stdio::piped()).stderr(Stdio::piped()).launch();
     let mut watching = Watching { lines: BufReader::new(child.stdout.take().unwrap()), child };
 
     let followed: usize = watching.line().trim().parse().unwrap();

@@ -37,21 +37,21 @@ fn a_flag_a_variable_or_the_config_file_turns_the_page_off() {
 #[test]
 fn a_proxy_has_a_page_and_a_flag_of_its_own() {
     let server = Server::spinney(&[]);
-    assert_eq!(status(&Proxy::start(&server, &["--ui=false"]).1, "/ui/"), 404);
+    assert_eq!(status(&Proxy::start(&server, &["--ui=false"]).url, "/ui/"), 404);
     let proxy = Proxy::start(&server, &[]);
     drop(server);
-    assert_eq!(status(&proxy.1, "/ui/"), 200);
+    assert_eq!(status(&proxy.url, "/ui/"), 200);
 }
 
 #[test]
 fn the_page_of_a_proxy_writes_and_follows_changes() {
     let server = Server::spinney(&["--ui=false", "--cors", "https://admin.example.com"]);
     let proxy = Proxy::start(&server, &["--proxy-dial-timeout", "30000"]);
-    let mut stream = connect(&proxy.1);
+    let mut stream = connect(&proxy.url);
     stream.send("GET", "/spinney/v1/changes", &[], None).unwrap();
     assert_eq!(stream.head().unwrap().status, 200);
     for (origin, expected) in [("http://other.example", 403), ("http://test", 200)] {
-        let (mut client, body) = (connect(&proxy.1), br#"{"operations": [{"set": "/a", "value": "1"}]}"#);
+        let (mut client, body) = (connect(&proxy.url), br#"{"operations": [{"set": "/a", "value": "1"}]}"#);
         client.send("POST", "/spinney/v1/txn", &[("Origin", origin)], Some(body)).unwrap();
         assert_eq!(client.head().unwrap().status, expected);
     }

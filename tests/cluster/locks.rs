@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::pin::Pin;
-use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::task::{Context, Waker};
@@ -14,6 +13,7 @@ use spinney::testing::Cluster;
 use spinney::{Builder, Error, Key, Lock, Loss, Store};
 
 use crate::start_three;
+use crate::support::launcher::{Process, signal_process};
 use crate::support::members::{Members, member_of_child};
 use crate::support::{now, patiently, quick_and_long, transfer_to, wait_until};
 
@@ -213,7 +213,7 @@ const CONTESTED: [&str; 2] = ["/lock", "/leader"];
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Process that is a member of the cluster, is registered, and contends for all of [`CONTESTED`].
-struct Contender(Child);
+struct Contender(Process);
 
 impl Contender {
     /// Starts member `n`. It sends each loss of a lock to `losses`.
@@ -233,14 +233,7 @@ impl Contender {
     }
 
     fn signal(&self, signal: &str) {
-        let status = Command::new("kill").args([format!("-{signal}"), self.0.id().to_string()]).status();
-        assert!(status.unwrap().success());
-    }
-}
-
-impl Drop for Contender {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
+        signal_process(&self.0, signal);
     }
 }
 

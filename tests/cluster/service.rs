@@ -5,11 +5,12 @@ use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::Command;
 
 use tempfile::TempDir;
 
 use crate::support::addresses::own_host;
+use crate::support::launcher::{Launch as _, Process, ignored_test};
 use crate::support::{comes, directory};
 
 #[path = "../../examples/service.rs"]
@@ -32,8 +33,8 @@ fn replica() {
 /// The processes of the example, with their directories and logs.
 struct Service {
     host: String,
+    running: Vec<Process>,
     root: TempDir,
-    running: Vec<Child>,
 }
 
 impl Service {
@@ -43,15 +44,14 @@ impl Service {
 
     /// Starts the example, and returns the id of its process.
     fn start(&mut self, argument: &str) -> u32 {
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", "service::replica", "--ignored", "--nocapture"]);
+        let mut command = ignored_test("service::replica");
         command.env(CHILD_VARIABLE, format!("{} {argument}", self.host)).env("TMPDIR", self.root.path());
         self.spawn(&mut command)
     }
 
     fn spawn(&mut self, command: &mut Command) -> u32 {
         let log = File::options().create(true).append(true).open(self.log()).unwrap();
-        self.running.push(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+        self.running.push(command.stdout(log.try_clone().unwrap()).stderr(log).launch());
         self.running.last().unwrap().id()
     }
 
@@ -105,17 +105,6 @@ impl Service {
     }
 }
 
-fn end(mut child: Child) {
-    let _ = child.kill();
-    child.wait().unwrap();
-}
-
-impl Drop for Service {
-    fn drop(&mut self) {
-        self.running.drain(..).for_each(end);
-    }
-}
-
 /// Starts the replicas in `order`. The one process runs until the first replica takes its directory.
 fn grow(order: [u16; 3], is_together: bool) {
     let mut service = Service::new();
@@ -125,7 +114,7 @@ fn grow(order: [u16; 3], is_together: bool) {
     let mut has_first = false;
     for number in order {
         if number == 1 {
-            end(service.running.remove(0));
+            drop(service.running.remove(0));
             has_first = true;
         }
         service.start(&format!("{number}/3"));
@@ -169,7 +158,7 @@ fn three_replicas_are_replaced_by_three_with_new_names() {
     for new in 4..=6 {
         service.start(&format!("{new}/3"));
         service.wait_until("the new replica is up", || service.said().contains(&format!("web-{new} is up")));
-        end(service.running.remove(0));
+        drop(service.running.remove(0));
         // The registration of the old replica outlasts its vote.
         service.wait_for_jobs(&[new - 2, new - 1, new]);
     }
@@ -193,7 +182,7 @@ fn mirrors_of_the_program_come_and_go() {
     let mut mirrors = Vec::from_iter((0..4).map(|_| service.start(&url)));
     service.wait_for_jobs(&mirrors);
 
-    end(service.running.remove(1));
+    drop(service.running.remove(1));
     mirrors[0] = service.start(&url);
     service.wait_for_jobs(&mirrors);
     service.assert_is_one_service();

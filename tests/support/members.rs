@@ -3,12 +3,13 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 
 use spinney::{Builder, Cluster, Store};
 use tempfile::TempDir;
 
 use super::addresses::free_addresses;
+use super::launcher::{Launch as _, Process, ignored_test};
 use super::links::Links;
 use super::{directory, wait_until, with_sizes_of_run};
 
@@ -87,12 +88,12 @@ impl Members {
 
     /// Runs the ignored test `name` of this program in a child process, with pipes as its standard input and error.
     /// That test opens member `n` with [`member_of_child`], and adds its own settings.
-    pub(crate) fn spawn(&self, n: usize, name: &str) -> Child {
+    pub(crate) fn spawn(&self, n: usize, name: &str) -> Process {
         let mut settings = format!("{n}\n{}\n{}", self.path(n).display(), self.listening[n]);
         self.peers.iter().for_each(|(name, address)| settings += &format!("\n{name}={address}"));
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", name, "--ignored", "--nocapture"]).env(CHILD_VARIABLE, settings);
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
+        let mut command = ignored_test(name);
+        command.env(CHILD_VARIABLE, settings);
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).launch()
     }
 
     pub(crate) fn path(&self, n: usize) -> &Path {

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -13,6 +13,8 @@ use tempfile::TempDir;
 use crate::servers::set_sizes_of_run;
 use crate::support::addresses::{free_address, own_host};
 use crate::support::http_client::{Client, Reply};
+pub(crate) use crate::support::launcher::spinney;
+use crate::support::launcher::{Launch as _, Process, clean_command, signal_process};
 use crate::support::links::Links;
 use crate::support::{EXACT_ALLOCATOR, comes, directory, directory_on_disk, wait_until};
 
@@ -29,7 +31,7 @@ pub(crate) struct Member {
     proxy: Option<SocketAddr>,
     /// Program of another version that this member runs.
     pub(crate) program: Option<PathBuf>,
-    child: Option<Child>,
+    child: Option<Process>,
 }
 
 /// Members of one cluster.
@@ -39,20 +41,6 @@ pub(crate) struct Cluster {
     directory: TempDir,
     pub(crate) flags: Vec<String>,
     links: Option<Links>,
-}
-
-pub(crate) fn spinney() -> Command {
-    without_settings(Command::new(env!("CARGO_BIN_EXE_spinney")))
-}
-
-/// Removes etcd's variables from the environment of `command`.
-fn without_settings(mut command: Command) -> Command {
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().to_ascii_lowercase().starts_with("etcd") {
-            command.env_remove(&name);
-        }
-    }
-    command
 }
 
 /// Returns the URL of an address.
@@ -156,7 +144,7 @@ impl Cluster {
     pub(crate) fn start_with(&mut self, member: usize, state: &str, flags: &[&str]) {
         let log = File::options().create(true).append(true).open(self.log(member)).unwrap();
         let program = self.members[member].program.as_ref();
-        let mut command = program.map_or_else(spinney, |program| without_settings(Command::new(program)));
+        let mut command = program.map_or_else(spinney, clean_command);
         set_sizes_of_run(command.envs(EXACT_ALLOCATOR));
         command.args(["serve", "--initial-cluster-state", state, "--data-dir"]).arg(self.data(member));
         command.args(["--initial-cluster", &self.initial_cluster()]).args(&self.flags).args(flags);
@@ -164,7 +152,7 @@ impl Cluster {
         let Member { name, clients, child, .. } = &mut self.members[member];
         command.args(["--name", name, "--listen-client-urls", &url(*clients)]);
         command.args(["--listen-peer-urls", &peer_url]);
-        *child = Some(command.stdin(Stdio::null()).stderr(log).spawn().unwrap());
+        *child = Some(command.stdin(Stdio::null()).stderr(log).launch());
     }
 
     #[cfg(all(target_os = "linux", feature = "connect"))]
@@ -173,14 +161,12 @@ impl Cluster {
     }
 
     pub(crate) fn signal(&self, member: usize, signal: &str) {
-        self::signal(self.members[member].child.as_ref().unwrap(), signal);
+        signal_process(self.members[member].child.as_ref().unwrap(), signal);
     }
 
     /// Kills a member with SIGKILL.
     pub(crate) fn kill(&mut self, member: usize) {
-        let mut child = self.members[member].child.take().unwrap();
-        child.kill().unwrap();
-        child.wait().unwrap();
+        self.members[member].child.take().unwrap().kill_and_wait();
     }
 
     /// Stops a member with SIGTERM, and waits for its end.
@@ -298,23 +284,6 @@ impl Cluster {
             leader.is_some()
         });
         leader.unwrap()
-    }
-}
-
-/// Sends a signal to a process.
-pub(crate) fn signal(child: &Child, signal: &str) {
-    let sent = Command::new("kill").args(["-s", signal, &child.id().to_string()]).status();
-    assert!(sent.unwrap().success());
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for member in &mut self.members {
-            if let Some(child) = &mut member.child {
-                let _ = child.kill();
-                let _ = child.wait();
-            }
-        }
     }
 }
 

@@ -36,11 +36,10 @@ mod strangers;
 mod voters;
 mod watchers;
 
-use std::io::{BufRead as _, BufReader};
-use std::process::Stdio;
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
 
+use crate::support::launcher::Launch as _;
 use crate::support::run::Run as _;
 use crate::support::wait_until;
 use cluster::{Cluster, json, spinney, url};
@@ -188,11 +187,7 @@ fn members_without_the_secret_are_rejected() {
         command.args(["serve", "--name", "n4", "--listen-client-urls", "http://127.0.0.1:0", "--data-dir"]);
         command.arg(own.path()).args(["--listen-peer-urls", "0.0.0.0:0"]);
         command.args(["--initial-advertise-peer-urls", "127.0.0.1:1"]).args(allowing);
-        let mut child = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        let said = BufReader::new(child.stderr.take().unwrap()).lines();
-        let serves = said.map_while(Result::ok).any(|line| line.contains("serves clients on"));
-        let _ = (child.kill(), child.wait());
-        assert!(serves, "{allowing:?}");
+        command.launch_with_log().log_until("serves clients on");
     }
     let short = secret("short", "short");
     let said = refused(&[&own[..], &["--peer-secret-file", &short]].concat());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::cluster::{Cluster, json, signal};
+use super::cluster::{Cluster, json};
 use crate::servers::{clear_settings, installed};
 use crate::skipped;
 use crate::support::addresses::free_addresses;
 use crate::support::http_client::Client;
+use crate::support::launcher::{Launch as _, Process, signal_process};
 use crate::support::manual::transcript;
 use crate::support::run::Run as _;
 use crate::support::{comes, directory};
@@ -54,7 +55,7 @@ struct Host {
 struct Service {
     command: String,
     /// `None` while the service is kept down.
-    child: Option<Child>,
+    child: Option<Process>,
 }
 
 impl Host {
@@ -122,7 +123,7 @@ impl Host {
         let log = File::options().create(true).append(true).open(self.directory.path().join("log")).unwrap();
         let mut shell = self.shell(&format!("exec {}", self.services[service].command));
         shell.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
-        self.services[service].child = Some(shell.spawn().unwrap());
+        self.services[service].child = Some(shell.launch());
     }
 
     /// Kills the process `victim`, or else the service's own. The service has to end, and is kept down.
@@ -173,9 +174,9 @@ impl Drop for Host {
         for child in self.services.iter_mut().rev().filter_map(|service| service.child.as_mut()) {
             if child.try_wait().unwrap().is_none() {
                 // SIGKILL would leave the workers of nginx behind.
-                signal(child, "TERM");
+                signal_process(child, "TERM");
                 comes(|| child.try_wait().unwrap().is_some());
-                let _ = (child.kill(), child.wait());
+                child.kill_and_wait();
             }
         }
     }

@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
@@ -19,13 +19,14 @@ use tempfile::TempDir;
 use super::cluster::{Cluster, call, json, spinney, url};
 use crate::support::addresses::{free_address, own_host};
 use crate::support::http_client::{Client, Reply};
+use crate::support::launcher::{Launch as _, Process, signal_process};
 use crate::support::run::{Run as _, ended};
 use crate::support::{directory, wait_until};
 
 /// A running proxy.
 struct Proxy {
     address: SocketAddr,
-    child: Child,
+    child: Process,
     directory: TempDir,
 }
 
@@ -43,7 +44,7 @@ impl Proxy {
         command.env("ETCD_PROXY_DIAL_TIMEOUT", "30000");
         // The environment counts less than the flags.
         command.env("ETCD_PROXY_REFRESH_INTERVAL", "100").env("ETCD_PROXY_FAILURE_WAIT", "300").args(flags);
-        let child = command.stdin(Stdio::null()).stderr(log).spawn().unwrap();
+        let child = command.stdin(Stdio::null()).stderr(log).launch();
         let proxy = Self { address, child, directory };
         wait_until("the proxy serves", || TcpStream::connect(address).is_ok());
         proxy
@@ -84,13 +85,6 @@ impl Proxy {
         let head = client.head().unwrap();
         assert_eq!(head.header("Transfer-Encoding"), Some("chunked"));
         client
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -167,7 +161,7 @@ fn clients_continue_while_members_fail_leave_and_join() {
 
     // SIGTERM stops the proxy at once, even with a watch.
     let mut watch = proxy.watch();
-    super::cluster::signal(&proxy.child, "TERM");
+    signal_process(&proxy.child, "TERM");
     assert!(watch.chunk().is_err(), "the response is cut off, not complete");
     let mut proxy = proxy;
     assert!(ended(&mut proxy.child).is_some_and(|status| status.success()), "{}", proxy.said());

@@ -2,19 +2,20 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
 use tempfile::TempDir;
 
 use super::cluster::{Cluster, spinney, url};
 use crate::support::addresses::{free_address, own_host};
+use crate::support::launcher::{Launch as _, Process};
 use crate::support::run::Run as _;
 use crate::support::wait_until;
 
 /// A member of another cluster, whose initial members include the address of n1. It is killed when it is
 /// dropped.
 struct ForeignMember {
-    child: Child,
+    _process: Process,
     _directory: TempDir,
 }
 
@@ -26,15 +27,8 @@ impl ForeignMember {
         let mut command = spinney();
         command.args(["serve", "--name", "n9", "--listen-client-urls", "http://127.0.0.1:0", "--data-dir"]);
         command.arg(own.path()).args(["--initial-cluster", &founders, "--listen-peer-urls", &url(free)]);
-        let child = command.args(flags).stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        Self { child, _directory: own }
-    }
-}
-
-impl Drop for ForeignMember {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let child = command.args(flags).stdin(Stdio::null()).stderr(Stdio::null()).launch();
+        Self { _process: child, _directory: own }
     }
 }
 

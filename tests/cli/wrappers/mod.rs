@@ -12,13 +12,14 @@ mod terminal;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use spinney::Store;
 
 use crate::servers::{Server, clear_settings};
+use crate::support::launcher::{Launch as _, Process};
 use crate::support::manual::transcript;
 use crate::support::run::{Run as _, ended};
 use crate::support::wait_until;
@@ -77,7 +78,7 @@ impl Site {
     fn start(&self, line: &str) -> Running {
         let stderr = File::options().create(true).append(true).open(self.path("stderr")).unwrap();
         let mut shell = self.shell(&format!("exec {line}"));
-        Running(shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(stderr).spawn().unwrap())
+        Running(shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(stderr).launch())
     }
 
     fn read(&self, name: &str) -> String {
@@ -110,7 +111,7 @@ impl Site {
 }
 
 /// A process that is killed when it is dropped.
-struct Running(Child);
+struct Running(Process);
 
 impl Running {
     fn signal(&self, signal: Signal) {
@@ -123,12 +124,6 @@ impl Running {
 
     fn code(&mut self) -> Option<i32> {
         self.status().code()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
     }
 }
 

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use spinney::{Builder, Store};
 use tempfile::TempDir;
 
 use crate::support::addresses::{free_address, own_host};
+use crate::support::launcher::{Launch as _, Process, ignored_test};
 use crate::support::run::ended;
 use crate::support::{EXACT_ALLOCATOR, comes, directory, small};
 
@@ -86,7 +87,7 @@ fn run_job(store: &Store) -> Result<(), spinney::Error> {
 struct Replica {
     name: String,
     address: SocketAddr,
-    child: Child,
+    child: Process,
 }
 
 impl Replica {
@@ -96,13 +97,6 @@ impl Replica {
         let number =
             |name| status.split_once(name).unwrap().1.split_whitespace().next().unwrap().parse().unwrap();
         (number("Threads:"), number("RssAnon:"))
-    }
-}
-
-impl Drop for Replica {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        self.child.wait().unwrap();
     }
 }
 
@@ -120,12 +114,9 @@ impl Service {
         let others = ended.into_iter().chain(self.running.iter().map(|replica| replica.address));
         others.for_each(|other| settings += &format!("\n{other}"));
         let log = File::options().create(true).append(true).open(self.log()).unwrap();
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command
-            .args(["--exact", "voters::processes::replica", "--ignored", "--nocapture"])
-            .env(CHILD_VARIABLE, settings)
-            .envs(EXACT_ALLOCATOR);
-        let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
+        let mut command = ignored_test("voters::processes::replica");
+        command.env(CHILD_VARIABLE, settings).envs(EXACT_ALLOCATOR);
+        let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log).launch();
         let replica = Replica { name: name.to_owned(), address, child };
         self.wait_until(name, |said| said.contains(&format!("acknowledged /writes/{name}/")));
         replica

@@ -2,11 +2,12 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
 use super::service::{self, OPTIONS_VARIABLE, Options, REPLY_PREFIX, Reply};
+use crate::support::launcher::{Launch as _, Process, ignored_test};
 use crate::support::wait_until;
 
 /// Maximum wait for a reply. It only keeps a replica that hangs from blocking the test forever.
@@ -28,7 +29,7 @@ pub(super) fn earlier_service() -> Option<PathBuf> {
 /// A running process. Dropping this kills it.
 pub(super) struct Replica {
     pub(super) release: Release,
-    child: Child,
+    child: Process,
     replies: Receiver<Reply>,
 }
 
@@ -37,14 +38,10 @@ impl Replica {
     pub(super) fn spawn(release: Release, options: &Options) -> Self {
         let mut command = match release {
             Release::Earlier => Command::new(earlier_service().unwrap()),
-            Release::Current => {
-                let mut command = Command::new(std::env::current_exe().unwrap());
-                command.args(["--exact", "processes::deploys::replica::child", "--ignored", "--nocapture"]);
-                command
-            }
+            Release::Current => ignored_test("processes::deploys::replica::child"),
         };
         command.env(OPTIONS_VARIABLE, serde_json::to_string(options).unwrap());
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).launch();
 
         // A pipe cannot be read with a timeout, so a thread passes the replies on.
         let output = BufReader::new(child.stdout.take().unwrap());
@@ -69,13 +66,6 @@ impl Replica {
         drop(self.child.stdin.take());
         wait_until("the replica exits", || self.child.try_wait().unwrap().is_some());
         assert!(self.child.wait().unwrap().success());
-    }
-}
-
-impl Drop for Replica {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

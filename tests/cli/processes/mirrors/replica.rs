@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use spinney::{Connector, Error, Store};
 
 use super::journal::{Event, Journal};
+use crate::support::launcher::{Launch as _, Process, ignored_test};
 
 /// Variable with the [`Options`] of a child process.
 const CHILD_VARIABLE: &str = "SPINNEY_TEST_REPLICA";
@@ -45,20 +46,16 @@ pub(super) struct Options {
 /// The running process. Dropping this kills it.
 pub(super) struct Replica {
     options: Options,
-    child: Child,
+    child: Process,
 }
 
 impl Replica {
     /// Starts the process. Its errors are appended to `log`.
     pub(super) fn start(options: Options, log: &Path) -> Self {
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", "processes::mirrors::replica::child", "--ignored", "--nocapture"]);
+        let mut command = ignored_test("processes::mirrors::replica::child");
         command.env(CHILD_VARIABLE, serde_json::to_string(&options).unwrap());
         let log = File::options().create(true).append(true).open(log).unwrap();
-        Self {
-            options,
-            child: command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log).spawn().unwrap(),
-        }
+        Self { options, child: command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log).launch() }
     }
 
     /// Kills the process or tells it to stop, without waiting.
@@ -74,12 +71,6 @@ impl Replica {
     /// Whether the process has ended with an error of its own.
     pub(super) fn has_failed(&mut self) -> bool {
         self.child.try_wait().unwrap().and_then(|status| status.code()).is_some_and(|code| code != 0)
-    }
-}
-
-impl Drop for Replica {
-    fn drop(&mut self) {
-        let _ = (self.child.kill(), self.child.wait());
     }
 }
 
