@@ -32,7 +32,7 @@ impl Contestant {
         Self::of_this_program("spinney", [FLAG.as_ref(), directory.as_os_str()])
     }
 
-    /// Does the same, and enables the v3 API.
+    /// Starts Spinney in a new directory, with the v3 API enabled.
     pub(crate) fn spinney_with_v3(directory: &Path) -> Result<Self> {
         Self::of_this_program("spinney", [FLAG.as_ref(), directory.as_os_str(), ENABLE_V3.as_ref()])
     }
@@ -45,7 +45,7 @@ impl Contestant {
         Self::of_program(name, &std::env::current_exe()?, arguments)
     }
 
-    /// Does the same with another build of this program.
+    /// Like [`Contestant::of_this_program`], but runs `program`, which is another build of this benchmark.
     pub(crate) fn of_program<'a>(
         name: &'static str,
         program: &Path,
@@ -99,7 +99,7 @@ pub(crate) fn serve(arguments: &[String]) -> Result<()> {
     }
     let running = Server::new(store).listen(TcpListener::bind("127.0.0.1:0")?).start()?;
     println!("{}", running.addresses()[0]);
-    // The parent holds the other end and writes nothing.
+    // The parent never writes to this pipe, so the read returns only when the parent has ended.
     std::io::stdin().read_line(&mut String::new())?;
     running.stop();
     Ok(())

@@ -4,7 +4,7 @@
 //! Tests belong here if they check what a program can rely on, independent of disks and other members. A test that gets
 //! its store from `any_store` runs on a mirror, too.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should not")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod errors;
 mod expiry;
@@ -42,7 +42,7 @@ fn any_store() -> spinney::Store {
     any_store_with(spinney::Store::builder())
 }
 
-/// Does the same as [`any_store`]. The member of a mirror has the limits of `builder`.
+/// Like [`any_store`], but opens the store with `builder`. For a mirror, `builder` configures the member behind it.
 fn any_store_with(builder: spinney::Builder) -> spinney::Store {
     let store = builder.open().unwrap();
     #[cfg(all(feature = "connect", feature = "http"))]

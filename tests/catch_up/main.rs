@@ -1,7 +1,7 @@
 //! A member catches up by a snapshot, because the others have reclaimed the log that it needs. The receiver and the
 //! sender both crash during the transfer.
 #![cfg(feature = "cluster")]
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should not")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod process;
 #[path = "../support/mod.rs"]
@@ -12,7 +12,7 @@ use std::time::Duration;
 use process::{Facts, LOG_BYTES, Processes};
 use support::wait_until;
 
-/// Number of writes while a member is away, and of their keys.
+/// Number of writes while the member is down, and number of distinct keys that they change.
 const WRITES: usize = 1_000_000;
 const KEYS: usize = 400_000;
 
@@ -54,7 +54,7 @@ fn a_member_that_was_away_catches_up_though_the_log_is_gone_and_both_ends_crash(
     assert_eq!(members.leader(&[other]), other, "the other one does not have everything");
     members.links.mend();
     members.ask(other, "write after 1000 1000");
-    // It opens with all that it has missed.
+    // By the time the returning member is open, it must have received all the writes that it missed.
     members.wait_until_open(away);
     assert!(members.facts(away).files >= 1000 + KEYS);
 

@@ -6,7 +6,7 @@
 //! `UPDATE_SESSIONS=1 cargo test --features cli --test cli -- --include-ignored` records the sessions of
 //! etcdctl with etcd again. Both must be installed.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should say so")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod faults;
 mod files;

@@ -32,7 +32,8 @@ pub(crate) fn etcdctl() -> Option<Command> {
     Some(command)
 }
 
-/// Returns `spinney`. The long run also has etcdctl if it is installed, to check the expectations of a test.
+/// Returns the clients to test: `spinney`, and in the long run also etcdctl if it is installed. Running etcdctl shows
+/// that the test expects the right behaviour.
 pub(crate) fn clients() -> impl Iterator<Item = Command> {
     let etcdctl = if is_long_run() { etcdctl() } else { None };
     [Some(spinney()), etcdctl].into_iter().flatten()

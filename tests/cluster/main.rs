@@ -4,7 +4,7 @@
 //! A test belongs here if it needs more than one member, or the network between members, and no program of
 //! its own.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should not")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod copies;
 mod edits;
@@ -44,7 +44,7 @@ fn start_cluster(members: usize, configure: impl Fn(Builder) -> Builder + Send +
     Cluster::start_with(members, move |builder| configure(support::with_sizes_of_run(builder))).unwrap()
 }
 
-/// Three members and their stores.
+/// Starts three members, and returns the cluster together with their stores.
 fn start_three() -> (Cluster, [Store; 3]) {
     let cluster = start_cluster(3, |builder| builder);
     let stores = [0, 1, 2].map(|member| cluster.store(member));

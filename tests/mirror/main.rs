@@ -1,6 +1,7 @@
-//! Mirrors: stores that are no members, and the members that serve them.
+//! Tests of mirrors, which follow a cluster without being members, and of the members that serve them.
 //!
-//! `member/` speaks the protocol by hand, so it can send what no mirror would. `client/` uses `Store::connect`.
+//! The tests in `member/` write the frames of the protocol themselves, so they can send input that a real mirror never
+//! would. Those in `client/` use `Store::connect`.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 

@@ -3,7 +3,7 @@
 //!
 //! A test belongs here if a script or a seed decides everything that happens.
 
-#![allow(clippy::unwrap_used, reason = "a failed test panics")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod cores;
 mod exhaustive;

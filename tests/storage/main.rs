@@ -3,7 +3,7 @@
 //!
 //! Tests belong here if they are about the data of one store on a real or simulated disk.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on should not")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod backups;
 mod data_directory;

@@ -1,4 +1,5 @@
-//! Loopback addresses that stay reserved while no member listens there, so that a member can restart at its own.
+//! Loopback addresses that no other test can take. Each cluster gets its own IP address in 127.0.0.0/8, so a member
+//! that restarts finds its ports still free.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::Mutex;
@@ -6,7 +7,7 @@ use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 
 use socket2::{Domain, Socket, Type};
 
-/// Port that reserves a loopback address: the cluster whose process listens there owns the address.
+/// Port that acts as a lock on an IP address. A process owns the address for as long as it listens on this port.
 const CLAIM: u16 = 20_000;
 
 /// First port that the system gives to programs that bind port 0.
@@ -51,8 +52,8 @@ pub(crate) fn free_address(host: &str) -> SocketAddr {
 
 /// Whether a server can listen at `address`.
 ///
-/// The socket does not listen. A child process that another test starts may have a copy of it for a moment,
-/// and the copy of a listener would keep the address in use.
+/// This binds the address without listening. A child process that another test starts may inherit the socket for a
+/// moment, and an inherited listener would keep the address in use.
 pub(crate) fn is_free(address: SocketAddr) -> bool {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None).unwrap();
     socket.set_reuse_address(true).unwrap();

@@ -1,27 +1,27 @@
-//! A client that says exactly what it is told to, and hears exactly what is answered.
+//! A minimal HTTP/1.1 client. It neither corrects requests nor retries them, so a test controls each byte it sends.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// Longer than anything here takes, however busy the machine: running into it is a failure.
+/// A timeout that even a very busy machine does not reach. If it expires, the test has failed.
 pub(crate) const FOREVER: Duration = Duration::from_secs(60);
 
 /// One connection.
 pub(crate) struct Client {
     reader: BufReader<TcpStream>,
-    /// How much of a body is left that has a length.
+    /// Number of unread bytes of the current body, if the response stated its length.
     left: Option<usize>,
 }
 
-/// The head of an answer.
+/// The status and the headers of a response.
 #[derive(Debug)]
 pub(crate) struct Head {
     pub(crate) status: u16,
     pub(crate) headers: Vec<(String, String)>,
 }
 
-/// An answer, all of it.
+/// A complete response.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) head: Head,
@@ -97,7 +97,7 @@ impl Client {
         }
     }
 
-    /// The whole answer to a request with this method.
+    /// Reads the complete response to a request that was sent with `method`.
     pub(crate) fn reply(&mut self, method: &str) -> io::Result<Reply> {
         let head = self.head()?;
         let mut body = Vec::new();
@@ -120,7 +120,7 @@ impl Client {
         self.reply(method)
     }
 
-    /// The next piece of a body that comes in pieces: here, one event each. `None` at the end.
+    /// Reads the next chunk of a streamed body, which for a watch is one event. Returns `None` at the end.
     pub(crate) fn chunk(&mut self) -> io::Result<Option<Vec<u8>>> {
         if let Some(left) = self.left.as_mut() {
             let mut rest = vec![0; std::mem::take(left)];
@@ -139,7 +139,7 @@ impl Client {
         Ok(Some(chunk))
     }
 
-    /// Whether nothing comes for so long; false, too, when the answer ends.
+    /// Returns true if the server sends nothing for `time`, and false if data arrives or the response ends.
     pub(crate) fn is_quiet(&mut self, time: Duration) -> io::Result<bool> {
         self.stream().set_read_timeout(Some(time))?;
         let outcome = self.reader.fill_buf().map(<[u8]>::is_empty);
@@ -153,7 +153,7 @@ impl Client {
         }
     }
 
-    /// Whether the other end has hung up, for which there is no hurry.
+    /// Waits for the server to close the connection, and returns whether it did.
     pub(crate) fn is_closed(&mut self) -> bool {
         let mut rest = Vec::new();
         self.reader.read_to_end(&mut rest).is_ok() || self.stream().peer_addr().is_err()

@@ -1,4 +1,4 @@
-//! One direction of the connections between two ends, with faults.
+//! The faults that a proxy injects. A [`Line`] carries the data that flows in one direction between two programs.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-/// Line between two ends. Its faults affect all connections that use it, whichever end has opened them.
+/// One direction between two programs. Its faults affect all their connections, no matter which side opened them.
 #[derive(Default)]
 pub(crate) struct Line {
     state: Mutex<State>,
@@ -24,7 +24,7 @@ struct State {
 /// Faults of the data on a line.
 #[derive(Clone, Copy, Default)]
 struct Faults {
-    /// Data is held back, and no connection is closed: a network that drops all packets.
+    /// Whether data is held back while the connections stay open, as in a network that drops all packets.
     frozen: bool,
     /// Delay of each piece of data.
     delay: Duration,
@@ -41,13 +41,13 @@ impl Line {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Closes all connections, also new ones, until [`Line::mend`].
+    /// Closes all open connections, and refuses new ones until [`Line::mend`] is called.
     pub(crate) fn cut(&self) {
         self.lock().is_cut = true;
         self.cut_once();
     }
 
-    /// Closes all present connections.
+    /// Closes all open connections, but accepts new ones.
     pub(crate) fn cut_once(&self) {
         let connections = std::mem::take(&mut self.lock().connections);
         connections.iter().filter_map(Weak::upgrade).for_each(|connection| connection.close());
@@ -130,7 +130,7 @@ impl Connection {
             let _ = end.shutdown(Shutdown::Both);
         }
         for line in &self.lines {
-            // With the lock, so that no thread misses the notification between its check and its wait.
+            // Take the lock first. Otherwise, a thread could miss the notification between its check and its wait.
             let _state = line.lock();
             line.changed.notify_all();
         }

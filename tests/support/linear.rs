@@ -1,53 +1,52 @@
-//! Whether what clients saw of one key can be told in some order: a checker of linearizability that knows nothing of
-//! logs, terms or members.
+//! Checks that the operations on one key are linearizable. The checker sees only the calls of clients and their
+//! results, and knows nothing about logs, terms or members.
 //!
-//! The search is the one of Wing and Gong ("Testing and Verifying Concurrent Objects", 1993), with Lowe's memory of
-//! what was tried ("Testing for Linearizability", 2017): take an operation that nobody had to come before, see
-//! whether the register answers as it did, and go on; step back where it does not.
+//! It uses the search of Wing and Gong ("Testing and Verifying Concurrent Objects", 1993), with Lowe's cache of visited
+//! states ("Testing for Linearizability", 2017). It picks an operation that may come next, and checks that the register
+//! would return the recorded result. If so, it continues. Otherwise, it backtracks.
 
 use std::collections::BTreeSet;
 
-/// What a client did to the register, and what it was told.
+/// A call on the register, with the result that the client received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
-    /// It read this.
+    /// A read that returned this value.
     Read(Option<u64>),
-    /// It wrote this, whatever was there.
+    /// An unconditional write of this value.
     Write(u64),
-    /// It wrote `new` if `old` was there. `done` says whether it was; `None` is not known.
+    /// A compare-and-swap from `old` to `new`. `done` says whether it succeeded, and is `None` if that is unknown.
     Swap { old: u64, new: u64, done: Option<bool> },
-    /// It removed what was there. `done` says whether there was anything; `None` is not known.
+    /// A removal. `done` says whether a value existed, and is `None` if that is unknown.
     Remove { done: Option<bool> },
 }
 
 /// One call and when it happened.
 #[derive(Clone, Debug)]
 pub struct Operation {
-    /// When the client called.
+    /// Time at which the client made the call.
     pub called: u64,
-    /// When it was answered; `None` for one whose fate nobody knows. It may have taken effect at any time since
-    /// it was called, or never.
+    /// Time of the response, or `None` if none arrived. Such a call may have taken effect at any later time, or never.
     pub answered: Option<u64>,
-    /// What it was.
+    /// The call and its result.
     pub call: Call,
 }
 
-/// How many steps the search may take before it gives up without an opinion.
+/// Maximum number of steps before the search gives up with [`Verdict::Unknown`].
 const STEPS_MAX: u64 = 2_000_000;
 
-/// What a search came to.
+/// The result of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order.
+    /// Some order of the operations explains all results.
     Linearizable,
-    /// There is none.
+    /// No order of the operations explains all results.
     Impossible,
-    /// The search was given up.
+    /// The search reached its limit of steps.
     Unknown,
 }
 
-/// Whether `operations` on one register, which begins empty, can be put in an order that explains every answer and
-/// in which what was answered before another was called comes first.
+/// Searches for an order of `operations` that explains every result, starting from an empty register. If one operation
+/// was answered before another was called, it must come first.
 #[must_use]
 pub fn check(operations: &[Operation]) -> Verdict {
     let mut operations = operations.to_vec();
@@ -63,18 +62,18 @@ pub fn check(operations: &[Operation]) -> Verdict {
 }
 
 struct Search {
-    /// By the time they were called.
+    /// Sorted by the time of the call.
     operations: Vec<Operation>,
-    /// One bit for each: it has its place already.
+    /// One bit per operation, which is set once the operation is placed in the order.
     taken: Vec<u64>,
-    /// All before this one are taken.
+    /// Index of the first operation that is not placed yet.
     first: usize,
-    /// What was there, with what was taken, when it led nowhere.
+    /// The states that were visited before: the value of the register, and the operations placed so far.
     tried: BTreeSet<(Option<u64>, usize, Vec<u64>)>,
     steps: u64,
 }
 
-/// An operation that was given its place, to be taken back.
+/// An operation that was placed in the order, with the data needed to undo that.
 struct Step {
     operation: usize,
     before: Option<u64>,
@@ -103,7 +102,7 @@ impl Search {
                     continue;
                 }
             }
-            // What was tried last leads nowhere, or nothing can come next.
+            // This is a dead end, so undo the last step.
             let Some(step) = path.pop() else { return Verdict::Impossible };
             self.untake(&step);
             state = step.before;
@@ -111,16 +110,17 @@ impl Search {
         }
     }
 
-    /// Those without an answer need no place.
+    /// Whether all answered operations are placed. The others may never have taken effect.
     fn is_done(&self) -> bool {
         (self.first..self.operations.len())
             .all(|at| self.is_taken(at) || self.operations[at].answered.is_none())
     }
 
-    /// The first operation from `from` on that may come next and explains its answer, and what is there after it.
+    /// Finds the first operation, starting at `from`, that may come next and would return its recorded result. Returns
+    /// its index, and the value of the register after it.
     fn next_candidate(&self, from: usize, state: Option<u64>) -> Option<(usize, Option<u64>)> {
         let waiting = || (self.first..self.operations.len()).filter(|at| !self.is_taken(*at));
-        // Whoever was called after another one's answer cannot come before it.
+        // An operation that was called after another was answered cannot come before that one.
         let deadline = waiting().filter_map(|at| self.operations[at].answered).min().unwrap_or(u64::MAX);
         waiting()
             .filter(|at| *at >= from)
@@ -144,7 +144,7 @@ impl Search {
         self.first = step.first;
     }
 
-    /// All before the first that is not taken are taken: only the words from there on tell states apart.
+    /// Returns the key of this state in `tried`. It omits the leading words of `taken`, because all their bits are set.
     fn memory(&self, state: Option<u64>) -> (Option<u64>, usize, Vec<u64>) {
         let mut words = self.taken[(self.first / 64).min(self.taken.len())..].to_vec();
         while words.last() == Some(&0) {
@@ -154,7 +154,7 @@ impl Search {
     }
 }
 
-/// What is there after `call`, if it answers so; what is not known to be done may do nothing.
+/// Returns the value of the register after `call`, or `None` if `state` contradicts the recorded result.
 fn apply(call: &Call, state: Option<u64>) -> Option<Option<u64>> {
     match *call {
         Call::Read(seen) => (seen == state).then_some(state),

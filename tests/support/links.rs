@@ -1,5 +1,6 @@
-//! Links between members that are processes. Each member is reached through a proxy, and each direction between two
-//! members is a [`Line`] with faults of its own, whichever of the two has opened the connection.
+//! Faulty links between members, which also work if the members are separate processes. Each member is reached through
+//! a proxy. Each direction between two members is a [`Line`] with its own faults, no matter which of the two opened the
+//! connection.
 //!
 //! ```text
 //!   n1 ──► proxy of n2 ──► n2      the proxy reads the dialling member from the first message of the handshake
@@ -20,7 +21,7 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Links between the initial members of a cluster, which are numbered from 0.
 pub(crate) struct Links {
-    /// By the member that sends and the one that receives.
+    /// Indexed first by the member that sends, and then by the member that receives.
     lines: Arc<Vec<Vec<Arc<Line>>>>,
     proxies: Vec<Proxy>,
 }

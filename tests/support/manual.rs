@@ -57,7 +57,7 @@ fn watchers(address: SocketAddr) -> u64 {
     stats["watchers"].as_u64().unwrap()
 }
 
-/// `text` without moments and the seconds that a key has left.
+/// Removes timestamps and remaining TTLs from `text`, because they differ from run to run.
 fn comparable(text: &str) -> String {
     let text = match text.split_once("\"expiration\":\"") {
         Some((before, after)) => format!("{before}{}", after.split_once('"').unwrap().1),

@@ -1,4 +1,16 @@
 //! Helpers that the test programs share.
+//!
+//! | to do this | use |
+//! | --- | --- |
+//! | run a cluster in this process, and kill, isolate or slow down its members | `spinney::testing::Cluster` |
+//! | open members one by one, each with its own settings | `members` |
+//! | keep a server or another process running beside the test | `launcher` |
+//! | run a command to its end | `run` |
+//! | corrupt, throttle or reset connections, or disturb only one direction | `proxy`, and `links` for a whole cluster |
+//! | fill a disk, block its writes, or delay only its snapshots | `slow_disk` |
+//!
+//! Prefer `testing::Cluster`. The last two rows exist for the faults that it does not offer, and for stores that it
+//! does not own, such as members in other processes.
 #![allow(dead_code, reason = "each test program uses some of it")]
 
 pub(crate) mod addresses;
@@ -75,7 +87,7 @@ impl Random {
     }
 }
 
-/// Settings with small sizes: the store fills a segment and takes a snapshot every few dozen writes.
+/// Returns a builder with sizes so small that the store fills a segment and takes a snapshot every few dozen writes.
 pub(crate) fn small() -> Builder {
     with_small_sizes(Store::builder())
 }
@@ -90,7 +102,7 @@ pub(crate) fn is_long_run() -> bool {
     std::env::args().any(|argument| argument == "--include-ignored" || argument == "--ignored")
 }
 
-/// Size of a segment in the quick run. Values and transactions may have half of it.
+/// Size of a segment in the quick run. A value or a transaction may take up half of it.
 ///
 /// A new store fills two segments with zeros. With the default size, that is a quarter of the work of most tests.
 pub(crate) const QUICK_SEGMENT: u32 = 512 << 10;
@@ -104,8 +116,8 @@ pub(crate) fn with_sizes_of_run(builder: Builder) -> Builder {
     builder.segment_bytes(QUICK_SEGMENT).value_bytes(half).transaction_bytes(half)
 }
 
-/// Opens a directory. Retries for a while if it is in use: a child process that another test starts holds a copy of
-/// the lock until it runs its own program.
+/// Calls `open`, and retries for a while if the data directory is still locked. That happens when another test starts a
+/// child process, because the child inherits the lock and holds it until it calls `exec`.
 pub(crate) fn patiently<T>(open: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     for _ in 0..200 {
         match open() {
@@ -116,7 +128,8 @@ pub(crate) fn patiently<T>(open: impl Fn() -> Result<T, Error>) -> Result<T, Err
     open()
 }
 
-/// Returns the seeds of a test: `SPINNEY_SEEDS` of them from `SPINNEY_SEED`, each as in `default` if it is not set.
+/// Returns the seeds that a test should run. `SPINNEY_SEED` overrides the first seed of `default`, and `SPINNEY_SEEDS`
+/// overrides the number of seeds.
 pub(crate) fn seeds(default: Range<u64>) -> Range<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a whole number"));
     let first = number("SPINNEY_SEED").unwrap_or(default.start);
@@ -149,7 +162,7 @@ pub(crate) fn wait_until(what: impl std::fmt::Display, holds: impl FnMut() -> bo
     assert!(comes(holds), "this never came: {what}");
 }
 
-/// Does the same as [`wait_until`], but returns false after the timeout.
+/// Waits like [`wait_until`], but returns false after the timeout, so that the caller can print logs before it fails.
 pub(crate) fn comes(mut holds: impl FnMut() -> bool) -> bool {
     let started = now();
     while !holds() {
@@ -161,8 +174,8 @@ pub(crate) fn comes(mut holds: impl FnMut() -> bool) -> bool {
     true
 }
 
-#[cfg(feature = "cluster")]
 /// Transfers the leadership to a member.
+#[cfg(feature = "cluster")]
 pub(crate) fn transfer_to(store: &Store) {
     let cluster = store.cluster().unwrap();
     wait_until("the member leads", || {
@@ -183,8 +196,8 @@ const ALONE_VARIABLE: &str = "SPINNEY_ALONE";
 pub(crate) const EXACT_ALLOCATOR: [(&str, &str); 3] =
     [("MALLOC_ARENA_MAX", "1"), ("MALLOC_MMAP_THRESHOLD_", "131072"), ("MALLOC_TRIM_THRESHOLD_", "131072")];
 
-/// Runs the calling test again in a process of its own, for tests that count threads, files or memory. Returns true in that
-/// process.
+/// Runs the calling test again in a process of its own, so that it can count threads, files or memory. Returns true in
+/// the new process. In the original process, it waits until the test has passed there, and returns false.
 pub(crate) fn is_alone() -> bool {
     if std::env::var_os(ALONE_VARIABLE).is_some() {
         return true;

@@ -1,5 +1,5 @@
-//! TCP proxy in front of a member. It cuts, freezes, delays, halves and corrupts what passes, separately for each
-//! direction.
+//! A TCP proxy in front of a server. It can close connections, and hold back, delay, truncate or corrupt the data of
+//! either direction.
 //!
 //! ```text
 //!   caller ──► proxy.address() ══ To ══► target      Way::To is the data of the caller
@@ -47,7 +47,7 @@ impl Shared {
     }
 }
 
-/// Proxy. Dropping it ends its threads and connections.
+/// A running proxy. Dropping it closes its connections and joins its threads.
 pub(crate) struct Proxy {
     address: SocketAddr,
     own: [Arc<Line>; 2],
@@ -104,12 +104,12 @@ impl Proxy {
         self.shared.lock().target = target;
     }
 
-    /// Closes all connections, also new ones, until [`Proxy::mend`].
+    /// Closes all open connections, and refuses new ones until [`Proxy::mend`] is called.
     pub(crate) fn cut(&self) {
         self.own.iter().for_each(|line| line.cut());
     }
 
-    /// Closes all present connections.
+    /// Closes all open connections, but accepts new ones.
     pub(crate) fn cut_once(&self) {
         self.own.iter().for_each(|line| line.cut_once());
     }

@@ -1,4 +1,4 @@
-//! Child processes that must end by themselves.
+//! Runs a command to its end, with a timeout. For a process that keeps running beside the test, see `launcher.rs`.
 
 use std::io::Read;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};

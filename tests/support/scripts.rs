@@ -1,8 +1,8 @@
-//! Scripts that read as documentation: commands, and below them their outcome.
+//! Runs golden scripts: text files in which each command is followed by its expected output.
 //!
-//! A folder `scripts` holds those of one part, each named by its theme, beside the runner that knows its commands.
-//! `UPDATE_GOLDENFILES=1 cargo test scripts` writes the outcomes anew; the diff is what to review. `SPINNEY_SCRIPT=NAME` plays only
-//! those whose names begin so.
+//! Each `scripts` folder lies beside the runner that implements its commands. `UPDATE_GOLDENFILES=1 cargo test scripts`
+//! rewrites the expected output, so that you can review the diff. `SPINNEY_SCRIPT=NAME` runs only the scripts whose
+//! names start with `NAME`.
 
 use std::path::Path;
 

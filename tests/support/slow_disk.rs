@@ -1,4 +1,4 @@
-//! A real disk whose syncs are delayed or blocked by a test, and which a test can make full.
+//! A wrapper around a real directory that lets a test delay or block syncs, and pretend that the disk is full.
 
 use std::borrow::Cow;
 use std::io::{self, Write};
@@ -12,14 +12,14 @@ use spinney::internals::wal::{Disk, FileDisk, Region, Sink, Source, SyncRegion};
 /// Duration of syncs.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Syncs {
-    /// As the machine's disk needs.
+    /// Syncs take as long as the real disk needs.
     #[default]
     Normal,
-    /// Longer by this time.
+    /// Each sync takes this much longer.
     Delayed(Duration),
-    /// Blocked until the test changes it.
+    /// Syncs block until the test chooses another variant.
     Blocked,
-    /// As `Blocked`, and so are writes to the log.
+    /// Both syncs and writes to the log block until the test chooses another variant.
     BlockedWithWrites,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct DiskControl {
     disks: Mutex<SyncTimes>,
     changed: Condvar,
     is_full: AtomicBool,
-    /// Whether a write has waited.
+    /// Whether [`Syncs::BlockedWithWrites`] has blocked at least one write.
     has_blocked_write: AtomicBool,
 }
 
@@ -40,7 +40,7 @@ struct SyncTimes {
 }
 
 impl DiskControl {
-    /// Sets whether new files fail for want of space.
+    /// Sets whether writes to new files fail because the disk is full.
     pub(crate) fn set_full(&self, is_full: bool) {
         self.is_full.store(is_full, Ordering::Relaxed);
     }

@@ -47,7 +47,7 @@ pub(crate) fn revoke(id: LeaseId) -> Action {
     Action::Revoke { id, writable: None }
 }
 
-/// Runs an action that the tree accepts, if the store does.
+/// Runs an action that must be valid for the tree. Errors of the store, such as a timeout, are returned.
 pub(crate) fn try_run(store: &Store, action: Action) -> Result<Reply, Error> {
     submit_v3(store, action, None).wait().map(Result::unwrap)
 }

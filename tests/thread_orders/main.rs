@@ -1,5 +1,6 @@
-//! Queues of the engines and the renewer of leases, in thousands of thread orders. The files are the crate's own.
-//! Only their locks are those of shuttle, which decides the order in which the threads run, and detects deadlocks.
+//! Runs the queues of the engines and the renewer of leases in thousands of thread orders. The tests include the
+//! library's own source files, but compile them with the locks of shuttle. Shuttle then decides which thread runs next,
+//! and detects deadlocks.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
@@ -9,7 +10,7 @@ mod renewer;
 mod test_sizes;
 mod write_queue;
 
-// The included files find these at the root of their crate.
+// The included files import these modules through `crate::`, so the same paths must exist here.
 mod state {
     pub(crate) use spinney::internals::tree;
 }
