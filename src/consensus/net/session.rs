@@ -182,7 +182,8 @@ impl PartialMessage {
             if is_last_part {
                 span.start = bytes.len();
                 span.end = bytes.len() + length;
-                bytes.append(&mut self.bytes);
+                // Free the buffer, so that a session does not keep the memory of its largest message.
+                bytes.extend(std::mem::take(&mut self.bytes));
             }
         }
         spans.retain(is_whole);
