@@ -46,10 +46,10 @@ pub(crate) use clock::{Clock, Moment};
 pub(crate) use clock::{ClockControl, ClockFaults};
 #[cfg(feature = "cli")]
 pub(crate) use cluster::catch_up::OTHER_CLUSTER_PREFIX;
-#[cfg(feature = "cluster")]
-pub(crate) use cluster::join::protocol as join_protocol;
 #[cfg(feature = "cli")]
 pub(crate) use cluster::join::request::has_refusal;
+#[cfg(feature = "cluster")]
+pub(crate) use cluster::join_protocol;
 #[cfg(feature = "cluster")]
 pub(crate) use cluster::{ClusterConfig, ClusterEngine, ClusterStatus, PeerStatus};
 #[cfg(feature = "cluster")]

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::join::place::MEMBERS_MAX;
+use super::join_place::MEMBERS_MAX;
 use crate::base::model::redact::Redacted;
 use crate::consensus::net::{NetConfig, NetError, PeerTls, Resolver, Secret};
 use crate::consensus::raft;

@@ -17,14 +17,21 @@
 //!
 //! Start reading at [`ClusterEngine::write`], and follow the request into the driver.
 //!
+//! Imports between the modules point one way: each module in this table imports only those below it.
+//!
 //! | module | purpose |
 //! | --- | --- |
-//! | [`config`] | the options of a member |
-//! | [`open`], [`catch_up`] | start a member, and wait until its data is current |
+//! | [`open`] | starts a member |
+//! | [`catch_up`] | waits until the member's data is current |
 //! | [`driver`] | the event loop of a running member |
-//! | [`join`] | add servers to the cluster |
-//! | [`discovery`], [`standing`] | compare this member's data with other servers, and stop it if they conflict |
+//! | [`join`] | adds servers to the cluster |
+//! | [`discovery`] | compares this member's data with other servers, and stops it if they conflict |
+//! | [`local`] | the replica, requests and connections, which the driver lends to `join` and `discovery` |
 //! | [`status`] | what the driver publishes for other threads to read |
+//! | [`standing`] | what this member has learned from comparing its data with other servers |
+//! | [`config`] | the options of a member |
+//! | [`join_place`] | decides how a new server fits into the membership |
+//! | [`join_protocol`] | the messages that `join` and `discovery` exchange with other servers |
 //!
 //! # Threads
 //!
@@ -52,7 +59,7 @@
 //! # Invariants
 //!
 //! - Writes of one caller enter the replica in the order in which they were submitted: see
-//!   [`driver::pending_requests`].
+//!   [`local::pending_requests`].
 //! - Each request gets one result: its own, or an error at its deadline or when the store is closed.
 //! - The deadline of a request is fixed at the call, by this member's monotonic clock. No queue extends it, and no
 //!   leader appends a write after it.
@@ -64,6 +71,9 @@ mod config;
 mod discovery;
 mod driver;
 pub(super) mod join;
+mod join_place;
+pub(crate) mod join_protocol;
+mod local;
 mod open;
 mod standing;
 mod status;
@@ -101,8 +111,8 @@ use crate::state::tree::{Command, VERSION_WITH_SIGNATURES, VERSION_WITH_V3};
 use crate::state::watch::{Watch, WatchRequest};
 pub(crate) use config::ClusterConfig;
 use driver::events::{DriverEvent, HandleRequest};
-use driver::pending_requests::{PendingRequest, RequestError};
 use driver::threads::EventQueue;
+use local::pending_requests::{PendingRequest, RequestError};
 pub use status::replication_stats::{Flow, Follower, Latency, Traffic};
 pub(crate) use status::{ClusterStatus, PeerStatus, SharedStatus};
 

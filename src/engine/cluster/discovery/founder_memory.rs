@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::base::model::ids::{ClusterId, MemberId};
 use crate::consensus::raft::is_initial_member;
-use crate::engine::cluster::join::protocol::Addresses;
+use crate::engine::cluster::join_protocol::Addresses;
 use crate::lineage::{Reply, Response, Target};
 
 /// For this long after a member was last seen, a failed connection does not prove that it is down, because it

@@ -20,8 +20,8 @@ use std::collections::BTreeMap;
 use crossbeam_channel::{Receiver, TryRecvError};
 
 use super::config::ClusterConfig;
-use super::driver::local::LocalMember;
-use super::join::protocol::{JoinResponse, outsider_index};
+use super::join_protocol::{JoinResponse, outsider_index};
+use super::local::LocalMember;
 use crate::base::model::ids::{ClusterId, MemberId};
 use crate::consensus::net::Refusal;
 use crate::consensus::raft::{InitialMemberReply, Role, is_initial_member};

@@ -7,7 +7,7 @@ use crate::base::model::entry::LogPosition;
 use crate::base::model::ids::{ClusterId, Index, MemberId};
 use crate::consensus::net::Responder;
 use crate::consensus::raft::InitialMemberReply;
-use crate::engine::cluster::join::protocol::{Addresses, JoinQuestion, JoinResponse, outsider};
+use crate::engine::cluster::join_protocol::{Addresses, JoinQuestion, JoinResponse, outsider};
 use crate::lineage::{
     DataSummary, KnownMember, OwnState, Phase, Profile, Response, Target, founder_reply,
     is_meant_as_one_cluster,

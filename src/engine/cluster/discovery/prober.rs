@@ -10,8 +10,8 @@ use super::older_versions;
 use crate::base::model::codec;
 use crate::base::os::threads::spawn;
 use crate::consensus::net::{self, NetConfig, NetError, Responder, Secret};
-use crate::engine::cluster::join::place::MEMBERS_MAX;
-use crate::engine::cluster::join::protocol::{JoinMessage, JoinQuestion, JoinResponse};
+use crate::engine::cluster::join_place::MEMBERS_MAX;
+use crate::engine::cluster::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
 use crate::lineage::{OwnState, Reply, ReplySource, Response, Target};
 use crate::state::tree::VERSION_WITH_LINEAGE;
 

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use super::pending_requests::PendingRequest;
 use crate::consensus::voters::Intent;
 use crate::consensus::wal::WalError;
+use crate::engine::cluster::local::pending_requests::PendingRequest;
 use crate::engine::result::responder::Responder;
 use crate::state::replica::{BackgroundJob, Captured, JobResult, SyncJob};
 

@@ -6,20 +6,16 @@
 //! may run a turn, but only one at a time: see [`combiner`]. Every 10 ms, a turn also includes a *tick*,
 //! which drives timeouts.
 //!
-//! Each request gets a number, its *token*, which the replica returns with the answer. [`pending_requests`]
-//! stores the requests until then. [`local`] contains the state that the driver shares with the rest of the
-//! engine.
+//! Each request gets a number, its *token*, which the replica returns with the answer. [`LocalMember`]
+//! stores the requests until then. [`publish`] copies the state of the member into its status.
 
 pub(super) mod combiner;
 pub(super) mod events;
 pub(super) mod forwarded;
-pub(super) mod local;
-pub(super) mod message_codec;
-pub(super) mod pending_requests;
+pub(super) mod publish;
 pub(super) mod sessions;
 pub(super) mod sync_primitives;
 pub(super) mod threads;
-pub(super) mod votes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +25,10 @@ use crossbeam_channel::Receiver;
 use super::config::TICK;
 use super::discovery::Discovery;
 use super::join::{JoinState, PendingJoin, Rejoin};
-use super::status::publish::Publisher;
+use super::local::pending_requests::{
+    PendingRequest, RequestError, RequestKind, RequestStage, read_confirmed,
+};
+use super::local::{LocalMember, NO_TOKEN, message_codec};
 use crate::base::model::codec;
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::{Index, LogIndex, MemberId};
@@ -49,8 +48,7 @@ use crate::state::replica::{Answer, Input, Output};
 use crate::state::tree::{Command, VERSION_WITH_LINEAGE};
 use events::{DriverEvent, HandleRequest, WakeSignal, Workers};
 use forwarded::ForwardedWrites;
-use local::{LocalMember, NO_TOKEN};
-use pending_requests::{PendingRequest, RequestError, RequestKind, RequestStage, read_confirmed};
+use publish::Publisher;
 
 /// Maximum number of events handled before the log is synced.
 const EVENTS_PER_TURN_MAX: usize = 1024;

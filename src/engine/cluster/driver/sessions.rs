@@ -4,11 +4,11 @@
 //! treats a peer as connected only after the [`Gate`](crate::lineage::Gate) has *admitted* it, which means
 //! that its data does not conflict with ours.
 
-use super::local::LocalMember;
-use super::message_codec;
 use crate::base::model::ids::MemberId;
 use crate::consensus::net::SessionId;
 use crate::consensus::raft::{Envelope, Message};
+use crate::engine::cluster::local::LocalMember;
+use crate::engine::cluster::local::message_codec;
 use crate::lineage::{Greeting, Profile};
 use crate::state::replica::Input;
 use crate::state::tree::VERSION_WITH_LINEAGE;

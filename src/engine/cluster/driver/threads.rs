@@ -10,11 +10,11 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use super::Driver;
 use super::combiner::{Combiner, TurnResult};
 use super::events::{DriverEvent, WakeSignal, Workers};
-use super::message_codec;
 use crate::base::os::threads::spawn;
 use crate::consensus::net::Endpoint;
 use crate::engine::clock::Clock;
 use crate::engine::cluster::config::TICK;
+use crate::engine::cluster::local::message_codec;
 use crate::state::replica::{BackgroundJob, StateMachine, SyncJob};
 
 /// Number of threads for background jobs. With two, a new segment does not wait for a snapshot to be written.

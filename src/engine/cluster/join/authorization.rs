@@ -10,8 +10,8 @@
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::key::{AUTH_ENABLED, Key};
 use crate::consensus::net::{Credential, JoinRequest, PeerCertificate};
-use crate::engine::cluster::driver::local::LocalMember;
-use crate::engine::cluster::join::place::{JoinPlace, shares_address};
+use crate::engine::cluster::join_place::{JoinPlace, shares_address};
+use crate::engine::cluster::local::LocalMember;
 
 /// Checks that `server` is authorized to join, as a new member or in place of an existing one, as `place`
 /// says. The error is the message for the server's operator.

@@ -15,9 +15,9 @@
 //!
 //! | question | open |
 //! | --- | --- |
-//! | What does the new server do, and what is sent? | [`request`], [`protocol`] |
+//! | What does the new server do, and what is sent? | [`request`], [`join_protocol`](super::join_protocol) |
 //! | May a server join? | [`authorization`] |
-//! | Which entry does a server get? | [`place`] |
+//! | Which entry does a server get? | [`join_place`](super::join_place) |
 //! | What happens if it never connects? | [`newcomers`] |
 //! | How does a member publish its addresses, and get a vote? | [`own_entry`] |
 //! | How does a member that was removed for being absent join again? | [`rejoin`] |
@@ -25,8 +25,6 @@
 mod authorization;
 mod newcomers;
 mod own_entry;
-pub(super) mod place;
-pub(crate) mod protocol;
 mod rejoin;
 pub(crate) mod request;
 
@@ -34,8 +32,10 @@ use std::time::{Duration, Instant};
 
 use super::config::ClusterConfig;
 use super::discovery::{Discovery, answer_search};
-use super::driver::local::{LocalMember, NO_TOKEN};
-use super::driver::pending_requests::PendingRequest;
+use super::join_place::{JoinPlace, Refused};
+use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse, VERSION};
+use super::local::pending_requests::PendingRequest;
+use super::local::{LocalMember, NO_TOKEN};
 use crate::base::model::codec;
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::{LogIndex, MemberId};
@@ -45,8 +45,6 @@ use crate::state::replica::Input;
 use crate::state::tree::VERSION_WITH_V3;
 use newcomers::Newcomers;
 use own_entry::{OwnEntry, REQUEST_TICKS_MAX, propose_first_entry};
-use place::{JoinPlace, Refused};
-use protocol::{JoinMessage, JoinQuestion, JoinResponse, VERSION};
 pub(super) use rejoin::Rejoin;
 
 /// Once in this many ticks, the member tries to reconnect to one of the disconnected learners.

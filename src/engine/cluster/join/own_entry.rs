@@ -4,8 +4,8 @@
 use crate::base::model::codec;
 use crate::base::model::entry::MemberAddresses;
 use crate::consensus::raft::{Change, Request};
-use crate::engine::cluster::driver::local::{LocalMember, NO_TOKEN};
-use crate::engine::cluster::join::place::shares_address;
+use crate::engine::cluster::join_place::shares_address;
+use crate::engine::cluster::local::{LocalMember, NO_TOKEN};
 use crate::state::replica::Input;
 use crate::state::tree::Command;
 

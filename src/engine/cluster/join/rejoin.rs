@@ -13,8 +13,8 @@ use crate::base::model::ids::{LogIndex, MemberId};
 use crate::base::os::threads::spawn;
 use crate::consensus::voters::Intent;
 use crate::consensus::wal::Identity;
-use crate::engine::cluster::driver::local::LocalMember;
 use crate::engine::cluster::join::request::{Applicant, JoinFailure};
+use crate::engine::cluster::local::LocalMember;
 use crate::lineage::StopKind;
 
 /// Joins the cluster again under a new id, after the cluster has removed this member for being absent.

@@ -7,8 +7,6 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, unbounded};
 
-use super::place::MEMBERS_MAX;
-use super::protocol::{JoinMessage, JoinQuestion, JoinResponse};
 use crate::base::model::codec;
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::ClusterId;
@@ -17,6 +15,8 @@ use crate::consensus::net::{self, NetError, Refusal, Secret};
 use crate::consensus::wal::Identity;
 use crate::engine::clock::Clock;
 use crate::engine::cluster::config::without_scheme;
+use crate::engine::cluster::join_place::MEMBERS_MAX;
+use crate::engine::cluster::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
 use crate::error::Error;
 
 /// The pause before a server repeats its request to join, after no member has accepted it.

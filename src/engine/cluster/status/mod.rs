@@ -1,13 +1,13 @@
 //! The status of a member: its role, its peers and its problems.
 //!
 //! Other threads cannot look into the driver, so the driver publishes a [`ClusterStatus`] in a
-//! [`SharedStatus`], where any thread can read it or wait for it to change. [`publish`] fills it in,
+//! [`SharedStatus`], where any thread can read it or wait for it to change.
 //! [`health`] watches the disk and the clock, and [`replication_stats`] measures the traffic between members.
 
 pub(super) mod health;
-pub(super) mod publish;
 pub(super) mod replication_stats;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -15,13 +15,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::driver::votes::VoteStatus;
-use super::join::place::{Refused, is_full};
+use super::join_place::{Refused, is_full};
 use crate::base::model::entry::{EntryId, Membership};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::base::problem::{Problem, ProblemKind};
 use crate::consensus::net::{Refusal, RefusedConnection};
 use crate::consensus::raft::Role;
+use crate::consensus::voters::Intent;
 use crate::engine::SyncTimes;
 use crate::engine::clock::Clock;
 use crate::lineage::{StopKind, StopReason, WaitReason};
@@ -340,6 +340,22 @@ impl ClusterStatus {
             Some(name) => name.to_owned(),
         }
     }
+}
+
+/// The state of the automatic choice of voters, as published for other threads.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct VoteStatus {
+    /// The number of voters that this member is configured to keep. `None` without the setting `voters`.
+    pub(crate) count: Option<usize>,
+    pub(crate) intent: Intent,
+    /// True while this non-voting member expects to be promoted, because the cluster has fewer voters than
+    /// configured. See `Voters::awaits_vote`.
+    pub(crate) awaits_vote: bool,
+    /// True while this voter waits for the leader to demote it. See `Voters::is_handing_over`.
+    pub(crate) is_handing_over: bool,
+    /// The connected peers that are configured for a different number of voters than this member, each with
+    /// its number.
+    pub(crate) disagreeing: BTreeMap<MemberId, Option<usize>>,
 }
 
 /// Status of another member.

@@ -4,7 +4,7 @@
 //! before it announces a removal. A member without the setting only replies to reports, so that both sides
 //! can warn that their settings differ.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::message_codec::{VERSION_WITH_VOTERS_REPORT, send_report};
@@ -14,6 +14,7 @@ use crate::consensus::raft::{Raft, Request};
 use crate::consensus::voters::{Intent, Report, Voters};
 use crate::engine::clock::Clock;
 use crate::engine::cluster::config::{ClusterConfig, TICK};
+use crate::engine::cluster::status::VoteStatus;
 
 /// The leader measures how long each member has been unreachable, in order to replace it. One tick adds at
 /// most this much to that time. If a tick comes later, this process was itself stalled, and the gap says
@@ -34,22 +35,6 @@ pub(crate) struct Votes {
     /// ticks alone would be too slow on a busy machine, where ticks come late.
     counted_until: Duration,
     status: VoteStatus,
-}
-
-/// The state of the automatic choice of voters, as published for other threads.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct VoteStatus {
-    /// The number of voters that this member is configured to keep. `None` without the setting `voters`.
-    pub(crate) count: Option<usize>,
-    pub(crate) intent: Intent,
-    /// True while this non-voting member expects to be promoted, because the cluster has fewer voters than
-    /// configured. See [`Voters::awaits_vote`].
-    pub(crate) awaits_vote: bool,
-    /// True while this voter waits for the leader to demote it. See [`Voters::is_handing_over`].
-    pub(crate) is_handing_over: bool,
-    /// The connected peers that are configured for a different number of voters than this member, each with
-    /// its number.
-    pub(crate) disagreeing: BTreeMap<MemberId, Option<usize>>,
 }
 
 impl Votes {

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use super::PeerStatus;
-use super::health::LAG_ENTRIES_MAX;
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::{LogIndex, MemberId, Term};
 use crate::base::problem::{Problem, ProblemKind};
 use crate::consensus::raft::Role;
-use crate::engine::cluster::driver::local::LocalMember;
+use crate::engine::cluster::local::LocalMember;
+use crate::engine::cluster::status::PeerStatus;
+use crate::engine::cluster::status::health::LAG_ENTRIES_MAX;
 
 /// The text of the problem that is reported when peers refuse this process because they have seen a newer
 /// process of the same member.

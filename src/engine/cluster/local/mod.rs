@@ -1,30 +1,33 @@
 //! [`LocalMember`]: the replica of this member, with its requests and its connections. The driver owns
 //! it, and lends it to the code that handles joins and publishes the status.
 
+pub(super) mod message_codec;
+pub(super) mod pending_requests;
+mod votes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::message_codec;
-use super::pending_requests::{PendingRequest, PendingRequests};
-use super::votes::Votes;
+use super::config::{ClusterConfig, without_scheme};
+use super::join_protocol::{Addresses, OUTSIDER};
+use super::standing::Standing;
+use super::status::SharedStatus;
+use super::status::health::Health;
+use super::status::replication_stats::StatsRecorder;
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::MemberId;
 use crate::consensus::net::wire::VERSION_MIN;
 use crate::consensus::net::{Endpoint, SessionId};
 use crate::consensus::raft::{Envelope, InitialMemberReply, Message};
 use crate::engine::clock::Clock;
-use crate::engine::cluster::config::{ClusterConfig, without_scheme};
-use crate::engine::cluster::join::protocol::{Addresses, OUTSIDER};
-use crate::engine::cluster::standing::Standing;
-use crate::engine::cluster::status::SharedStatus;
-use crate::engine::cluster::status::health::Health;
-use crate::engine::cluster::status::replication_stats::StatsRecorder;
 use crate::error::{Error, explain};
 use crate::lineage::{DataSummary, Gate, OwnState, Profile, StopKind, StopReason};
 use crate::state::replica::wire::{Extras, VERSION_WITH_EXTRAS, VERSION_WITH_SPACE_REPORT};
 use crate::state::replica::{ClockReading, Input, Output, Replica};
 use crate::state::tree::{VERSION_WITH_LINEAGE, VERSION_WITH_V3};
+use pending_requests::{PendingRequest, PendingRequests};
+use votes::Votes;
 
 /// Each request to Raft carries a token, a number that comes back with the answer and identifies the caller.
 /// This one is for internal requests whose answer nobody waits for.
