@@ -120,3 +120,36 @@ fn the_http_transport_knows_no_route() {
         }
     }
 }
+
+/// The modules of `src/engine/cluster/` from the top down, as in the table of its `mod.rs`.
+const CLUSTER_MODULES: &[&str] = &[
+    "open",
+    "catch_up",
+    "driver",
+    "join",
+    "discovery",
+    "local",
+    "status",
+    "standing",
+    "config",
+    "join_place",
+    "join_protocol",
+];
+
+#[test]
+fn imports_within_the_cluster_engine_point_down() {
+    let row_of = |module: &str| CLUSTER_MODULES.iter().position(|listed| *listed == module);
+
+    for (file, code) in sources() {
+        let ["engine", "cluster", own_module, ..] = module_path(&file)[..] else { continue };
+        let Some(own_row) = row_of(own_module) else { panic!("add {own_module} to CLUSTER_MODULES") };
+
+        for import in imports(&file, &code) {
+            if let ["engine", "cluster", module, ..] = import[..]
+                && let Some(row) = row_of(module)
+            {
+                assert!(row >= own_row, "{file} imports {module}, which is above it");
+            }
+        }
+    }
+}
