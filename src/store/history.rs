@@ -16,8 +16,6 @@ use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-#[cfg(feature = "connect")]
-use crate::engine::mirror::protocol::{Ask, Reply};
 use crate::error::Error;
 use crate::state::tree::{Command, undo, undo_edits};
 use crate::state::watch::{Filter, Recorded};
@@ -61,11 +59,9 @@ impl Store {
         Waiter::new(async move {
             #[cfg(feature = "connect")]
             if let Some(mirror) = store.engine().mirror() {
-                let Reply::Edits(edits) = mirror.ask(Ask::Edits(key?)).await? else {
-                    unreachable!("the session checks the kind")
-                };
-                return Ok(edits.into_iter().map(|sent| sent.0).collect());
+                return mirror.edits(key?).await;
             }
+
             let filter = Filter { key: key?, recursive: true, hidden: false };
             let (_, newest_first) = store.newest_edits(&filter, store.index(), usize::MAX);
             Ok(newest_first.into_iter().rev().collect())
@@ -172,8 +168,7 @@ impl Store {
         if let (Err(Error::HistoryGone { .. }), Some(mirror)) = (&found, self.engine().mirror())
             && self.engine().reaches_edits()
         {
-            let reply = mirror.ask(Ask::NodeAt(key.clone(), index)).await?;
-            return Ok(if let Reply::Node(node) = reply { Some(node) } else { None });
+            return mirror.node_at(key.clone(), index).await;
         }
         found.map(|earlier| earlier.node)
     }

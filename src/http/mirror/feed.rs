@@ -4,6 +4,10 @@
 //! mirror could see half of it. And when a directory above two prefixes is removed, both watches report the
 //! removal. [`Feed`] therefore waits until every watch has reached an index between two commands, and then
 //! returns the changes up to that index, sorted and without duplicates.
+//!
+//! A cursor in the store's history would need no merging, but all keys share that history. A burst of writes
+//! to other keys could push the cursor out of it, and the mirror would then need a full copy. A watch buffers
+//! its own events, and wakes the connection only for changes that concern its prefix.
 
 #[cfg(test)]
 mod tests;

@@ -2,9 +2,7 @@
 //! module contains both sides of those requests.
 
 use crate::base::model::key::Key;
-#[cfg(feature = "http")]
-use crate::base::model::settings_fallback::SavedState;
-use crate::engine::mirror::protocol::{Followed, MemberState, Reply};
+use crate::engine::mirror::protocol::{Followed, MemberState};
 use crate::error::Error;
 use crate::settings::Applied;
 use crate::store::Store;
@@ -12,11 +10,12 @@ use crate::store::Store;
 use {
     crate::base::model::ids::Index,
     crate::engine::MirrorEngine,
-    crate::engine::mirror::protocol::Ask,
     crate::settings::{Live, Problem},
     crate::store::block_on,
     std::pin::pin,
 };
+#[cfg(feature = "http")]
+use {crate::base::model::settings_fallback::SavedState, crate::engine::mirror::protocol::Reply};
 
 /// Runs on a member, and answers a mirror's request for the status of all replicas that follow `dir`.
 #[cfg(feature = "http")]
@@ -42,9 +41,8 @@ pub(crate) fn saved_state(store: &Store, dir: &Key, saved: &SavedState) -> Resul
 /// Implements [`Live::members`] on a mirror, by asking its member and blocking until the reply arrives.
 #[cfg(feature = "connect")]
 pub(crate) fn members(mirror: &MirrorEngine, dir: &Key) -> Result<Vec<Applied>, Error> {
-    let mut reply = pin!(mirror.ask(Ask::Members(dir.clone())));
-    let reply = block_on(|context| reply.as_mut().poll(context))?;
-    let Reply::Members(members) = reply else { unreachable!("the mirror checks the kind of a reply") };
+    let mut reply = pin!(mirror.member_states(dir.clone()));
+    let members = block_on(|context| reply.as_mut().poll(context))?;
     Ok(members.into_iter().map(Applied::from).collect())
 }
 
@@ -57,7 +55,7 @@ pub(crate) async fn applied<T: Send + Sync + 'static>(
     live: Live<T>,
     index: Index,
 ) -> Result<(), Error> {
-    while let Err(error) = mirror.ask(Ask::Applied(live.0.dir.clone(), index)).await {
+    while let Err(error) = mirror.wait_until_applied(live.0.dir.clone(), index).await {
         if !matches!(error.root_cause(), Error::TimedOut | Error::NoLeader | Error::NotConnected { .. }) {
             return Err(error);
         }

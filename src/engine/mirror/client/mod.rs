@@ -9,13 +9,15 @@
 //! ```
 //! Start with [`Session`], a state machine that makes all decisions and does no I/O. The threads in
 //! [`threads`] and [`dialing`] report events to it and carry out its decisions. [`lifecycle`] starts and
-//! stops them. The frames are defined in [`protocol`](super::protocol).
+//! stops them. The frames are defined in [`protocol`](super::protocol). [`calls`] contains the
+//! requests that the store and its settings send to the member, such as reading earlier edits.
 //!
 //! Lock order: take `content` first, and then either `inner` or the tree's lock. Callers are never woken
 //! while `inner` is held.
 
 mod address;
 mod cache;
+mod calls;
 mod connection;
 mod dialing;
 mod lifecycle;
@@ -27,7 +29,6 @@ mod search;
 mod session;
 mod threads;
 
-use std::future::poll_fn;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -43,11 +44,9 @@ pub use remembered::CachedSettings;
 pub use search::ConnectError;
 pub use session::{Attempt, Greeting, Session};
 
-use crate::base::model::event::Change;
-use crate::base::model::ids::{ClusterId, Index, Timestamp};
+use crate::base::model::ids::{ClusterId, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
-use crate::base::node::Node;
 use crate::base::os::calls::Process;
 use crate::base::problem::{Problem, ProblemKind};
 use crate::engine::admission::Ticket;
@@ -236,43 +235,6 @@ impl MirrorEngine {
         }
 
         self.queue(Ask::Write(command), ticket, deadline)
-    }
-
-    /// Sends a request to the member. A successful reply is guaranteed to be the [`Reply`] variant that is
-    /// documented for this variant of [`Ask`].
-    pub(crate) fn ask(&self, ask: Ask) -> impl Future<Output = Result<Reply, Error>> + Send + use<> {
-        let extra = if matches!(ask, Ask::Applied(..)) { LONG_WAIT } else { Duration::ZERO };
-        let (responder, result) = Responder::new();
-        let queued = if self.process.is_current() {
-            self.push(ask, Some(self.request_deadline() + extra), ReplyTarget::Ask(responder))
-        } else {
-            Err(Error::Forked)
-        };
-        async move {
-            queued?;
-            poll_fn(|context| result.poll(context)).await
-        }
-    }
-
-    /// Asks the member for the node at `key`.
-    pub(crate) fn node(&self, key: Key) -> impl Future<Output = Result<Node, Error>> + Send + use<> {
-        let reply = self.ask(Ask::Node(key));
-        async move {
-            let Reply::Node(node) = reply.await? else { unreachable!("the session checks the kind") };
-            Ok(node)
-        }
-    }
-
-    /// Asks the member to revert `dir` to the content that it had at `index`. Returns the resulting changes.
-    pub(crate) async fn revert(
-        &self,
-        dir: Key,
-        index: Index,
-        note: String,
-    ) -> Result<Vec<Arc<Change>>, Error> {
-        let reply = self.ask(Ask::Revert(dir, index, note)).await?;
-        let Reply::Changes(changes) = reply else { unreachable!("the session checks the kind") };
-        Ok(changes)
     }
 
     /// Tells the member which version of the settings in `directory` this process uses. `id` identifies the

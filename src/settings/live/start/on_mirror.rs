@@ -9,7 +9,7 @@ use crate::base::model::settings_fallback::{
 };
 use crate::base::node::Node;
 use crate::engine::MirrorEngine;
-use crate::engine::mirror::protocol::{Ask, MemberState, REASON_CHARS_MAX, Reply};
+use crate::engine::mirror::protocol::{MemberState, REASON_CHARS_MAX};
 use crate::error::Error;
 use crate::settings::live::directory;
 use crate::settings::reports::fleet::timeline::Timeline;
@@ -31,9 +31,8 @@ pub(super) async fn ask_for_plan(
         problem.reason = problem.reason.chars().take(REASON_CHARS_MAX).collect();
     }
 
-    match mirror.ask(Ask::Fallback(question.clone())).await {
-        Ok(Reply::Fallback(plan)) => Ok(plan),
-        Ok(_) => unreachable!("the session checks the kind of a reply"),
+    match mirror.fallback_plan(question.clone()).await {
+        Ok(plan) => Ok(plan),
         Err(Error::NotUpgraded { .. }) => plan_with_old_member(store, mirror, &question).await,
         Err(error) => Err(error),
     }
@@ -48,9 +47,7 @@ async fn plan_with_old_member(
     question: &FallbackQuestion,
 ) -> Result<FallbackPlan, Error> {
     let FallbackQuestion { directory, problem: own_problem, .. } = question;
-    let Reply::Members(rows) = mirror.ask(Ask::Members(directory.clone())).await? else {
-        unreachable!("the session checks the kind of a reply")
-    };
+    let rows = mirror.member_states(directory.clone()).await?;
 
     let mut fleet = Fleet::default();
     for MemberState { mirrors, mut state, is_reachable, .. } in rows {
@@ -95,9 +92,9 @@ pub(super) async fn load_saved(
     dir: &Key,
     saved: &SavedState,
 ) -> Result<Option<Node>, Error> {
-    match mirror.ask(Ask::SavedState(dir.clone(), saved.clone())).await {
-        Ok(Reply::Node(node)) => Ok(Some(node)),
-        Ok(_) => Ok(Some(directory::empty(dir))),
+    match mirror.saved_state(dir.clone(), saved.clone()).await {
+        Ok(Some(node)) => Ok(Some(node)),
+        Ok(None) => Ok(Some(directory::empty(dir))),
         Err(Error::HistoryGone { .. }) => Ok(None),
         Err(error) => Err(error),
     }
