@@ -189,6 +189,13 @@
 //! | `client` | that program without the server |
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// The core has small accessors that only the server or the program calls. They carry no feature gates, because
+// the compiler generates no code for an unused private function. A build with `cli` includes all their
+// callers, so that build still reports code that is really dead.
+#![cfg_attr(
+    not(feature = "cli"),
+    allow(dead_code, reason = "the callers may belong to a feature that is off")
+)]
 
 mod base;
 #[cfg(feature = "client")]

@@ -2,7 +2,6 @@
 //!
 //! Each problem consists of a kind, which code can match on, and a message for people, which appears in
 //! [`Status::problems`](crate::Status::problems).
-#![cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the server has all kinds of problems"))]
 
 use std::fmt;
 

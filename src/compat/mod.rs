@@ -20,5 +20,4 @@ pub(crate) mod json_writer;
 pub(crate) mod key_encoding;
 pub(crate) mod peer_urls;
 pub(crate) mod strconv;
-#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "the server and the client each use a part"))]
 pub(crate) mod url;

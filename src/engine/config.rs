@@ -75,7 +75,6 @@ const UNQUEUED_BYTES: usize = 16 << 20;
 impl StoreConfig {
     /// Returns the log size at which writes have to wait for a snapshot. If `log_grows` is set, a large tree
     /// raises the actual limit above this value.
-    #[cfg(feature = "http")]
     pub(crate) fn log_bytes_max(&self) -> u64 {
         self.log_bytes.saturating_mul(crate::state::replica::LOG_SIZES_MAX)
     }

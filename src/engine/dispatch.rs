@@ -26,7 +26,6 @@ use super::result::pending::{Answer, Outcome, Pending};
 use super::shared::{Deadline, Help, Shared};
 use super::{BackupFacts, LogStats, StandaloneEngine, StoreConfig};
 use crate::base::model::ids::{Index, Timestamp};
-#[cfg(feature = "http")]
 use crate::base::model::ids::{LogIndex, Term};
 #[cfg(feature = "connect")]
 use crate::base::model::key::Key;
@@ -60,7 +59,6 @@ pub(crate) struct Engine {
     warning: Option<String>,
     /// The disk of the data directory, if there is one. The reference is weak, so it does not keep the disk
     /// open.
-    #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the metrics read it"))]
     disk: Option<Weak<dyn Disk>>,
     guards: Arc<Guards>,
     /// Each running instance of typed settings publishes which edit it has applied, under a key of its own.
@@ -145,7 +143,6 @@ impl Engine {
     }
 
     /// Free space and size of the disk in bytes, if the system reports them.
-    #[cfg(feature = "http")]
     pub(crate) fn disk_space(&self) -> Option<(u64, u64)> {
         self.disk.as_ref()?.upgrade()?.space()
     }
@@ -490,7 +487,6 @@ impl Engine {
 
     /// Returns the reason why the store currently refuses writes that need space, or `None` if it accepts
     /// them.
-    #[cfg(feature = "http")]
     pub(crate) fn why_read_only(&self) -> Option<String> {
         dispatch!(self, engine => engine.why_read_only(), _ => None)
     }
@@ -512,7 +508,6 @@ impl Engine {
     }
 
     /// Returns the log index and the term of the last applied entry. A mirror has no log, and returns zeros.
-    #[cfg(feature = "http")]
     pub(crate) fn position(&self) -> (LogIndex, Term) {
         dispatch!(self, engine => engine.position(), _ => Default::default())
     }

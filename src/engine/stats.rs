@@ -17,10 +17,8 @@ pub(crate) struct LogStats {
     /// Last entry that the newest snapshot covers.
     pub(crate) snapshot: EntryId,
     pub(crate) is_taking_snapshot: bool,
-    #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the metrics show it"))]
     pub(crate) syncs: SyncTimes,
     /// Durations from the arrival of writes until they are applied.
-    #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the metrics show it"))]
     pub(crate) commits: SyncTimes,
 }
 

@@ -24,7 +24,6 @@ pub(crate) struct Entry {
     pub(crate) ttl_ms: Option<u64>,
     /// The file that the process keeps alive. For a lock, this is the entry inside the lock's directory.
     #[serde(skip)]
-    #[cfg_attr(not(feature = "ui"), allow(dead_code, reason = "only the server needs it"))]
     pub(crate) file: Node,
 }
 

@@ -129,7 +129,6 @@ impl<B: Backend> Renewer<B> {
         })
     }
 
-    #[cfg(feature = "client")]
     pub(super) fn is_writing(&self) -> bool {
         self.with_state(|state| !state.writes.is_empty())
     }

@@ -96,7 +96,6 @@ impl Cluster {
     }
 
     /// Time since the current leader was elected, as far as this member knows.
-    #[cfg(feature = "http")]
     pub(crate) fn leader_for(&self) -> Duration {
         self.engine.leader_for()
     }
@@ -308,7 +307,6 @@ impl Cluster {
 
     /// Returns the scheme of the members' peer URLs: `https` if they use TLS between them, and otherwise
     /// `http`.
-    #[cfg(feature = "http")]
     pub(crate) fn peer_url_scheme(&self) -> &'static str {
         self.engine.peer_url_scheme()
     }
@@ -321,20 +319,17 @@ impl Cluster {
 
     /// Tells the cluster that this member serves clients at `urls`. URLs set with
     /// [`Builder::client_url`](super::Builder::client_url) take precedence.
-    #[cfg(feature = "http")]
     pub(crate) fn offer_client_urls(&self, urls: &[String]) {
         self.engine.status().offer_client_urls(urls.to_vec());
     }
 
     /// Returns a handle whose membership changes stop retrying after about a second, for callers that wait
     /// only a few seconds for an answer.
-    #[cfg(feature = "http")]
     pub(crate) fn failing_fast(self) -> Self {
         Self { fails_fast: true, ..self }
     }
 
     /// Whether this member has applied everything that the cluster had committed when it was opened.
-    #[cfg(feature = "cli")]
     pub(crate) fn is_caught_up(&self) -> bool {
         let status = self.engine_status();
         status.is_caught_up && !status.is_checking_peers && status.stopped.is_none()
@@ -342,20 +337,17 @@ impl Cluster {
 
     /// True while this member cannot vote but is about to be promoted, because the cluster is short of the
     /// number set with [`Builder::voters`](super::Builder::voters).
-    #[cfg(feature = "cli")]
     pub(crate) fn is_due_a_vote(&self) -> bool {
         self.engine_status().votes.awaits_vote
     }
 
     /// Maximum time that a starting member waits to be promoted, if the cluster is short of voters.
-    #[cfg(feature = "cli")]
     pub(crate) fn vote_timeout(&self) -> Duration {
         self.engine.vote_timeout()
     }
 
     /// Returns the members that are listed to clients. Standbys (spare members without a vote) that are down
     /// are left out, because clients would keep trying to connect to them until the cluster removes them.
-    #[cfg(feature = "http")]
     pub(crate) fn members_for_clients(&self) -> Vec<MemberInfo> {
         let status = self.engine_status();
         let mut members = self.members();
@@ -365,13 +357,11 @@ impl Cluster {
 
     /// Returns what this member is waiting for before it takes part in the cluster, or `None` if it is not
     /// waiting.
-    #[cfg(feature = "http")]
     pub(crate) fn wait_reason(&self) -> Option<crate::lineage::WaitReason> {
         self.engine_status().wait_reason()
     }
 
     /// Whether the client URLs of all connected members, including this one, are known.
-    #[cfg(feature = "cli")]
     pub(crate) fn knows_client_urls(&self) -> bool {
         let status = self.engine_status();
         let has_url = |peer: &PeerStatus| {
@@ -386,7 +376,6 @@ impl Cluster {
 
     /// Whether any peer is known to speak a protocol version older than `version`. Peers whose version is
     /// still unknown do not count.
-    #[cfg(feature = "cli")]
     pub(crate) fn has_member_below(&self, version: u16) -> bool {
         self.engine_status().peers.iter().any(|peer| (1..version).contains(&peer.version))
     }

@@ -132,7 +132,6 @@ impl Builder {
 
     /// Adds a fallback address for the member `name`, which is tried if the addresses stored in the
     /// membership do not work. The addresses in [`peers`](Self::peers) serve as fallbacks in the same way.
-    #[cfg(feature = "cli")]
     pub(crate) fn known_peer(mut self, name: impl Into<String>, address: impl Into<String>) -> Self {
         self.cluster.known_peers.push((name.into(), address.into()));
         self
@@ -140,7 +139,6 @@ impl Builder {
 
     /// While [`wait_for_peers`](Self::wait_for_peers) delays the opening, calls `listener` repeatedly with
     /// the current reason.
-    #[cfg(feature = "cli")]
     pub(crate) fn on_wait(
         mut self,
         listener: impl Fn(&crate::lineage::WaitReason) + Send + Sync + 'static,

@@ -105,7 +105,6 @@ impl ClusterRecovery {
     }
 
     /// Returns this member's peer addresses, as recorded in the cluster's membership.
-    #[cfg(feature = "cli")]
     pub(crate) fn peer_addresses(&self) -> Vec<String> {
         let own = self.directory.membership().contacts.get(&self.member);
         own.map(|own| own.peer_addresses.clone()).unwrap_or_default()

@@ -271,7 +271,6 @@ impl<'a> Transaction<'a> {
 
     /// Like [`Transaction::dry_run`], but without the limit on the size of a transaction. This is for
     /// operations that will later be split over several transactions.
-    #[cfg(feature = "http")]
     pub(crate) fn dry_run_of_any_size(self) -> Waiter<()> {
         check(self.store.clone(), self.command.map(Command::Transaction))
     }

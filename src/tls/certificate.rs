@@ -36,7 +36,6 @@ pub(crate) struct Certificate<'a> {
     /// The end of the validity period (`notAfter`).
     pub(crate) end: Timestamp,
     /// True if `subjectAltName` contains a DNS name or an IP address.
-    #[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "only members need a host"))]
     pub(crate) names_host: bool,
 }
 

@@ -52,7 +52,6 @@ enum KeyText {
 pub(crate) const SHARED_BYTES_MIN: usize = 128;
 
 /// Key of the flag that enables authentication for clients. Its value is `true` or `false`.
-#[cfg(any(feature = "cluster", feature = "http"))]
 pub(crate) const AUTH_ENABLED: &str = "/_spinney/auth/enabled";
 
 /// Reason why a text is not a valid key.

@@ -35,8 +35,4 @@ pub(crate) mod settings_problem;
 pub(crate) mod stamp;
 pub(crate) mod term_history;
 #[cfg(any(feature = "connect", feature = "http"))]
-#[cfg_attr(
-    not(feature = "cli"),
-    allow(dead_code, reason = "the server, the client and mirrors each use a part")
-)]
 pub(crate) mod url;

@@ -164,7 +164,6 @@ impl ClusterConfig {
 
     /// Sets the callback that is told what the member is waiting for, such as unreachable peers, while it is
     /// being opened.
-    #[cfg(feature = "cli")]
     pub(crate) fn set_wait_listener(&mut self, listener: impl Fn(&WaitReason) + Send + Sync + 'static) {
         self.on_wait = Some(WaitListener(Arc::new(listener)));
     }

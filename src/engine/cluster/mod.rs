@@ -94,10 +94,8 @@ use super::result::responder::Responder;
 use super::shared::{Deadline, Help, Shared};
 use super::{BackupFacts, LogStats};
 use crate::base::model::codec;
-#[cfg(feature = "http")]
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::Timestamp;
-#[cfg(feature = "http")]
 use crate::base::model::ids::{LogIndex, Term};
 use crate::base::problem::Problem;
 #[cfg(feature = "tls")]
@@ -303,13 +301,11 @@ impl ClusterEngine {
 
     /// Returns why a write that adds data would fail now, for example because the disk is full. Returns
     /// `None` if this member knows of no reason.
-    #[cfg(feature = "http")]
     pub(crate) fn why_read_only(&self) -> Option<String> {
         self.status.get().why_read_only().or_else(|| Some(self.shared.tree_problem()?.text))
     }
 
     /// Position and term of the last applied entry.
-    #[cfg(feature = "http")]
     pub(crate) fn position(&self) -> (LogIndex, Term) {
         let EntryId { term, index } = self.status.applied();
         (index, term)
@@ -321,7 +317,6 @@ impl ClusterEngine {
     }
 
     /// Returns the scheme, `http` or `https`, with which peer addresses are shown as URLs.
-    #[cfg(feature = "http")]
     pub(crate) fn peer_url_scheme(&self) -> &'static str {
         self.endpoint.url_scheme()
     }
@@ -337,13 +332,11 @@ impl ClusterEngine {
     }
 
     /// Time since this member learned of the current leader, or of having none.
-    #[cfg(feature = "http")]
     pub(crate) fn leader_for(&self) -> Duration {
         Clock::since(self.status.get().leader_since)
     }
 
     /// Number of leaders that this member has seen.
-    #[cfg(feature = "http")]
     pub(crate) fn leader_changes(&self) -> u64 {
         self.status.get().leader_changes
     }

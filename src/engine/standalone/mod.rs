@@ -54,7 +54,6 @@ use super::result::pending::{Outcome, Pending};
 use super::shared::Shared;
 use super::sync_primitives;
 use crate::base::model::ids::Timestamp;
-#[cfg(feature = "http")]
 use crate::base::model::ids::{LogIndex, Term};
 use crate::base::os::threads::spawn;
 use crate::error::Error;
@@ -216,7 +215,6 @@ impl StandaloneEngine {
     }
 
     /// Returns the log index and the term of the last applied entry.
-    #[cfg(feature = "http")]
     pub(super) fn position(&self) -> (LogIndex, Term) {
         let index = self.applied.load(Ordering::Relaxed);
         let term = self.term.load(Ordering::Relaxed);

@@ -81,7 +81,6 @@ impl StandaloneEngine {
 
     /// Returns the reason why the store currently refuses writes that need space, or `None` if it has no
     /// problems.
-    #[cfg(feature = "http")]
     pub(in crate::engine) fn why_read_only(&self) -> Option<String> {
         let (_, problems) = self.log_status();
         problems.into_iter().map(|problem| problem.text).reduce(|all, text| format!("{all}; {text}"))

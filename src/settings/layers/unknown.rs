@@ -70,7 +70,6 @@ impl LocalKey {
 
     /// Returns true if `other` is this key or lies below it. For an environment variable, the comparison
     /// ignores case.
-    #[cfg(feature = "http")]
     pub(crate) fn covers(&self, other: &Key) -> bool {
         if self.variable.is_some() {
             super::environment::stands_for(&self.key, other)

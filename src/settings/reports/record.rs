@@ -137,7 +137,6 @@ impl Record {
 
     /// Returns the encoded [`KeyReport`], which lists the settings keys that the member reads and ignores, or
     /// an empty slice if the record contains none, as in version 0.2.
-    #[cfg(any(feature = "http", feature = "client"))]
     pub(crate) fn keys(&self) -> &[u8] {
         match self.values.last() {
             Some((key, Some(report))) if *key == KEYS => &report.0,
@@ -189,7 +188,6 @@ pub(crate) struct OwnRecordKey {
     suffix: String,
     /// Distinguishes several `Live` values of one store that follow the same directory: 0 for the first, 1
     /// for the second, and so on.
-    #[cfg_attr(not(feature = "connect"), expect(dead_code, reason = "only the cache of a mirror needs it"))]
     pub(crate) number: u32,
     /// The keys at which the running `Live` values of this store publish their status, with the member's id
     /// left out. The set is shared, so that no two of them choose the same key.

@@ -54,12 +54,10 @@ pub(crate) struct MirrorProblem {
 
 impl Summary {
     /// Returns the key at which `member` publishes its mirrors' status for the settings in `dir`.
-    #[cfg(feature = "http")]
     pub(crate) fn key(dir: &Key, member: MemberId) -> String {
         format!("{}/{NAME_PREFIX}{member}", record::directory_of(dir))
     }
 
-    #[cfg(any(test, feature = "http"))]
     pub(crate) fn encode(&self) -> Vec<u8> {
         codec::encode(&(FORMAT, self))
     }

@@ -20,7 +20,6 @@ use crate::base::model::term_history::{EntryMark, TermHistory};
 use crate::base::node::Node;
 use crate::state::revisions::Revisions;
 use crate::state::tree::{EditLog, Tree};
-#[cfg(feature = "http")]
 use crate::state::watch::Past;
 use crate::state::watch::{CatchUp, History, Hub, Recorded, SlowWatchers, Watch, WatchRequest, WatchStats};
 
@@ -123,7 +122,6 @@ impl StateMachine {
     }
 
     /// Returns the number of nodes that have expired since this state was created.
-    #[cfg(feature = "http")]
     pub(crate) fn expired(&self) -> u64 {
         self.expired.load(Ordering::Relaxed)
     }
@@ -134,13 +132,11 @@ impl StateMachine {
     }
 
     /// Returns up to `count` changes from the history, from `index` on.
-    #[cfg(feature = "http")]
     pub(crate) fn past(&self, index: Index, count: usize) -> Past {
         self.hub.past(index, count)
     }
 
     /// Returns the newest change of the history whose index is at most `index`.
-    #[cfg(feature = "http")]
     pub(crate) fn newest_until(&self, index: Index) -> Past {
         self.hub.newest_until(index)
     }

@@ -260,7 +260,6 @@ impl<'a> OperationRef<'a> {
     }
 
     /// TTL that the operation sets.
-    #[cfg(any(feature = "connect", feature = "http"))]
     pub(crate) fn ttl_ms(self) -> Option<u64> {
         match self {
             Self::Put(Put { ttl_ms, .. }) | Self::CreateInOrder(CreateInOrder { ttl_ms, .. }) => *ttl_ms,
@@ -351,7 +350,6 @@ impl Command {
 
     /// Returns a command that has the same effect if all `conditions` hold, and fails otherwise. They are
     /// evaluated before the command's own conditions, so that its error reveals nothing about those.
-    #[cfg(feature = "http")]
     pub(crate) fn only_if(self, mut conditions: Vec<Check>) -> Self {
         if conditions.is_empty() {
             return self;

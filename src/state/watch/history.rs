@@ -224,7 +224,6 @@ impl History {
     }
 
     /// Returns the newest change whose index is at most `index`.
-    #[cfg(feature = "http")]
     pub(crate) fn newest_until(&self, index: Index) -> Option<&Arc<Change>> {
         let count = self.changes.partition_point(|change| change.index() <= index);
         self.changes.get(count.checked_sub(1)?)
@@ -317,7 +316,6 @@ mod tests {
     }
 
     #[test]
-    #[cfg(feature = "http")]
     fn the_newest_change_until_an_index_is_no_renewal() {
         let mut history = History::new(limits(2), Index::new(0));
         [set("/a", 1), set("/a", 2), refresh("/a", 3), set("/a", 4)]

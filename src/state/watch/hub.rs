@@ -81,7 +81,6 @@ pub(crate) struct Recorded {
 }
 
 /// An excerpt of the history of recent changes, with the range of indexes that the whole history covers.
-#[cfg(feature = "http")]
 #[derive(Clone, Debug)]
 pub(crate) struct Past {
     /// Index of the oldest change in the whole history, or the index after `last` if the history is empty.
@@ -315,7 +314,6 @@ impl Hub {
     }
 
     /// Returns up to `count` changes from `index` on, oldest first.
-    #[cfg(feature = "http")]
     pub(crate) fn past(&self, index: Index, count: usize) -> Past {
         let state = self.state.lock();
         let changes = state.history.from(index).take(count).cloned().collect();
@@ -323,7 +321,6 @@ impl Hub {
     }
 
     /// Returns the newest change of the history whose index is at most `index`, if there is one.
-    #[cfg(feature = "http")]
     pub(crate) fn newest_until(&self, index: Index) -> Past {
         let history = &self.state.lock().history;
         let changes = history.newest_until(index).cloned().into_iter().collect();
@@ -353,7 +350,6 @@ impl Hub {
     }
 
     /// Returns the index up to which a watcher has been sent all its events. `None` if the watcher is gone.
-    #[cfg(feature = "http")]
     pub(super) fn position(&self, id: WatcherId, filter: &Filter) -> Option<Index> {
         let mut state = self.state.lock();
         let last = state.history.last_index();

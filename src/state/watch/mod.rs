@@ -61,7 +61,6 @@ pub(crate) use catch_up::SlowWatchers;
 pub(crate) use filter::Filter;
 pub(crate) use history::History;
 pub use history::HistoryLimits;
-#[cfg(feature = "http")]
 pub(crate) use hub::Past;
 pub use hub::WatchStats;
 pub(crate) use hub::{CatchUp, Hub, Recorded, WatchRequest};

@@ -15,7 +15,6 @@ use super::subscription::Subscription;
 use super::waker::WatchWaker;
 use super::watcher::WatcherId;
 use crate::base::model::event::Event;
-#[cfg(feature = "http")]
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::os::calls::Process;
@@ -82,7 +81,6 @@ impl Watch {
     ///
     /// To be sure that you have seen every event up to the position, read the position first and drain the
     /// channel afterwards. In the opposite order, an event could arrive in between.
-    #[cfg(feature = "http")]
     pub(crate) fn position(&self) -> Option<Index> {
         let Registration { hub, id, filter, .. } = &self.registration;
         hub.upgrade()?.position(*id, filter)

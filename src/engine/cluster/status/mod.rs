@@ -109,7 +109,6 @@ impl ClusterStatus {
     }
 
     /// What this member waits for, if anything.
-    #[cfg(feature = "http")]
     pub(crate) fn wait_reason(&self) -> Option<WaitReason> {
         self.awaited_founders().or_else(|| self.waiting.clone())
     }
@@ -144,7 +143,6 @@ impl ClusterStatus {
     }
 
     /// Returns why a write through this member would be refused, or `None` if no reason is known.
-    #[cfg(feature = "http")]
     pub(crate) fn why_read_only(&self) -> Option<String> {
         self.why_stopped().or_else(|| self.refusal.clone())
     }
@@ -256,13 +254,11 @@ impl ClusterStatus {
     }
 
     /// Whether this member knows a leader, and has neither stopped nor stalled.
-    #[cfg(feature = "http")]
     pub(crate) fn works_with_leader(&self) -> bool {
         self.leader.is_some() && self.stopped.is_none() && self.failure.is_none() && self.stall().is_none()
     }
 
     /// Returns the newest protocol version that all members are known to support.
-    #[cfg(feature = "http")]
     pub(crate) fn common_version(&self) -> u16 {
         use crate::consensus::net::wire::{VERSION_MAX, VERSION_MIN};
         self.peers_with_versions().map(|peer| peer.version).fold(VERSION_MAX, u16::min).max(VERSION_MIN)
@@ -475,7 +471,6 @@ impl SharedStatus {
 
     /// Passes on the URLs at which this process serves HTTP clients. The member advertises them to the
     /// cluster unless client URLs are configured.
-    #[cfg(feature = "http")]
     pub(crate) fn offer_client_urls(&self, urls: Vec<String>) {
         self.cluster.lock().offered_client_urls = urls;
     }
