@@ -68,6 +68,8 @@ pub(crate) struct ApiContext {
     stats: Stats,
     request_metrics: RequestMetrics,
     passwords: Passwords,
+    #[cfg(feature = "v3")]
+    pub(super) token_uses: super::auth::token::TokenUses,
     memory: MemoryBudget,
     threads: Threads,
     mirrors: Mirrors,
@@ -75,6 +77,8 @@ pub(crate) struct ApiContext {
     pub(super) peers: super::ui::browse::peers::Peers,
     event_cache: Arc<EncodedEventCache>,
     watch_permits: Arc<Semaphore>,
+    #[cfg(feature = "v3")]
+    health_watch_permits: Arc<Semaphore>,
     backup_permits: Arc<Semaphore>,
     status_permits: Arc<Semaphore>,
     /// Set once the store's index was seen to be above 0, so that later requests can skip the initialization
@@ -95,6 +99,8 @@ impl ApiContext {
             stats: Stats::default(),
             request_metrics: RequestMetrics::new(),
             passwords: Passwords::new(),
+            #[cfg(feature = "v3")]
+            token_uses: Default::default(),
             memory: MemoryBudget::new(&limits),
             threads: Threads::new(),
             mirrors: Mirrors::new(),
@@ -102,6 +108,8 @@ impl ApiContext {
             peers: Default::default(),
             event_cache: Arc::default(),
             watch_permits: Arc::new(Semaphore::new(limits.waits.min(Semaphore::MAX_PERMITS))),
+            #[cfg(feature = "v3")]
+            health_watch_permits: Arc::new(Semaphore::new(limits.connections.min(Semaphore::MAX_PERMITS))),
             backup_permits: Arc::new(Semaphore::new(BACKUPS_MAX)),
             status_permits: Arc::new(Semaphore::new(STATUS_THREADS_MAX)),
             limits,
@@ -239,6 +247,13 @@ impl ApiContext {
             return None;
         }
         Some(permits)
+    }
+
+    /// Reserves room for one more watch of gRPC's health service. A client needs one per connection. They are
+    /// counted apart from other watches, so that clients without a user cannot crowd those out.
+    #[cfg(feature = "v3")]
+    pub(crate) fn health_watch_permit(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.health_watch_permits).try_acquire_owned().ok()
     }
 
     /// Reserves room for sending one more backup. Fails with status 503 if [`BACKUPS_MAX`] are in progress.

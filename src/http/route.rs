@@ -22,6 +22,7 @@ pub(crate) enum Route<'a> {
     Leader,
     Mirror,
     Metrics,
+    Probe(Probe, &'a [u8]),
     Status(StatusRoute),
     #[cfg(feature = "ui")]
     Browse(Browse<'a>),
@@ -32,6 +33,13 @@ pub(crate) enum Route<'a> {
     /// The request's path is a single `*`, as in `OPTIONS * HTTP/1.1`.
     Asterisk,
     Unknown,
+}
+
+/// The endpoints `/livez` and `/readyz`, which [`probes`](super::routes::probes) serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Probe {
+    Liveness,
+    Readiness,
 }
 
 /// The read-only monitoring endpoints, which [`status`](super::routes::status) serves.
@@ -81,7 +89,9 @@ impl<'a> Route<'a> {
             .or_else(|| below(b"/spinney/v1/history").map(Self::History))
             .or_else(|| below(b"/spinney/v1/revert").map(Self::Revert))
             .or_else(|| below(b"/spinney/v1/settings").map(Self::Settings))
-            .or_else(|| below(b"/spinney/v1/verdict").map(Self::Verdict));
+            .or_else(|| below(b"/spinney/v1/verdict").map(Self::Verdict))
+            .or_else(|| below(b"/livez").map(|check| Self::Probe(Probe::Liveness, check)))
+            .or_else(|| below(b"/readyz").map(|check| Self::Probe(Probe::Readiness, check)));
         #[cfg(feature = "ui")]
         let route = route
             .or_else(|| below(b"/spinney/v1/nodes").map(Browse::Nodes).map(Self::Browse))

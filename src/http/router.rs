@@ -11,7 +11,7 @@ use axum::http::{Method, Request, Response, StatusCode};
 use super::context::ApiContext;
 use super::cors::Cors;
 use super::route::Route;
-use super::routes::{settings, snapshot, status, store_metrics, transaction, verdict};
+use super::routes::{probes, settings, snapshot, status, store_metrics, transaction, verdict};
 use super::v2::{keys, members};
 use super::{auth, mirror};
 use crate::compat::url;
@@ -136,7 +136,11 @@ async fn dispatch(
         Route::Mirror => Box::pin(mirror::handle(context, parts)).await,
         // As in etcd, `/metrics` accepts every HTTP method.
         Route::Metrics => store_metrics::handle(context).await,
-        Route::Status(report) => status::handle(context, &parts.method, report).await,
+        Route::Status(report) => status::handle(context, parts, report).await,
+        Route::Probe(probe, check) => {
+            let member = probes::ProbedMember::Serving(context);
+            Box::pin(probes::handle(member, &parts.method, &parts.uri, probe, check)).await
+        }
         #[cfg(feature = "ui")]
         Route::Browse(resource) => Box::pin(super::ui::browse::handle(context, parts, resource)).await,
         #[cfg(feature = "v3")]

@@ -1,13 +1,13 @@
 //! A server that starts before its store is open, so that monitoring gets answers from the first moment.
 //!
 //! ```text
-//!   phase        /health   /metrics    other requests
-//!   Opening      false     no leader   wait
-//!   CatchingUp   false     all         wait: the data may be old
+//!   phase        /livez   /health, /readyz   /metrics    gRPC            other requests
+//!   Opening      ok       fail               no leader   no connection   wait
+//!   CatchingUp   ok       fail               all         no connection   wait: the data may be old
 //!   Ready        the router answers
 //! ```
-//! The optional metrics listeners serve only `/health` and `/metrics`. They use their own threads and their
-//! own connection limit, so they still answer when clients have used up all regular connections.
+//! The optional metrics listeners serve only the four paths above. They use their own threads and their own
+//! connection limit, so they still answer when clients have used up all regular connections.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,8 +22,9 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 use super::metrics::{self, MetricsText, RequestMetrics};
-use super::route::{Route, StatusRoute};
+use super::route::{Probe, Route, StatusRoute};
 use super::router::ApiRouter;
+use super::routes::probes::{self, ProbedMember};
 use super::routes::status;
 use super::server::{Running, Server, start_threads, threads};
 use super::transport::busy_poll::Load;
@@ -177,9 +178,19 @@ impl StartupGate {
     /// request cannot wait that long, or the server stops, `Err` contains the response to send instead.
     async fn admit(&self, method: Method, uri: Uri) -> Result<&ApiRouter, ApiResponse> {
         match Route::of(&method, uri.path().as_bytes()) {
+            Route::Probe(probe, check) => {
+                // Kubernetes gives a probe one second by default, so a liveness probe must not wait.
+                if probe == Probe::Readiness
+                    && let Some(router) = self.router_if_soon_ready().await
+                {
+                    return Ok(router);
+                }
+                let reason = self.why_not_ready();
+                Err(probes::handle(ProbedMember::Starting(&reason), &method, &uri, probe, check).await)
+            }
+            Route::Status(StatusRoute::Health) if status::is_serializable(&uri) => Err(status::healthy()),
             Route::Status(StatusRoute::Health) => {
-                let _ = timeout(MONITORING_WAIT_MAX, self.reached(StartupPhase::Ready)).await;
-                self.ready_router().ok_or_else(|| status::unhealthy(&self.why_not_ready()))
+                self.router_if_soon_ready().await.ok_or_else(|| status::unhealthy(&self.why_not_ready()))
             }
             Route::Metrics => {
                 let _ = timeout(MONITORING_WAIT_MAX, self.reached(StartupPhase::CatchingUp)).await;
@@ -202,6 +213,12 @@ impl StartupGate {
     async fn opened_router(&self) -> Result<&ApiRouter, ApiResponse> {
         let _ = timeout(MONITORING_WAIT_MAX, self.reached(StartupPhase::CatchingUp)).await;
         self.router.get().ok_or_else(|| self.unavailable())
+    }
+
+    /// Returns the router if the server is ready, or becomes ready within [`MONITORING_WAIT_MAX`].
+    async fn router_if_soon_ready(&self) -> Option<&ApiRouter> {
+        let _ = timeout(MONITORING_WAIT_MAX, self.reached(StartupPhase::Ready)).await;
+        self.ready_router()
     }
 
     /// Waits until the server has reached `phase` or a later one.
@@ -254,6 +271,12 @@ impl Handler for ClientHandler {
         }
     }
 
+    /// A gRPC client spreads its calls over all endpoints that have answered its handshake, and does not retry
+    /// a write. So a member that is not ready must not answer: the client then uses the other members.
+    async fn accepts_http2(&self) -> bool {
+        self.0.router_if_soon_ready().await.is_some()
+    }
+
     async fn threads_ended(&self) {
         if let Some(router) = self.0.router.get() {
             router.threads_ended().await;
@@ -267,8 +290,10 @@ struct MonitoringHandler(Arc<StartupGate>);
 
 impl Handler for MonitoringHandler {
     async fn handle(&self, request: Request<Body>, _: Load) -> ApiResponse {
-        match request.uri().path() {
-            "/health" | "/metrics" => self.0.handle(request, Load::Shared).await,
+        match Route::of(request.method(), request.uri().path().as_bytes()) {
+            Route::Status(StatusRoute::Health) | Route::Probe(..) | Route::Metrics => {
+                self.0.handle(request, Load::Shared).await
+            }
             _ => response::not_found(),
         }
     }

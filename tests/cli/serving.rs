@@ -209,6 +209,67 @@ fn ignored_flags_are_logged() {
     assert!(said.contains("note: --enable-v2 is ignored"), "{said}");
 }
 
+#[test]
+fn later_flags_of_etcd_and_invalid_limits_are_logged_and_do_not_prevent_the_start() {
+    let flags = ["--unsafe-no-fsync", "--log-format=json", "--feature-gates=A=true", "--max-txn-ops=many"];
+    let server = Server::spinney(&flags);
+    assert!(server.request("POST", "/v3/kv/put", r#"{"key":"YQ=="}"#).starts_with("HTTP/1.1 200"));
+
+    // A missing certificate ends the start after all notes and warnings are logged.
+    let failing = ["--listen-client-urls=https://127.0.0.1:0", "--cert-file=missing", "--key-file=missing"];
+    let said = refused(&[&flags[..], &failing].concat());
+    for flag in flags {
+        let name = flag.split('=').next().unwrap();
+        assert!(said.contains(&format!("{name} is ignored: ")), "{said}");
+    }
+}
+
+#[test]
+fn restrictions_that_have_no_effect_are_logged() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text =
+        "listen-client-urls: nonsense\nenable-v2: false\npeer-transport-security:\n  allowed-cn: [a]\n";
+    std::fs::write(&file, text).unwrap();
+
+    let said = refused(&["--config-file", file.path().to_str().unwrap()]);
+    assert!(said.contains("--enable-v2=false is ignored"), "{said}");
+    assert!(said.contains("access is NOT restricted by name"), "{said}");
+}
+
+#[test]
+fn flags_that_change_what_clients_get_are_obeyed() {
+    let server =
+        Server::spinney(&["--max-txn-ops=200", "--max-request-bytes=6000", "--quota-backend-bytes=-1"]);
+    let txn = |count| {
+        let puts: Vec<_> = (0..count).map(|n| format!(r#"{{"request_put":{{"key":"a{n:03}"}}}}"#)).collect();
+        server.request("POST", "/v3/kv/txn", &format!(r#"{{"success":[{}]}}"#, puts.join(",")))
+    };
+    assert!(txn(200).starts_with("HTTP/1.1 200"));
+    assert!(txn(201).contains("too many operations"));
+
+    let large = format!(r#"{{"key":"YQ==","value":"{}"}}"#, "AAAA".repeat(2001));
+    assert!(server.request("POST", "/v3/kv/put", &large).contains("request is too large"));
+
+    let server = Server::spinney(&["--enable-grpc-gateway=false"]);
+    assert!(server.request("POST", "/v3/kv/put", &large).starts_with("HTTP/1.1 404"));
+}
+
+#[test]
+fn probes_answer_as_in_etcd() {
+    let server = Server::spinney(&[]);
+    for (method, path, body) in [
+        ("GET", "/readyz", "ok\n"),
+        ("GET", "/livez?verbose", "[+]serializable_read ok\nok\n"),
+        ("GET", "/livez?verbose&exclude=other&exclude=serializable_read", "ok\n"),
+        ("GET", "/readyz/non_learner?verbose=1", "[+]non_learner ok\nok\n"),
+        ("GET", "/livez/non_learner", "404 page not found\n"),
+        ("PUT", "/readyz", "Method Not Allowed\n"),
+    ] {
+        let response = server.request(method, path, "");
+        assert_eq!(response.split_once("\r\n\r\n").unwrap().1, body, "{path}");
+    }
+}
+
 /// All flags of etcd 3.4, with their default values.
 pub(crate) const ETCD_FLAGS: &str = "\
     --advertise-client-urls=http://localhost:2379 --auth-token=simple --auth-token-ttl=300 --auto-compaction-mode=periodic \

@@ -25,7 +25,7 @@ pub(crate) use commands::{
 pub(crate) use commands::{Lock, Locks, OnChange, Register, Render, Run, Supervision};
 pub(crate) use serve::Serve;
 #[cfg(feature = "cli")]
-pub(crate) use serve::{ClusterState, Durability, EnableV3, MemberTls, ServerTls, StoreLimits};
+pub(crate) use serve::{ClientFlags, ClusterState, Durability, EnableV3, MemberTls, ServerTls, StoreLimits};
 pub(crate) use values::non_empty;
 #[cfg(feature = "cli")]
 pub(crate) use values::switch;

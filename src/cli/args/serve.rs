@@ -130,7 +130,7 @@ pub(crate) struct Serve {
     /// URLs that clients should use [default: --listen-client-urls]
     #[arg(long, env = "ETCD_ADVERTISE_CLIENT_URLS", value_name = "URLS", help_heading = "Clients")]
     pub(crate) advertise_client_urls: Option<String>,
-    /// More URLs to listen on, separated by commas, that serve only /health and /metrics
+    /// More URLs to listen on, separated by commas, that serve only /health, /livez, /readyz and /metrics
     #[arg(long, env = "ETCD_LISTEN_METRICS_URLS", value_name = "URLS", help_heading = "Clients")]
     pub(crate) listen_metrics_urls: Option<String>,
     /// Origins whose web pages may use the API, separated by commas, or * for all
@@ -241,6 +241,8 @@ pub(crate) struct Serve {
     pub(crate) election_timeout: Option<u64>,
     #[command(flatten)]
     pub(crate) limits: StoreLimits,
+    #[command(flatten)]
+    pub(crate) client_flags: ClientFlags,
 }
 
 /// Limits of a store and its server. Each flag has the name of the setting in their messages.
@@ -253,12 +255,12 @@ pub(crate) struct StoreLimits {
     /// Maximum length of a key
     #[arg(long, env = "ETCD_KEY_BYTES", value_name = "SIZE", value_parser = values::size, default_value = "4K")]
     pub(crate) key_bytes: u64,
-    /// Maximum size of a transaction
-    #[arg(long, env = "ETCD_TRANSACTION_BYTES", value_name = "SIZE", value_parser = values::size, default_value = "4M")]
-    pub(crate) transaction_bytes: u64,
-    /// Maximum memory for all keys and values; beyond it, only deletes are accepted
-    #[arg(long, env = "ETCD_TREE_BYTES", value_name = "SIZE", value_parser = values::size, default_value = "2G")]
-    pub(crate) tree_bytes: u64,
+    /// Maximum size of a transaction [default: 4M]
+    #[arg(long, env = "ETCD_TRANSACTION_BYTES", value_name = "SIZE", value_parser = values::size)]
+    pub(crate) transaction_bytes: Option<u64>,
+    /// Maximum memory for all keys and values; beyond it, only deletes are accepted [default: 2G]
+    #[arg(long, env = "ETCD_TREE_BYTES", value_name = "SIZE", value_parser = values::size)]
+    pub(crate) tree_bytes: Option<u64>,
     /// Size of the log that triggers a snapshot [default: 64M plus the size of all keys and values]
     #[arg(long, env = "ETCD_LOG_BYTES", value_name = "SIZE", value_parser = values::size)]
     pub(crate) log_bytes: Option<u64>,
@@ -277,4 +279,47 @@ pub(crate) struct StoreLimits {
     /// Maximum memory for all large requests and responses together; beyond it, they wait or get status 503
     #[arg(long, env = "ETCD_BUFFER_BYTES", value_name = "SIZE", value_parser = values::size, default_value = "256M")]
     pub(crate) buffer_bytes: u64,
+}
+
+/// Flags of etcd that change what clients get. Their values stay text here, because an invalid one must not
+/// prevent the start: earlier versions ignored these settings, whatever their values were.
+#[derive(Args, Debug, Default)]
+#[command(next_help_heading = "Further flags of etcd")]
+pub(crate) struct ClientFlags {
+    /// Maximum number of operations in a v3 transaction [default: 128]
+    #[arg(long, env = "ETCD_MAX_TXN_OPS", value_name = "N")]
+    pub(crate) max_txn_ops: Option<String>,
+    /// Maximum size of a v3 write. Also raises the default of --transaction-bytes
+    #[arg(long, env = "ETCD_MAX_REQUEST_BYTES", value_name = "BYTES")]
+    pub(crate) max_request_bytes: Option<String>,
+    /// Default of --tree-bytes
+    #[arg(long, env = "ETCD_QUOTA_BACKEND_BYTES", value_name = "BYTES")]
+    pub(crate) quota_backend_bytes: Option<String>,
+    /// Maximum number of gRPC calls per connection [default and maximum: 4096]
+    #[arg(long, env = "ETCD_MAX_CONCURRENT_STREAMS", value_name = "N")]
+    pub(crate) max_concurrent_streams: Option<String>,
+    /// Interval between progress notifications of a v3 watch [default: 10m]
+    #[arg(long, env = "ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL", value_name = "DURATION")]
+    pub(crate) watch_progress_notify_interval: Option<String>,
+    /// The name of that flag before etcd 3.6
+    #[arg(long, env = "ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL", hide = true)]
+    pub(crate) experimental_watch_progress_notify_interval: Option<String>,
+    /// simple, or jwt,ttl=DURATION for v3 tokens that expire even while they are used
+    #[arg(long, env = "ETCD_AUTH_TOKEN", value_name = "KIND")]
+    pub(crate) auth_token: Option<String>,
+    /// Time after which an unused v3 token expires [default: 24 hours after the login]
+    #[arg(long, env = "ETCD_AUTH_TOKEN_TTL", value_name = "SECONDS")]
+    pub(crate) auth_token_ttl: Option<String>,
+    /// Oldest version of TLS for clients: TLS1.2 or TLS1.3
+    #[arg(long, env = "ETCD_TLS_MIN_VERSION", value_name = "VERSION")]
+    pub(crate) tls_min_version: Option<String>,
+    /// Newest version of TLS for clients: TLS1.2 or TLS1.3
+    #[arg(long, env = "ETCD_TLS_MAX_VERSION", value_name = "VERSION")]
+    pub(crate) tls_max_version: Option<String>,
+    /// More URLs to listen on, like --listen-client-urls
+    #[arg(long, env = "ETCD_LISTEN_CLIENT_HTTP_URLS", value_name = "URLS")]
+    pub(crate) listen_client_http_urls: Option<String>,
+    /// Serve the v3 API as JSON, too. It is on by default: --enable-grpc-gateway=false turns it off
+    #[arg(long, env = "ETCD_ENABLE_GRPC_GATEWAY", value_parser = values::switch, default_value = "true")]
+    pub(crate) enable_grpc_gateway: bool,
 }

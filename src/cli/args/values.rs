@@ -34,7 +34,7 @@ impl std::error::Error for ValueError {}
 
 /// Parses an integer as Go does. It is decimal unless it starts with `0x`, `0o`, `0b` or `0` (octal), and may
 /// contain `_` between digits.
-pub(super) fn integer(text: &str) -> Result<i64, ValueError> {
+pub(crate) fn integer(text: &str) -> Result<i64, ValueError> {
     let (negative, digits) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
         Some(b'+') => (false, &text[1..]),
@@ -83,7 +83,7 @@ pub(super) fn size(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a duration such as `300ms` or `1m30s`. A negative one becomes zero.
-pub(super) fn duration(text: &str) -> Result<Duration, ValueError> {
+pub(crate) fn duration(text: &str) -> Result<Duration, ValueError> {
     let unsigned = text.trim_start_matches(['+', '-']);
     if unsigned == "0" {
         return Ok(Duration::ZERO);

@@ -2,6 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use tokio_rustls::rustls::{DEFAULT_VERSIONS, SupportedProtocolVersion};
+
+use super::client_options::ClientOptions;
 use super::listen::{Listener, Url};
 use super::peers::Peers;
 use crate::base::model::redact::without_password;
@@ -27,6 +30,7 @@ pub(super) struct ServeConfig {
     pub(super) cors: Cors,
     pub(super) hosts: HostWhitelist,
     pub(super) tls: Option<TlsFiles>,
+    pub(super) clients: ClientOptions,
     /// Warnings about settings that work, but are probably mistakes.
     pub(super) warnings: Vec<String>,
 }
@@ -41,6 +45,8 @@ pub(super) struct TlsFiles {
     /// Whether a client is logged in as the user named by its certificate's common name. As in etcd, only
     /// --client-cert-auth enables this.
     pub(super) names_users: bool,
+    /// The versions of TLS that clients may use.
+    pub(super) versions: Vec<&'static SupportedProtocolVersion>,
 }
 
 impl TlsFiles {
@@ -59,9 +65,13 @@ impl TlsFiles {
             return needs("client-cert-auth", &format!("--{prefix}trusted-ca-file"));
         }
         match (certificate, key) {
-            (Some(certificate), Some(key)) => {
-                Ok(Some(Self { certificate, key, client_ca_file, names_users: client_cert_auth }))
-            }
+            (Some(certificate), Some(key)) => Ok(Some(Self {
+                certificate,
+                key,
+                client_ca_file,
+                names_users: client_cert_auth,
+                versions: DEFAULT_VERSIONS.to_vec(),
+            })),
             (None, None) if client_ca_file.is_some() => {
                 needs("trusted-ca-file", &format!("--{prefix}cert-file and --{prefix}key-file"))
             }
@@ -75,7 +85,17 @@ impl TlsFiles {
 impl ServeConfig {
     /// Validates the flags of `serve`. The error is a message for the user.
     pub(super) fn from_flags(serve: &Serve) -> Result<Self, String> {
-        let listen = urls("listen-client-urls", &serve.listen_client_urls)?;
+        let mut clients = ClientOptions::from_flags(&serve.client_flags);
+        let mut listen = urls("listen-client-urls", &serve.listen_client_urls)?;
+        if let Some(text) = &serve.client_flags.listen_client_http_urls
+            && !text.is_empty()
+        {
+            listen.extend(urls("listen-client-http-urls", text)?);
+            let warning =
+                "--listen-client-http-urls separates nothing: all client URLs serve both HTTP and gRPC";
+            clients.warnings.push(warning.to_owned());
+        }
+
         let advertise = serve.advertise_client_urls.as_deref();
         let advertise = advertise.map(|text| urls("advertise-client-urls", text)).transpose()?;
         if let Some(url) = advertise.iter().flatten().find(|url| url.is_unix()) {
@@ -115,7 +135,16 @@ impl ServeConfig {
         };
         serve.limits.check()?;
 
-        let (tls, mut warnings) = tls(&serve.tls, &listen)?;
+        let (mut tls, mut warnings) = tls(&serve.tls, &listen)?;
+        if let Some(tls) = &mut tls {
+            tls.versions.clone_from(&clients.tls_versions);
+        }
+        warnings.append(&mut clients.warnings);
+        let value_bytes = serve.limits.value_bytes_max(peers.membership.is_some());
+        if clients.limits.v3_write_bytes.is_some_and(|bytes| bytes as u64 > value_bytes) {
+            warnings.push(format!("--max-request-bytes takes effect only up to {value_bytes} bytes; raise --value-bytes on all members"));
+        }
+
         let listen_metrics = match serve.listen_metrics_urls.as_deref() {
             None | Some("") => Vec::new(),
             Some(text) => urls("listen-metrics-urls", text)?,
@@ -141,6 +170,7 @@ impl ServeConfig {
             hosts: HostWhitelist::parse(&serve.host_whitelist)
                 .map_err(|why| format!("--host-whitelist: {why}"))?,
             tls,
+            clients,
             warnings,
         })
     }

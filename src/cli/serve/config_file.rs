@@ -5,12 +5,18 @@ use std::path::Path;
 
 use clap::{Arg, ArgAction};
 
+use super::etcd_flags::why_setting_is_ignored;
 use crate::cli::args::TextFormat;
 use crate::cli::transfer::document::{Children, Document};
 use crate::cli::transfer::formats::{decode, read};
 
 /// The nested sections of etcd's config file, each with the prefix that turns its keys into names of flags.
-const SECTIONS: [(&str, &str); 2] = [("client-transport-security", ""), ("peer-transport-security", "peer-")];
+const SECTIONS: [(&str, &str); 4] = [
+    ("client-transport-security", ""),
+    ("peer-transport-security", "peer-"),
+    ("socket-options", "socket-"),
+    ("discovery-config", ""),
+];
 
 /// Reads the config file at `path`. Returns the equivalent command-line arguments, and a note to log for each
 /// setting that matches no flag. `find` looks up a flag by its name.
@@ -29,6 +35,10 @@ pub(crate) fn flags<'a>(
     let mut flags = Vec::new();
     let mut notes = Vec::new();
     for (name, value) in settings {
+        if let Some(why) = why_setting_is_ignored(&name) {
+            notes.push(format!("{name} in {} is ignored: {why}", path.display()));
+            continue;
+        }
         let Some(flag) = find(&name) else {
             notes.push(format!("{name} in {} is ignored: there is no such flag", path.display()));
             continue;

@@ -4,6 +4,7 @@
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use crate::cli::args::switch;
+use crate::cli::args::values::unquoted;
 use crate::cli::failure::Failure;
 
 /// What the server does when it is given an unsupported flag of etcd. Each variant contains the explanation
@@ -23,7 +24,17 @@ use EtcdFlag::{Ignored, Refused, RefusedUnless};
 const SNAPSHOTS: &str = "a snapshot is taken when the log reaches --log-bytes, and old files are reused";
 const MEMBER_NAMES: &str =
     "every certificate that --peer-trusted-ca-file verifies is accepted, whatever its name";
-const V3: &str = "the v3 API has fixed limits here, and trims its history by itself";
+const V2: &str = "the v2 API is always served";
+const V3: &str = "the v3 API is served at the client URLs; see --enable-v3";
+const HISTORY: &str = "old revisions are dropped when they exceed --history or --history-bytes";
+const BACKEND: &str = "it tunes etcd's database file, and the keys are in memory here";
+const LEASES: &str = "the deadlines of leases are always replicated";
+const PINGS: &str = "the server answers every ping, and sends none";
+const TRACING: &str = "the server exports no traces";
+const SOCKETS: &str = "the options and timeouts of sockets are fixed";
+const ETCD_VERSIONS: &str = "it concerns downgrades between versions of etcd";
+const LEARNERS: &str = "learners have no limit of their own";
+const OWN_CERTIFICATE: &str = "a member connects to its peers with --peer-cert-file and --peer-key-file";
 const LOGGING: &str = "the log is always text on stderr";
 const DISCOVERY: &str = "there is no discovery service; name the members with --initial-cluster";
 const PROXY: &str = "use `spinney proxy` with --endpoints";
@@ -36,7 +47,7 @@ type Flag = (&'static str, bool, EtcdFlag);
 
 /// The flags of etcd 3.4 that this server does not implement.
 const FLAGS: &[Flag] = &[
-    ("enable-v2", false, Ignored("the v2 API is always served")),
+    ("enable-v2", false, Ignored(V2)),
     ("snapshot-count", true, Ignored(SNAPSHOTS)),
     ("max-snapshots", true, Ignored(SNAPSHOTS)),
     ("max-wals", true, Ignored(SNAPSHOTS)),
@@ -60,27 +71,21 @@ const FLAGS: &[Flag] = &[
         false,
         Ignored("a member may connect from any address"),
     ),
-    ("quota-backend-bytes", true, Ignored(V3)),
-    ("auto-compaction-mode", true, Ignored(V3)),
-    ("auto-compaction-retention", true, Ignored(V3)),
-    ("max-txn-ops", true, Ignored(V3)),
-    ("auth-token", true, Ignored(V3)),
-    ("auth-token-ttl", true, Ignored(V3)),
-    ("backend-batch-interval", true, Ignored(V3)),
-    ("backend-batch-limit", true, Ignored(V3)),
-    ("max-concurrent-streams", true, Ignored(V3)),
-    ("experimental-backend-bbolt-freelist-type", true, Ignored(V3)),
-    ("experimental-compaction-batch-limit", true, Ignored(V3)),
-    ("experimental-enable-lease-checkpoint", false, Ignored(V3)),
-    ("experimental-watch-progress-notify-interval", true, Ignored(V3)),
+    ("auto-compaction-mode", true, Ignored(HISTORY)),
+    ("auto-compaction-retention", true, Ignored(HISTORY)),
+    ("backend-batch-interval", true, Ignored(BACKEND)),
+    ("backend-batch-limit", true, Ignored(BACKEND)),
+    ("experimental-backend-bbolt-freelist-type", true, Ignored(BACKEND)),
+    ("experimental-compaction-batch-limit", true, Ignored(HISTORY)),
+    ("experimental-enable-lease-checkpoint", false, Ignored(LEASES)),
     ("experimental-enable-v2v3", true, Refused("the v2 and v3 APIs always have the same keys")),
     ("experimental-initial-corrupt-check", false, Ignored(CHECKS)),
     ("experimental-corrupt-check-time", true, Ignored(CHECKS)),
     ("experimental-warning-apply-duration", true, Ignored(LOGGING)),
     ("bcrypt-cost", true, Ignored("passwords are hashed with argon2")),
-    ("grpc-keepalive-min-time", true, Ignored(V3)),
-    ("grpc-keepalive-interval", true, Ignored(V3)),
-    ("grpc-keepalive-timeout", true, Ignored(V3)),
+    ("grpc-keepalive-min-time", true, Ignored(PINGS)),
+    ("grpc-keepalive-interval", true, Ignored(PINGS)),
+    ("grpc-keepalive-timeout", true, Ignored(PINGS)),
     ("logger", true, Ignored(LOGGING)),
     ("log-level", true, Ignored(LOGGING)),
     ("log-output", true, Ignored(LOGGING)),
@@ -88,8 +93,7 @@ const FLAGS: &[Flag] = &[
     ("log-package-levels", true, Ignored(LOGGING)),
     ("debug", false, Ignored(LOGGING)),
     ("metrics", true, Ignored("/metrics is served with the API")),
-    ("enable-pprof", false, Refused("the server has no profiler")),
-    ("max-request-bytes", true, Ignored("use --value-bytes to limit values")),
+    ("enable-pprof", false, Ignored("the server has no profiler")),
     ("wal-dir", true, Refused("the log is part of the data directory; use --data-dir")),
     ("auto-tls", false, Refused("certificates are not generated; use --cert-file and --key-file")),
     ("client-crl-file", true, Refused("certificate revocation lists are not supported")),
@@ -105,7 +109,7 @@ const FLAGS: &[Flag] = &[
     ("discovery", true, Refused(DISCOVERY)),
     ("discovery-srv", true, Refused(DISCOVERY)),
     ("discovery-srv-name", true, Refused(DISCOVERY)),
-    ("discovery-fallback", true, RefusedUnless("proxy", DISCOVERY)),
+    ("discovery-fallback", true, Ignored(DISCOVERY)),
     ("discovery-proxy", true, Refused(DISCOVERY)),
     ("proxy", true, RefusedUnless("off", PROXY)),
     ("proxy-failure-wait", true, Ignored(PROXY)),
@@ -116,7 +120,78 @@ const FLAGS: &[Flag] = &[
     ("gateway", true, Refused("the server has no gateway; use `spinney proxy`")),
 ];
 
-/// Flags of etcd 2.3 that no longer exist in 3.4. Unlike the newer flags, they are not read from environment
+/// The flags that etcd has added after 3.4.23, up to 3.6, and that this server does not implement.
+///
+/// As a variable or in a config file, each only causes a note in the log, because earlier versions of this
+/// program started with it.
+const LATER_FLAGS: &[Flag] = &[
+    ("backend-bbolt-freelist-type", true, Ignored(BACKEND)),
+    ("memory-mlock", false, Ignored(BACKEND)),
+    ("experimental-memory-mlock", false, Ignored(BACKEND)),
+    ("bootstrap-defrag-threshold-megabytes", true, Ignored(BACKEND)),
+    ("experimental-bootstrap-defrag-threshold-megabytes", true, Ignored(BACKEND)),
+    ("experimental-txn-mode-write-with-shared-buffer", false, Ignored(BACKEND)),
+    ("experimental-stop-grpc-service-on-defrag", false, Ignored(BACKEND)),
+    ("compaction-batch-limit", true, Ignored(HISTORY)),
+    ("compaction-sleep-interval", true, Ignored(HISTORY)),
+    ("experimental-compaction-sleep-interval", true, Ignored(HISTORY)),
+    ("snapshot-catchup-entries", true, Ignored(SNAPSHOTS)),
+    ("experimental-snapshot-catchup-entries", true, Ignored(SNAPSHOTS)),
+    ("experimental-enable-lease-checkpoint-persist", false, Ignored(LEASES)),
+    ("corrupt-check-time", true, Ignored(CHECKS)),
+    ("compact-hash-check-time", true, Ignored(CHECKS)),
+    ("experimental-compact-hash-check-time", true, Ignored(CHECKS)),
+    ("experimental-compact-hash-check-enabled", false, Ignored(CHECKS)),
+    ("log-format", true, Ignored(LOGGING)),
+    ("enable-log-rotation", false, Ignored(LOGGING)),
+    ("log-rotation-config-json", true, Ignored(LOGGING)),
+    ("warning-apply-duration", true, Ignored(LOGGING)),
+    ("warning-unary-request-duration", true, Ignored(LOGGING)),
+    ("experimental-warning-unary-request-duration", true, Ignored(LOGGING)),
+    ("enable-distributed-tracing", false, Ignored(TRACING)),
+    ("experimental-enable-distributed-tracing", false, Ignored(TRACING)),
+    ("distributed-tracing-address", true, Ignored(TRACING)),
+    ("experimental-distributed-tracing-address", true, Ignored(TRACING)),
+    ("distributed-tracing-service-name", true, Ignored(TRACING)),
+    ("experimental-distributed-tracing-service-name", true, Ignored(TRACING)),
+    ("distributed-tracing-instance-id", true, Ignored(TRACING)),
+    ("experimental-distributed-tracing-instance-id", true, Ignored(TRACING)),
+    ("distributed-tracing-sampling-rate", true, Ignored(TRACING)),
+    ("experimental-distributed-tracing-sampling-rate", true, Ignored(TRACING)),
+    ("socket-reuse-port", false, Ignored(SOCKETS)),
+    ("socket-reuse-address", false, Ignored(SOCKETS)),
+    ("raft-read-timeout", true, Ignored(SOCKETS)),
+    ("raft-write-timeout", true, Ignored(SOCKETS)),
+    ("next-cluster-version-compatible", false, Ignored(ETCD_VERSIONS)),
+    ("downgrade-check-time", true, Ignored(ETCD_VERSIONS)),
+    ("experimental-downgrade-check-time", true, Ignored(ETCD_VERSIONS)),
+    ("v2-deprecation", true, Ignored(V2)),
+    ("unsafe-no-fsync", false, Ignored("use --durability process")),
+    ("feature-gates", true, Ignored("etcd's feature gates have no counterpart here")),
+    ("max-learners", true, Ignored(LEARNERS)),
+    ("experimental-max-learners", true, Ignored(LEARNERS)),
+    ("client-cert-file", true, Ignored(OWN_CERTIFICATE)),
+    ("client-key-file", true, Ignored(OWN_CERTIFICATE)),
+    ("peer-client-cert-file", true, Ignored(OWN_CERTIFICATE)),
+    ("peer-client-key-file", true, Ignored(OWN_CERTIFICATE)),
+    ("self-signed-cert-validity", true, Ignored("--peer-auto-tls stores no certificates")),
+    ("peer-skip-client-san-verification", false, Ignored("a member may connect from any address")),
+    ("discovery-endpoints", true, Refused(DISCOVERY)),
+    ("discovery-token", true, Refused(DISCOVERY)),
+    ("discovery-dial-timeout", true, Ignored(DISCOVERY)),
+    ("discovery-request-timeout", true, Ignored(DISCOVERY)),
+    ("discovery-keepalive-time", true, Ignored(DISCOVERY)),
+    ("discovery-keepalive-timeout", true, Ignored(DISCOVERY)),
+    ("discovery-insecure-transport", false, Ignored(DISCOVERY)),
+    ("discovery-insecure-skip-tls-verify", false, Ignored(DISCOVERY)),
+    ("discovery-cert", true, Ignored(DISCOVERY)),
+    ("discovery-key", true, Ignored(DISCOVERY)),
+    ("discovery-cacert", true, Ignored(DISCOVERY)),
+    ("discovery-user", true, Ignored(DISCOVERY)),
+    ("discovery-password", true, Ignored(DISCOVERY)),
+];
+
+/// Flags of etcd 2.3 that no longer exist in 3.4. Unlike [`FLAGS`], they are not read from environment
 /// variables. Such a variable only causes a note in the log, as it did in earlier versions of this program.
 const OLD_FLAGS: &[Flag] = &[
     ("addr", true, Refused("use --advertise-client-urls")),
@@ -127,7 +202,7 @@ const OLD_FLAGS: &[Flag] = &[
     ("peers-file", true, Refused("use --initial-cluster")),
     ("experimental-v3demo", false, Ignored(V3)),
     ("experimental-gRPC-addr", true, Ignored(V3)),
-    ("experimental-auto-compaction-retention", true, Ignored(V3)),
+    ("experimental-auto-compaction-retention", true, Ignored(HISTORY)),
     // Flags that etcd 2.3 ignores.
     ("cluster-active-size", true, Ignored(OLD)),
     ("cluster-remove-delay", true, Ignored(OLD)),
@@ -157,15 +232,15 @@ pub(crate) fn define(program: Command) -> Command {
             }
         };
         let with_variable = |flag: &Flag| argument(flag).env(variable(flag.0));
-        serve.args(FLAGS.iter().map(with_variable)).args(OLD_FLAGS.iter().map(argument))
+        serve.args(FLAGS.iter().map(with_variable)).args(OLD_FLAGS.iter().chain(LATER_FLAGS).map(argument))
     })
 }
 
 /// Looks for unsupported flags of etcd on the command line. Returns a note to log for each flag that is
-/// ignored, or fails if one prevents the start.
-pub(crate) fn review(serve: &ArgMatches) -> Result<Vec<String>, Failure> {
+/// ignored, or fails if one prevents the start. `switched_off` names the flags that were given as `=false`.
+pub(crate) fn review(serve: &ArgMatches, switched_off: &[String]) -> Result<Vec<String>, Failure> {
     let mut notes = Vec::new();
-    for (name, has_value, treatment) in FLAGS.iter().chain(OLD_FLAGS) {
+    for (name, has_value, treatment) in FLAGS.iter().chain(OLD_FLAGS).chain(LATER_FLAGS) {
         let value = if *has_value {
             serve.get_one::<String>(name).map(String::as_str)
         } else {
@@ -181,7 +256,30 @@ pub(crate) fn review(serve: &ArgMatches) -> Result<Vec<String>, Failure> {
             }
         }
     }
+
+    // An operator who turns the v2 API off expects that no client can use it, so say that this is not so.
+    let is_off_by_variable =
+        std::env::var(variable("enable-v2")).is_ok_and(|value| matches!(switch(unquoted(&value)), Ok(false)));
+    if is_off_by_variable || switched_off.iter().any(|name| name == "enable-v2") {
+        notes.push(format!("--enable-v2=false is ignored: {V2}, with the same keys and users as v3"));
+    }
     Ok(notes)
+}
+
+/// Explains why a variable or a key of the config file has no effect, if it stands for one of [`LATER_FLAGS`]
+/// or has no flag in etcd. `name` is spelled like a flag.
+pub(super) fn why_setting_is_ignored(name: &str) -> Option<&'static str> {
+    match name {
+        "allowed-cn" | "allowed-hostname" | "peer-allowed-cn" | "peer-allowed-hostname" => Some(
+            "access is NOT restricted by name; every certificate that the trusted CAs verify is accepted",
+        ),
+        "experimental-snapshot-catch-up-entries" => Some(SNAPSHOTS),
+        _ => {
+            let (_, _, treatment) = LATER_FLAGS.iter().find(|(flag, ..)| *flag == name)?;
+            let (Ignored(why) | Refused(why) | RefusedUnless(_, why)) = treatment;
+            Some(why)
+        }
+    }
 }
 
 /// Prefix of the environment variables for flags of `serve`.
@@ -198,8 +296,8 @@ const WATCH_PREFIX: &str = "ETCD_WATCH_";
 
 /// Returns a note to log for each `ETCD_*` environment variable that matches no flag of `serve`.
 pub(crate) fn unknown_variables(serve: &Command) -> Vec<String> {
-    let is_old = |flag: &&str| OLD_FLAGS.iter().any(|(name, ..)| name == flag);
-    let flags = serve.get_arguments().filter_map(Arg::get_long).filter(|flag| !is_old(flag));
+    let lacks_variable = |flag: &&str| OLD_FLAGS.iter().chain(LATER_FLAGS).any(|(name, ..)| name == flag);
+    let flags = serve.get_arguments().filter_map(Arg::get_long).filter(|flag| !lacks_variable(flag));
     let known: Vec<_> = flags.map(variable).collect();
 
     let mut unknown = Vec::new();
@@ -207,7 +305,9 @@ pub(crate) fn unknown_variables(serve: &Command) -> Vec<String> {
         let name = name.to_string_lossy().into_owned();
         let is_for_serve = name.starts_with(PREFIX) && !name.starts_with(WATCH_PREFIX);
         if is_for_serve && !value.is_empty() && !known.contains(&name) {
-            unknown.push(format!("{name} is ignored: there is no such flag"));
+            let flag = name[PREFIX.len()..].replace('_', "-").to_lowercase();
+            let why = why_setting_is_ignored(&flag).unwrap_or("there is no such flag");
+            unknown.push(format!("{name} is ignored: {why}"));
         }
     }
     unknown.sort();

@@ -222,11 +222,8 @@ fn bind_unspecified(port: u16) -> io::Result<TcpListener> {
 impl TlsFiles {
     /// Reads the certificate files.
     fn read(&self) -> io::Result<http::Tls> {
-        let Self { certificate, key, client_ca_file, names_users } = self;
-        let tls = match client_ca_file {
-            Some(ca_file) => http::Tls::with_client_auth(certificate, key, ca_file),
-            None => http::Tls::new(certificate, key),
-        };
+        let Self { certificate, key, client_ca_file, names_users, versions } = self;
+        let tls = http::Tls::build(certificate, key, client_ca_file.as_deref(), versions);
         let tls = tls?.on_report(log);
         Ok(if *names_users { tls.users_by_common_name() } else { tls })
     }

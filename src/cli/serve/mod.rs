@@ -4,7 +4,7 @@
 //!
 //! | step | files |
 //! | --- | --- |
-//! | validate the flags | `config.rs`, `peers.rs`, `store_limits.rs` |
+//! | validate the flags | `config.rs`, `client_options.rs`, `peers.rs`, `store_limits.rs` |
 //! | bind the sockets for clients | `listen.rs`, `descriptors.rs` |
 //! | open the store | `force_new_cluster.rs`, `own_address.rs` |
 //! | wait until clients can be served | `ready.rs`, `wait_log.rs`, `v3.rs` |
@@ -15,6 +15,7 @@
 //! existing configuration of etcd. `proxy.rs` is the command `spinney proxy`, which shares the listeners and
 //! the log.
 
+mod client_options;
 mod config;
 pub(super) mod config_file;
 mod descriptors;
@@ -56,7 +57,7 @@ use crate::consensus::net::{NetError, Refusal, RejectedConnections, Rejection};
 use crate::consensus::wal::WalError;
 use crate::engine::{OTHER_CLUSTER_PREFIX, has_refusal};
 use crate::error::Error;
-use crate::http::{Limits, Server, Startup};
+use crate::http::{Server, Startup};
 use crate::lineage::{StopKind, StopReason};
 use crate::store::{Cluster, Status, Store};
 use config::ServeConfig;
@@ -106,7 +107,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     let tls: Vec<_> = tls.collect();
 
     // Start the HTTP server before the store opens, so that `/health` can say what the member is waiting for.
-    let mut limits = descriptors.limit_connections(Limits::default(), 1);
+    let mut limits = descriptors.limit_connections(config.clients.limits.clone(), 1);
     limits.body_bytes = serve.limits.body_bytes(limits.body_bytes);
     limits.buffer_bytes = usize::try_from(serve.limits.buffer_bytes).unwrap_or(usize::MAX);
     let startup = Startup::begin(listeners, for_metrics, config.hosts.clone(), limits.clone());
@@ -389,7 +390,7 @@ fn open(
 
     let mut builder =
         Store::builder().dir(&config.data_dir).member(&config.name).durability(config.durability);
-    builder = serve.limits.apply(builder, config.peers.membership.is_some());
+    builder = serve.limits.apply(builder, &config.clients, config.peers.membership.is_some());
     if let Some(membership) = &config.peers.membership {
         builder = membership.build(builder, &config.data_dir, client_urls).map_err(Failure::plain)?;
     }

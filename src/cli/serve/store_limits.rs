@@ -1,6 +1,7 @@
 //! Applies the size limits in the flags of `serve` to the store, and translates the names of the store's
 //! options back to flags for messages.
 
+use super::client_options::ClientOptions;
 use crate::cli::args::StoreLimits;
 use crate::store::Builder;
 
@@ -11,6 +12,12 @@ const VALUE_BYTES: u64 = 10 << 20;
 /// Default maximum size of a value in a cluster. A value must fit into one log file on every member, and
 /// members with an earlier version use files of 8 MiB.
 const VALUE_BYTES_IN_CLUSTER: u64 = 7 << 20;
+
+/// Default maximum size of a transaction.
+const TRANSACTION_BYTES: u64 = 4 << 20;
+
+/// Default maximum memory for all keys and values. It equals etcd's default quota.
+const TREE_BYTES: u64 = 2 << 30;
 
 /// Highest limit that can be configured for a key with its value, or for a transaction. A write must fit into
 /// one network frame between members, which is limited to 16 MiB.
@@ -28,7 +35,7 @@ impl StoreLimits {
         let value_bytes = self.value_bytes.unwrap_or_default().saturating_add(self.key_bytes);
         let flags = [
             ("--value-bytes plus --key-bytes", value_bytes),
-            ("--transaction-bytes", self.transaction_bytes),
+            ("--transaction-bytes", self.transaction_bytes.unwrap_or_default()),
         ];
         match flags.into_iter().find(|(_, bytes)| *bytes > WRITE_BYTES_MAX) {
             Some((flags, bytes)) => Err(format!("{flags} is {bytes}, and the maximum is {WRITE_BYTES_MAX}")),
@@ -36,11 +43,23 @@ impl StoreLimits {
         }
     }
 
+    /// Returns the maximum size of a value. `is_member` is true if the server runs in a cluster.
+    pub(super) fn value_bytes_max(&self, is_member: bool) -> u64 {
+        self.value_bytes.unwrap_or(if is_member { VALUE_BYTES_IN_CLUSTER } else { VALUE_BYTES })
+    }
+
     /// Applies these limits to `builder`. `is_member` is true if the server runs in a cluster.
-    pub(super) fn apply(&self, mut builder: Builder, is_member: bool) -> Builder {
-        let default = if is_member { VALUE_BYTES_IN_CLUSTER } else { VALUE_BYTES };
-        let value_bytes = self.value_bytes.unwrap_or(default);
-        let write = (value_bytes + self.key_bytes).max(self.transaction_bytes) + SEGMENT_OVERHEAD;
+    pub(super) fn apply(&self, mut builder: Builder, clients: &ClientOptions, is_member: bool) -> Builder {
+        let value_bytes = self.value_bytes_max(is_member);
+        let tree_bytes = self.tree_bytes.or(clients.quota_bytes).unwrap_or(TREE_BYTES);
+
+        // --max-request-bytes allows larger transactions, but none larger than a value. Otherwise they might
+        // not fit into the log files of members that ignore this flag, as earlier versions do.
+        let requested = clients.limits.v3_write_bytes.unwrap_or_default() as u64;
+        let transaction_bytes =
+            self.transaction_bytes.unwrap_or(requested.min(value_bytes).max(TRANSACTION_BYTES));
+
+        let write = (value_bytes + self.key_bytes).max(transaction_bytes) + SEGMENT_OVERHEAD;
         let segment =
             self.segment_bytes.unwrap_or_else(|| write.next_multiple_of(1 << 20).max(SEGMENT_BYTES));
 
@@ -54,8 +73,8 @@ impl StoreLimits {
         builder
             .value_bytes(size(value_bytes))
             .key_bytes(size(self.key_bytes))
-            .transaction_bytes(size(self.transaction_bytes))
-            .tree_bytes(size(self.tree_bytes))
+            .transaction_bytes(size(transaction_bytes))
+            .tree_bytes(size(tree_bytes))
             .segment_bytes(u32::try_from(segment).unwrap_or(u32::MAX))
             .history_bytes(size(self.history_bytes))
             .edits(self.edits)
@@ -64,7 +83,9 @@ impl StoreLimits {
     /// Returns the maximum size of a request body, which is at least `default`. It allows three times the
     /// largest write, because percent-encoding can turn each byte into three.
     pub(super) fn body_bytes(&self, default: usize) -> usize {
-        let wanted = self.value_bytes.unwrap_or(VALUE_BYTES).max(self.transaction_bytes) * 3;
+        let wanted =
+            self.value_bytes.unwrap_or(VALUE_BYTES).max(self.transaction_bytes.unwrap_or(TRANSACTION_BYTES))
+                * 3;
         default.max(usize::try_from(wanted).unwrap_or(usize::MAX))
     }
 }

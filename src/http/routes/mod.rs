@@ -7,6 +7,7 @@
 //! | [`settings`] | describes the typed settings that programs read from a directory |
 //! | [`verdict`] | tells a writer whether those programs have accepted its edit |
 //! | [`status`] | reports health, version and statistics |
+//! | [`probes`] | serves `/livez` and `/readyz` |
 //! | [`store_metrics`] | serves `/metrics` |
 //!
 //! Some other routes below `/spinney/v1/` live next to the code that they share: `history` and `revert` in
@@ -30,6 +31,7 @@
 //! 3. Call the handler from a new arm of `dispatch` in [`router`](super::router).
 //! 4. Add the path to `docs/reference/http-api.md`, and a test to `tests/http/`.
 
+pub(super) mod probes;
 pub(super) mod settings;
 pub(super) mod snapshot;
 pub(super) mod status;

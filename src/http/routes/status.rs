@@ -3,12 +3,14 @@
 
 use std::time::Duration;
 
-use axum::http::{Method, StatusCode};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, Uri};
 use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::base::model::ids::{Timestamp, millis};
-use crate::compat::json_writer;
+use crate::base::problem::ProblemKind;
+use crate::compat::{json_writer, url};
 use crate::error::Error;
 use crate::http::context::ApiContext;
 use crate::http::route::StatusRoute;
@@ -24,9 +26,9 @@ const VERSION: &str = r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#;
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handles a request to the monitoring endpoint that `report` selects.
-pub(crate) async fn handle(context: &ApiContext, method: &Method, report: StatusRoute) -> ApiResponse {
+pub(crate) async fn handle(context: &ApiContext, parts: &Parts, report: StatusRoute) -> ApiResponse {
     let allowed = if report == StatusRoute::Machines { "GET,HEAD" } else { "GET" };
-    if let Some(response) = response::unless_allowed(method, allowed) {
+    if let Some(response) = response::unless_allowed(&parts.method, allowed) {
         return response;
     }
     match report {
@@ -36,15 +38,15 @@ pub(crate) async fn handle(context: &ApiContext, method: &Method, report: Status
         StatusRoute::LeaderStats => leader_stats(context),
         StatusRoute::Version => response::json(StatusCode::OK, VERSION),
         StatusRoute::MemberStatus => member_status(context).await,
-        StatusRoute::Health => health(context).await,
+        StatusRoute::Health => health(context, &parts.uri).await,
     }
 }
 
 /// Reports whether a write through this member would succeed. If not, the JSON field `reason` explains why,
 /// as in etcd 3.5.
-async fn health(context: &ApiContext) -> ApiResponse {
-    let Some(reason) = why_unhealthy(context).await else {
-        return response::text(StatusCode::OK, r#"{"health":"true"}"#);
+async fn health(context: &ApiContext, uri: &Uri) -> ApiResponse {
+    let Some(reason) = why_unhealthy(context, uri).await else {
+        return healthy();
     };
     #[cfg(feature = "cluster")]
     let reason = match context.store().cluster().and_then(|cluster| cluster.wait_reason()) {
@@ -52,6 +54,31 @@ async fn health(context: &ApiContext) -> ApiResponse {
         None => reason,
     };
     unhealthy(&context.name_settings(&reason))
+}
+
+/// Returns the values of all query parameters called `name`. A parameter without `=` has an empty value.
+pub(super) fn query_values(uri: &Uri, name: &str) -> Vec<String> {
+    let mut values = Vec::new();
+    for parameter in uri.query().unwrap_or_default().split('&') {
+        let (given, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+        if given == name
+            && let Ok(value) = url::unescape(value.as_bytes(), true)
+        {
+            values.push(String::from_utf8_lossy(&value).into_owned());
+        }
+    }
+    values
+}
+
+/// Whether a request to `/health` asks about this member alone, regardless of its cluster. Liveness probes
+/// that were written for etcd 3.5 do that.
+pub(crate) fn is_serializable(uri: &Uri) -> bool {
+    query_values(uri, "serializable").first().is_some_and(|value| value == "true")
+}
+
+/// Creates the response to `/health` of a healthy member.
+pub(crate) fn healthy() -> ApiResponse {
+    response::text(StatusCode::OK, r#"{"health":"true"}"#)
 }
 
 /// Creates the response to `/health` of a member that is not healthy.
@@ -64,13 +91,29 @@ pub(crate) fn unhealthy(reason: &str) -> ApiResponse {
 
 /// Returns why a write through this member would fail, or `None` if the member is healthy. In a cluster, a
 /// linearizable read must succeed within [`HEALTH_TIMEOUT`], and the leader must accept new data.
-async fn why_unhealthy(context: &ApiContext) -> Option<String> {
-    let reason = context.read_state(Store::why_read_only).await;
+async fn why_unhealthy(context: &ApiContext, uri: &Uri) -> Option<String> {
+    let excludes_space = query_values(uri, "exclude").iter().any(|alarm| alarm == "NOSPACE");
+    let reason = context.read_state(if excludes_space { log_failure } else { Store::why_read_only }).await;
     if reason.is_some() {
         return reason;
     }
 
-    // A store without a cluster has no leader to ask, and is healthy at this point.
+    if is_serializable(uri) {
+        return None;
+    }
+    why_no_linearizable_read(context).await
+}
+
+/// Returns why the data on disk can no longer be trusted, if writing the log has failed.
+pub(super) fn log_failure(store: &Store) -> Option<String> {
+    let (_, problems) = store.engine().log_status();
+    let failure = problems.into_iter().find(|problem| problem.kind == ProblemKind::LogFailed)?;
+    Some(failure.text)
+}
+
+/// Tries a linearizable read, and returns the reason if it does not succeed within [`HEALTH_TIMEOUT`].
+pub(super) async fn why_no_linearizable_read(context: &ApiContext) -> Option<String> {
+    // A store without a cluster has no leader to ask.
     let read = context.store().linearizable_read()?;
     match timeout(HEALTH_TIMEOUT, read).await {
         Ok(Ok(())) => None,

@@ -2,20 +2,23 @@
 //! not.
 //!
 //! etcd's Go clients send `http://host:port` (3.4), `#initially=[…]` (3.5.0), or the path of a socket as the
-//! authority. This filter overwrites such a value with [`FILLER`] bytes before hyper reads it.
+//! authority. gRPC's C core, which Python and C++ use, sends its whole list of endpoints, or the
+//! percent-encoded path of a socket. This filter overwrites such a value with [`FILLER`] bytes before hyper
+//! reads it.
 //!
 //! HTTP/2 compresses headers with HPACK, in which both sides keep a size-limited table of recent header
 //! fields. The replacement is no longer than the original, so every entry of the client's table is still in
 //! hyper's table, at the same index. If the first request of a connection needs no replacement, the rest of
 //! the connection is not filtered.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use axum::http::uri::Authority;
 use bytes::Buf as _;
 
-/// The byte with which an invalid `:authority` is overwritten. No browser can send a host that consists only
-/// of this character.
+/// The byte with which an invalid `:authority` is overwritten. The host whitelist accepts such a request.
+/// That is safe, because the whitelist protects against browsers, which never speak HTTP/2 without TLS.
 pub(super) const FILLER: u8 = b'-';
 
 /// Size of the preface with which a client opens an HTTP/2 connection.
@@ -31,7 +34,7 @@ const FRAME_BYTES_MAX: usize = HEAD_BYTES + (16 << 10);
 /// Type code of the HTTP/2 frame that carries the header fields of a request.
 const HEADERS: u8 = 1;
 
-/// The flags that say that a HEADERS frame also contains padding or a priority. etcd's Go clients set
+/// The flags that say that a HEADERS frame also contains padding or a priority. gRPC's clients set
 /// neither, so the filter leaves such frames unchanged.
 const PADDING_OR_PRIORITY: u8 = 0x28;
 
@@ -84,31 +87,25 @@ fn overwrite(fields: &mut [u8]) -> Option<()> {
             continue;
         }
 
-        // Index 0 means that the name follows as a string.
-        if name == 0 {
-            skip_string(fields, &mut at)?;
+        // Index 0 means that the name follows as a string. Index 1 of HPACK's static table is `:authority`.
+        let is_authority = if name == 0 {
+            let name = HpackString::read(fields, &mut at)?;
+            name.decode(fields).is_some_and(|name| *name == *b":authority")
+        } else {
+            name == 1
+        };
+        let value = HpackString::read(fields, &mut at)?;
+        if !is_authority {
+            continue;
         }
-        let length_at = at;
-        let value = skip_string(fields, &mut at)?;
 
-        // Index 1 of HPACK's static table is `:authority`.
-        if name == 1 {
-            let is_huffman = fields[length_at] >= 0x80;
-            let value = fields.get_mut(value)?;
-            let is_invalid = if is_huffman {
-                is_invalid_huffman_host(value)
-            } else {
-                Authority::try_from(&*value).is_err()
-            };
-            if !is_invalid {
-                return None;
-            }
-
-            // The filler is plain text, so clear the Huffman flag.
-            value.fill(FILLER);
-            fields[length_at] &= 0x7f;
-            return Some(());
+        if value.decode(fields).is_some_and(|text| Authority::try_from(&*text).is_ok()) {
+            return None;
         }
+        // The filler is plain text, so clear the Huffman flag.
+        fields[value.length_at] &= !HUFFMAN;
+        fields[value.bytes].fill(FILLER);
+        return Some(());
     }
 }
 
@@ -128,31 +125,73 @@ fn read_integer(fields: &[u8], at: &mut usize, bits: u32) -> Option<usize> {
     Some(first + (second & 0x7f) + (third << 7))
 }
 
-/// Advances `at` past a length-prefixed HPACK string. Returns the range of the string's bytes in `fields`.
-fn skip_string(fields: &[u8], at: &mut usize) -> Option<Range<usize>> {
-    let length = read_integer(fields, at, 7)?;
-    *at += length;
-    Some(*at - length..*at)
+/// The bit in the first byte of a string's length that marks the string as Huffman-encoded.
+const HUFFMAN: u8 = 0x80;
+
+/// The position of a length-prefixed string within the header fields.
+struct HpackString {
+    length_at: usize,
+    bytes: Range<usize>,
 }
 
-/// Whether Huffman-encoded `text` contains `/`, `%` or `#`, which make it invalid as a host. The search gives
-/// up and returns `false` at any other character whose code is longer than 8 bits.
-fn is_invalid_huffman_host(text: &[u8]) -> bool {
-    let mut bit = 0;
-    while bit < 8 * text.len() {
-        let byte = |after: usize| u32::from(*text.get(bit / 8 + after).unwrap_or(&0xff));
-        // HPACK's Huffman code is canonical: codes of the same length form one range. So the next 12 bits are
-        // enough to tell the length of the next code.
-        let next_bits = (byte(0) << 16 | byte(1) << 8 | byte(2)) >> (12 - bit % 8) & 0xfff;
-        bit += match next_bits {
-            // The codes of `%`, `/` and `#`.
-            0x540..0x580 | 0x600..0x640 | 0xffa => return true,
-            ..0x500 => 5,
-            0x500..0xb80 => 6,
-            0xb80..0xf80 => 7,
-            0xf80..0xfe0 => 8,
-            _ => return false,
-        };
+impl HpackString {
+    /// Locates the string at `at`, and advances `at` past it. Returns `None` if the input ends too early.
+    fn read(fields: &[u8], at: &mut usize) -> Option<Self> {
+        let length_at = *at;
+        let length = read_integer(fields, at, 7)?;
+        let bytes = *at..*at + length;
+        *at = bytes.end;
+        if bytes.end <= fields.len() { Some(Self { length_at, bytes }) } else { None }
     }
-    false
+
+    /// Returns the text of the string, or `None` if [`decode_huffman`] gives up on it.
+    fn decode<'a>(&self, fields: &'a [u8]) -> Option<Cow<'a, [u8]>> {
+        let bytes = &fields[self.bytes.clone()];
+        if fields[self.length_at] & HUFFMAN == 0 {
+            return Some(Cow::Borrowed(bytes));
+        }
+        decode_huffman(bytes).map(Cow::Owned)
+    }
+}
+
+/// The characters whose Huffman codes are 1, 2, … 13 bits long, in the order of their codes (RFC 7541,
+/// appendix B). No character with a longer code is valid in an authority.
+const CHARACTERS_BY_CODE_LENGTH: [&[u8]; 13] = [
+    b"",
+    b"",
+    b"",
+    b"",
+    b"012aceiost",
+    b" %-./3456789=A_bdfghlmnpru",
+    b":BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz",
+    b"&*,;XZ",
+    b"",
+    b"!\"()?",
+    b"'+|",
+    b"#>",
+    b"\0$@[]~",
+];
+
+/// Decodes Huffman-encoded text. Returns `None` at a character that is not in [`CHARACTERS_BY_CODE_LENGTH`].
+fn decode_huffman(encoded: &[u8]) -> Option<Vec<u8>> {
+    let bits = encoded.iter().flat_map(|byte| (0..8).rev().map(move |shift| usize::from(byte >> shift & 1)));
+    let mut text = Vec::new();
+
+    // The code is canonical: the codes of one length are consecutive numbers, which follow those of all
+    // shorter codes. `rank` is the distance of the bits read so far from the first code of their length.
+    let mut length = 0;
+    let mut rank = 0;
+    for bit in bits {
+        let characters = CHARACTERS_BY_CODE_LENGTH.get(length)?;
+        rank = 2 * rank + bit;
+        if let Some(character) = characters.get(rank) {
+            text.push(*character);
+            length = 0;
+            rank = 0;
+        } else {
+            length += 1;
+            rank -= characters.len();
+        }
+    }
+    Some(text)
 }

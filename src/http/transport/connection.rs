@@ -51,6 +51,12 @@ pub(crate) trait Handler: Send + Sync + 'static {
         None
     }
 
+    /// Decides whether to answer the handshake of a new HTTP/2 connection. If not, the connection is closed.
+    #[cfg(feature = "v3")]
+    fn accepts_http2(&self) -> impl Future<Output = bool> + Send {
+        async { true }
+    }
+
     /// Waits until all threads that were started for requests have dropped their handles to the store.
     fn threads_ended(&self) -> impl Future<Output = ()> + Send {
         async {}

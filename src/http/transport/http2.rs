@@ -80,6 +80,10 @@ pub(super) async fn serve<S: Transport, H: Handler>(
     thread: Option<WorkerThread>,
 ) {
     let ServerContext { handler, limits, streams, mut stopped, .. } = context;
+    if !handler.accepts_http2().await {
+        return;
+    }
+
     let shutdown = Shutdown(stopped.clone());
     let activity = Arc::<ConnectionActivity>::default();
     let (busy_poll, wake_batch) = thread.unzip();
@@ -133,7 +137,7 @@ pub(super) async fn serve<S: Transport, H: Handler>(
     });
 
     let connection = Builder::new(tasks.clone())
-        .max_concurrent_streams(STREAMS_MAX)
+        .max_concurrent_streams(limits.streams.clamp(1, STREAMS_MAX))
         .max_pending_accept_reset_streams(RESETS_MAX)
         .max_header_list_size(limits.head_bytes.min(SMALL_BYTES_MAX) as u32)
         .initial_stream_window_size(WINDOW_BYTES)

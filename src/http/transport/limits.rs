@@ -49,6 +49,28 @@ pub struct Limits {
     pub write_timeout: Duration,
     /// How long a stopping server waits for the requests in progress to finish. Default: 5 seconds.
     pub stop_timeout: Duration,
+    /// Maximum number of concurrent calls on one HTTP/2 connection. A client holds back its further calls.
+    /// Default: 4,096, which is also the highest value that takes effect.
+    pub streams: u32,
+    /// Maximum number of comparisons in a v3 transaction, and of operations in each of its branches. A whole
+    /// request never contains more than 16,384. Default: 128, as in etcd.
+    ///
+    /// Only the member that receives a request checks this limit, so members may use different values.
+    pub v3_txn_ops: usize,
+    /// Maximum size of a v3 request that writes keys, in bytes of protobuf. Default: `None`, so that only
+    /// `body_bytes` and the limits of the store apply.
+    pub v3_write_bytes: Option<usize>,
+    /// Interval at which an idle v3 watch is told the current revision, if it has asked for that. A value
+    /// below 100 ms or above a year counts as that bound. Default: 10 minutes, as in etcd.
+    pub v3_progress_interval: Duration,
+    /// How long a token of the v3 API is valid. Default: 24 hours, which is generous because some clients
+    /// never request a second token.
+    pub v3_token_lifetime: Duration,
+    /// Whether each use of a token restarts its lifetime on this server, as with etcd's simple tokens.
+    /// Default: `false`.
+    pub v3_extends_tokens: bool,
+    /// Whether clients may call the v3 API by JSON, in addition to gRPC. Default: `true`.
+    pub v3_allows_json: bool,
 }
 
 impl Default for Limits {
@@ -64,6 +86,13 @@ impl Default for Limits {
             body_timeout: Duration::from_secs(30),
             write_timeout: Duration::from_secs(30),
             stop_timeout: Duration::from_secs(5),
+            streams: 4096,
+            v3_txn_ops: 128,
+            v3_write_bytes: None,
+            v3_progress_interval: Duration::from_secs(10 * 60),
+            v3_token_lifetime: Duration::from_secs(24 * 60 * 60),
+            v3_extends_tokens: false,
+            v3_allows_json: true,
         }
     }
 }

@@ -15,7 +15,9 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::server::NoServerSessionStorage;
-use tokio_rustls::rustls::{CertificateError, Error, ServerConfig};
+use tokio_rustls::rustls::{
+    CertificateError, DEFAULT_VERSIONS, Error, ServerConfig, SupportedProtocolVersion,
+};
 use tokio_rustls::server::TlsStream;
 
 use super::certificate_user::CertificateUser;
@@ -65,6 +67,7 @@ struct TlsFiles {
     key: PathBuf,
     /// CAs that sign client certificates. `None` if clients need no certificate.
     client_ca_file: Option<PathBuf>,
+    versions: Vec<&'static SupportedProtocolVersion>,
 }
 
 impl Tls {
@@ -83,7 +86,7 @@ impl Tls {
     /// # Ok::<(), std::io::Error>(())
     /// ```
     pub fn new(cert_file: impl AsRef<Path>, key_file: impl AsRef<Path>) -> io::Result<Self> {
-        Self::build(cert_file.as_ref(), key_file.as_ref(), None)
+        Self::build(cert_file.as_ref(), key_file.as_ref(), None, DEFAULT_VERSIONS)
     }
 
     /// Like [`Tls::new`], but requires each client to present a certificate signed by a CA in `ca_file`.
@@ -97,7 +100,7 @@ impl Tls {
         key_file: impl AsRef<Path>,
         ca_file: impl AsRef<Path>,
     ) -> io::Result<Self> {
-        Self::build(cert_file.as_ref(), key_file.as_ref(), Some(ca_file.as_ref()))
+        Self::build(cert_file.as_ref(), key_file.as_ref(), Some(ca_file.as_ref()), DEFAULT_VERSIONS)
     }
 
     /// Uses the common name in a client's certificate as the user name of requests without an `Authorization`
@@ -118,12 +121,19 @@ impl Tls {
         self
     }
 
-    fn build(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<Self> {
+    /// Reads the files for a listener that accepts only these `versions` of TLS.
+    pub(crate) fn build(
+        certificate: &Path,
+        key: &Path,
+        ca_file: Option<&Path>,
+        versions: &[&'static SupportedProtocolVersion],
+    ) -> io::Result<Self> {
         // Store absolute paths, so that they stay valid if the program changes its working directory.
         let files = TlsFiles {
             certificate: std::path::absolute(certificate)?,
             key: std::path::absolute(key)?,
             client_ca_file: ca_file.map(std::path::absolute).transpose()?,
+            versions: versions.to_vec(),
         };
 
         let certificate = files.certificate.clone();
@@ -228,7 +238,7 @@ impl TlsFiles {
     /// Reads the certificate files, and builds the TLS configuration from them.
     fn read(&self) -> io::Result<LoadedTls<TlsAcceptor>> {
         let builder = ServerConfig::builder_with_provider(provider());
-        let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+        let builder = builder.with_protocol_versions(&self.versions).map_err(io::Error::other)?;
         let ca_file = self.client_ca_file.as_deref();
         let trusted = ca_file.map(certificates).transpose()?.unwrap_or_default();
         let builder = match ca_file {

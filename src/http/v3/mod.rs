@@ -20,6 +20,7 @@ mod call;
 mod concurrency;
 mod failure;
 mod header;
+mod health;
 mod kv;
 mod lease;
 mod refused;
@@ -92,11 +93,14 @@ const METHODS: &[Method] = &[
     ("/etcdserverpb.Auth/RoleGrantPermission", &["auth/role/grant"], |call| call.unary(auth::roles::grant_permission)),
     ("/etcdserverpb.Auth/RoleRevokePermission", &["auth/role/revoke"], |call| call.unary(auth::roles::revoke_permission)),
     ("/etcdserverpb.Watch/Watch", &["watch"], |call| call.stream(watch::watch)),
+    ("/grpc.health.v1.Health/Check", &[], |call| call.unary(health::check)),
+    ("/grpc.health.v1.Health/Watch", &[], health::watch),
 ];
 
 /// Whether `path` belongs to etcd's v3 API, even if Spinney does not implement that method.
 pub(super) fn has_path(path: &[u8]) -> bool {
-    let prefixes = ["/v3/", "/v3beta/", "/etcdserverpb.", "/v3lockpb.", "/v3electionpb."];
+    let prefixes =
+        ["/v3/", "/v3beta/", "/etcdserverpb.", "/v3lockpb.", "/v3electionpb.", health::PATH_PREFIX];
     prefixes.iter().any(|prefix| path.starts_with(prefix.as_bytes()))
 }
 
@@ -119,6 +123,10 @@ pub(super) async fn handle(
 
     let path = parts.uri.path();
     let encoding = Encoding::of(&parts.headers);
+    if encoding == Encoding::Json && !context.limits().v3_allows_json {
+        return response::not_found();
+    }
+
     let json_path = path.strip_prefix("/v3/").or(path.strip_prefix("/v3beta/"));
     let is_called = |(grpc, json, _): &&Method| match encoding {
         Encoding::Grpc => path == *grpc,
@@ -139,6 +147,7 @@ pub(super) async fn handle(
         }
         // Before refusing, catch up with the leader, because another member may have just enabled the v3 API.
         if !call.store().is_v3_enabled()
+            && !path.starts_with(health::PATH_PREFIX)
             && call.store().latest_v3_view().await.or(Err(Status::NO_LEADER))?.is_none()
         {
             return Err(Status::NOT_ENABLED);

@@ -118,6 +118,17 @@ fn monitoring_gets_answers_before_the_store_is_open() {
     let mut cluster = Cluster::prepared(1, &["--peer-secret-file", secret.to_str().unwrap()]);
     cluster.start(0, "new");
     assert_alerts(cluster.members[0].clients, "is opening its data directory");
+    let address = cluster.members[0].clients;
+    for (path, status) in [("/livez", 200), ("/health?serializable=true", 200), ("/readyz", 503)] {
+        assert_eq!(call(address, "GET", path, None).unwrap().head.status, status, "{path}");
+    }
+
+    // A gRPC client gets no handshake, so that it sends its calls to other members.
+    let mut grpc = TcpStream::connect(address).unwrap();
+    grpc.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+    grpc.set_read_timeout(Some(crate::support::http_client::FOREVER)).unwrap();
+    assert_eq!(grpc.read(&mut [0]).unwrap(), 0);
+
     let waiting = begin_read(cluster.members[0].clients);
     fs::write(&secret, "a secret of many words").unwrap();
     let response = response_of(waiting);

@@ -257,6 +257,9 @@ fn method(path: &str) -> (&str, Messages) {
         "kv/deleterange" => ("/etcdserverpb.KV/DeleteRange", of::<DeleteRangeRequest, DeleteRangeResponse>),
         "kv/txn" => ("/etcdserverpb.KV/Txn", of::<TxnRequest, TxnResponse>),
         "kv/compaction" => ("/etcdserverpb.KV/Compact", of::<CompactionRequest, HeaderResponse>),
+        "/grpc.health.v1.Health/Check" | "/grpc.health.v1.Health/Watch" => {
+            (path, of::<HealthCheckRequest, HealthCheckResponse>)
+        }
         "watch" => ("/etcdserverpb.Watch/Watch", of::<WatchRequest, WatchResponse>),
         "lease/grant" => ("/etcdserverpb.Lease/LeaseGrant", of::<LeaseGrantRequest, LeaseGrantResponse>),
         "lease/revoke" => ("/etcdserverpb.Lease/LeaseRevoke", of::<LeaseId, HeaderResponse>),

@@ -170,6 +170,31 @@ fn an_authority_may_be_no_host() {
     }
 }
 
+/// gRPC's C core sends such values, and spells out the name of the field.
+#[test]
+fn an_authority_may_list_endpoints_or_name_a_socket() {
+    let (_running, address) = harness::start(Server::new(Store::in_memory()).host_whitelist(["listed"]));
+    for (value, expected) in [
+        (&b"\x0f[::1]:1,[::1]:2"[..], "etcdserver"),
+        (b"\x0crun%2Fsocket", "etcdserver"),
+        // This is `a:1,a:1` in the Huffman code.
+        (b"\x86\x1d\xc0\xfd\x0e\xe0\x7f", "etcdserver"),
+        (b"\x07other:1", r#""other" is refused"#),
+    ] {
+        let mut connection = Connection::open(address);
+        let spelled_out = [b"\x40\x0a:authority", value].concat();
+        for (stream, field) in [(1, &spelled_out[..]), (3, b"\xbe")] {
+            connection.send(
+                HEADERS,
+                END | END_HEADERS,
+                stream,
+                &[b"\x82\x86\x04\x08/version", field].concat(),
+            );
+            assert!(connection.body().contains(expected), "{value:?}");
+        }
+    }
+}
+
 #[test]
 fn each_ping_is_answered() {
     let (_running, address) = harness::serve(&Store::in_memory());

@@ -21,6 +21,7 @@ mod kv;
 mod lagging_rights;
 mod lease;
 mod lock;
+mod options;
 mod requests;
 mod space;
 mod status;

@@ -7,6 +7,8 @@
 //! The MAC key is derived from the user's stored password hash, which includes a random salt. As a result,
 //! tokens do not have to be stored, every member can verify them, and changing the password invalidates them.
 
+mod uses;
+
 use std::time::Duration;
 
 use axum::http::header::AUTHORIZATION;
@@ -14,23 +16,20 @@ use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
+pub(in crate::http) use self::uses::TokenUses;
 use super::credentials::verify_password;
 use super::record::User;
 use super::registry::Registry;
 use super::rights::{Denial, Sender};
-use crate::base::model::ids::Timestamp;
+use crate::base::model::ids::{Timestamp, millis};
 use crate::http::context::ApiContext;
-
-/// How long a token is valid. The time is generous because some clients never request a second token: they
-/// rely on etcd extending a token each time it is used.
-const LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The context string for deriving the key that signs tokens. Changing it invalidates all existing tokens.
 const KEY_CONTEXT: &str = "spinney v3 token 1";
 
 /// Identifies the sender of a request by its token. Returns `None` if the request contains no token.
 pub(super) fn identify(context: &ApiContext, parts: &Parts, registry: &Registry) -> Option<Sender> {
-    Some(match verify(token_of(parts)?, context.store().now(), |name| registry.user(name)) {
+    Some(match accept(context, token_of(parts)?, |name| registry.user(name)) {
         Some(user) => Sender::Verified { name: user.user, hash: user.password },
         None => Sender::Unproven(Denial::InvalidLogin),
     })
@@ -45,7 +44,7 @@ pub(in crate::http) async fn issue(
     password: &str,
 ) -> Result<String, Denial> {
     let user = verify_password(context, parts, registry, name.as_bytes(), password.as_bytes()).await;
-    Ok(sign(&user.ok_or(Denial::WrongPassword)?, context.store().now()))
+    Ok(sign(&user.ok_or(Denial::WrongPassword)?, context.store().now(), context.limits().v3_token_lifetime))
 }
 
 /// Extracts the token from the gRPC metadata `token` or from the `Authorization` header, with or without the
@@ -59,10 +58,22 @@ fn token_of(parts: &Parts) -> Option<&[u8]> {
     Some(token)
 }
 
-fn sign(user: &User, now: Timestamp) -> String {
-    let expiry = u128::from(now.get()) + LIFETIME.as_millis();
+fn sign(user: &User, now: Timestamp, lifetime: Duration) -> String {
+    let expiry = now.get().saturating_add(millis(lifetime));
     let claim = format!("{}.{expiry}", URL_SAFE_NO_PAD.encode(&user.user));
     format!("{claim}.{}", mac(user, &claim))
+}
+
+/// Verifies a token that a client has just sent, and extends it if the server is configured to do so.
+fn accept(context: &ApiContext, token: &[u8], find: impl FnOnce(&[u8]) -> Option<User>) -> Option<User> {
+    let now = context.store().now();
+    let limits = context.limits();
+    if !limits.v3_extends_tokens {
+        return verify(token, now, find);
+    }
+    context
+        .token_uses
+        .verify_and_extend(token, now, limits.v3_token_lifetime, |time| verify(token, time, find))
 }
 
 /// Returns the user of a valid token. `find` reads a user by its name.

@@ -1,5 +1,6 @@
 use super::*;
 
+const LIFETIME: Duration = Duration::from_secs(300);
 const NOW: Timestamp = Timestamp::new(1_000);
 
 fn user(name: &str, hash: &str) -> User {
@@ -13,7 +14,7 @@ fn is_valid(token: &[u8], now: Timestamp, hash: &str) -> bool {
 
 #[test]
 fn a_token_ends_with_its_lifetime_or_its_password() {
-    let token = sign(&user("a.b c", "hash"), NOW).into_bytes();
+    let token = sign(&user("a.b c", "hash"), NOW, LIFETIME).into_bytes();
     let expiry = NOW.get() + u64::try_from(LIFETIME.as_millis()).unwrap();
     assert!(is_valid(&token, Timestamp::new(expiry - 1), "hash"));
     assert!(!is_valid(&token, Timestamp::new(expiry), "hash"));
@@ -23,7 +24,7 @@ fn a_token_ends_with_its_lifetime_or_its_password() {
 
 #[test]
 fn a_changed_or_shortened_token_is_invalid() {
-    let token = sign(&user("anna", "hash"), NOW).into_bytes();
+    let token = sign(&user("anna", "hash"), NOW, LIFETIME).into_bytes();
     for position in 0..token.len() {
         assert!(!is_valid(&token[..position], NOW, "hash"), "{position}");
         for byte in b"09a.\xff".iter().filter(|byte| **byte != token[position]) {
@@ -36,5 +37,5 @@ fn a_changed_or_shortened_token_is_invalid() {
 
 #[test]
 fn a_user_without_a_password_has_no_token() {
-    assert!(!is_valid(sign(&user("anna", ""), NOW).as_bytes(), NOW, ""));
+    assert!(!is_valid(sign(&user("anna", ""), NOW, LIFETIME).as_bytes(), NOW, ""));
 }

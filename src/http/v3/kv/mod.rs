@@ -94,7 +94,7 @@ pub(super) async fn run(
     request: TxnRequest,
 ) -> Result<TxnResponse, Status> {
     let admit = |rights: &Rights| {
-        let txn = request::admit(&request, rights, call.store())?;
+        let txn = request::admit(&request, rights, call.store(), call.context.limits())?;
         let is_long = request::keys_left(&request, call.store(), INLINE_KEYS_MAX).is_none();
         Ok::<_, Status>((txn, is_long))
     };

@@ -3,21 +3,31 @@
 use std::collections::BTreeSet;
 
 use crate::http::auth::{Access, Denial, Rights};
-use crate::http::v3::wire::Status;
+use crate::http::transport::limits::Limits;
 use crate::http::v3::wire::messages::*;
+use crate::http::v3::wire::{Status, estimated_bytes};
 use crate::state::tree::Value;
-use crate::state::tree::v3::{self, KeyRange, OPS_MAX, Op, Relation, Target, Txn, Write};
+use crate::state::tree::v3::{self, KeyRange, Op, Relation, Target, Txn, Write};
 use crate::store::Store;
-
-/// Maximum number of key ranges in a request, including nested transactions. The limit exists because each
-/// range can scan all keys. It equals what a flat transaction can hold in its comparisons and two branches.
-const RANGES_MAX: usize = 3 * OPS_MAX;
 
 /// Validates `request`, checks that `rights` allow it, and converts it into the tree's transaction type. If
 /// several things are wrong, the checks generally report the same error as etcd would.
-pub(super) fn admit(request: &TxnRequest, rights: &Rights, store: &Store) -> Result<Txn, Status> {
-    let txn = parse_txn(request, OPS_MAX)?;
-    if count_ranges(request) > RANGES_MAX {
+pub(super) fn admit(
+    request: &TxnRequest,
+    rights: &Rights,
+    store: &Store,
+    limits: &Limits,
+) -> Result<Txn, Status> {
+    let txn = parse_txn(request, limits.v3_txn_ops)?;
+    if limits.v3_write_bytes.is_some_and(|limit| estimated_bytes(request) > limit)
+        && txn.writes().next().is_some()
+    {
+        return Err(Status::REQUEST_TOO_LARGE);
+    }
+
+    // Each range can scan all keys. So nested transactions may together contain only as many ranges as a flat
+    // one can hold in its comparisons and two branches.
+    if count_ranges(request) > limits.v3_txn_ops.saturating_mul(3) {
         return Err(Status::TOO_MANY_OPS);
     }
 
@@ -34,7 +44,7 @@ pub(super) fn admit(request: &TxnRequest, rights: &Rights, store: &Store) -> Res
     }
 
     // Searching for duplicate keys is expensive, so unlike etcd, do it only after checking the rights.
-    txn.validate()?;
+    txn.validate_with_limit(limits.v3_txn_ops)?;
     Ok(txn)
 }
 
@@ -52,11 +62,19 @@ fn parse_txn(request: &TxnRequest, ops_max: usize) -> Result<Txn, Status> {
 }
 
 fn parse_compare(compare: &Compare) -> Result<v3::Compare, Status> {
+    let range = KeyRange::new(required(&compare.key)?, &*compare.range_end);
+    let (relation, target) = known_comparison(compare).unwrap_or_else(|| unknown_comparison(compare));
+    Ok(v3::Compare { range, relation, target })
+}
+
+/// Converts the operator and the target of a comparison. Returns `None` if either is unknown.
+fn known_comparison(compare: &Compare) -> Option<(Relation, Target)> {
     let relation = match compare.result {
         CompareResult::Equal => Relation::Equal,
         CompareResult::Greater => Relation::Greater,
         CompareResult::Less => Relation::Less,
         CompareResult::NotEqual => Relation::NotEqual,
+        CompareResult::Unknown => return None,
     };
     let target = match compare.target {
         CompareTarget::Version => Target::Version(compare.version),
@@ -64,14 +82,31 @@ fn parse_compare(compare: &Compare) -> Result<v3::Compare, Status> {
         CompareTarget::Mod => Target::Mod(compare.mod_revision),
         CompareTarget::Value => Target::Value(Value::new(&*compare.value)),
         CompareTarget::Lease => Target::Lease(compare.lease),
+        CompareTarget::Unknown => return None,
     };
-    let range = KeyRange::new(required(&compare.key)?, &*compare.range_end);
-    Ok(v3::Compare { range, relation, target })
+    Some((relation, target))
+}
+
+/// Replaces a comparison that has an unknown operator or target by an ordinary one with the same outcome as
+/// in etcd. There, an unknown target counts as equal, and an unknown operator holds unless it is applied to
+/// the value of a missing key.
+fn unknown_comparison(compare: &Compare) -> (Relation, Target) {
+    let if_key_exists = (Relation::Greater, Target::Version(0));
+    let always = (Relation::Greater, Target::Version(-1));
+    let never = (Relation::Less, Target::Version(0));
+    match (compare.result, compare.target) {
+        (CompareResult::Unknown, CompareTarget::Value) => if_key_exists,
+        (CompareResult::Unknown | CompareResult::Equal, _) => always,
+        _ => never,
+    }
 }
 
 fn parse_op(op: &RequestOp, ops_max: usize) -> Result<Op, Status> {
     match op {
         RequestOp::Empty => Err(Status::KEY_NOT_FOUND),
+        RequestOp::Range(range) if range.sort_target == SortTarget::Unknown => {
+            Err(Status::INVALID_SORT_OPTION)
+        }
         RequestOp::Range(range) => required(&range.key).map(|_| Op::Read { revision: range.revision }),
         RequestOp::Put(put) => parse_put(put).map(Op::Put),
         RequestOp::DeleteRange(delete) => {

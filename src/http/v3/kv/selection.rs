@@ -42,7 +42,7 @@ pub(super) fn select<N: Borrow<Node>>(
     // The sort is stable, so equal files stay in the order of their keys.
     match (request.sort_target, request.sort_order) {
         (SortTarget::Key, SortOrder::Descend) => candidates.reverse(),
-        (SortTarget::Key, _) => {}
+        (SortTarget::Key, _) | (_, SortOrder::Unknown) => {}
         (target, SortOrder::Descend) => candidates.sort_by(|a, b| compare(b.borrow(), a.borrow(), target)),
         (target, _) => candidates.sort_by(|a, b| compare(a.borrow(), b.borrow(), target)),
     }
@@ -79,7 +79,7 @@ fn passes_filters(file: &Node, request: &RangeRequest) -> bool {
 
 fn compare(a: &Node, b: &Node, target: SortTarget) -> Ordering {
     match target {
-        SortTarget::Key => Ordering::Equal,
+        SortTarget::Key | SortTarget::Unknown => Ordering::Equal,
         SortTarget::Version => a.stamp().version.cmp(&b.stamp().version),
         SortTarget::Create => a.stamp().create_revision.cmp(&b.stamp().create_revision),
         SortTarget::Mod => a.stamp().mod_revision.cmp(&b.stamp().mod_revision),

@@ -35,9 +35,11 @@ use super::wire::{Requests, Responses, Status};
 use crate::http::auth::{Access, Rights};
 use crate::state::tree::v3::KeyRange;
 
-/// How often an idle watch is told the current revision, if it was created with `progress_notify`. etcd uses
-/// the same interval.
-const NOTIFY_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// Minimum interval between progress notifications, as in etcd.
+const NOTIFY_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// Maximum interval between progress notifications. It keeps the timer's deadline from overflowing.
+const NOTIFY_INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// A watch takes one extra permit from `Limits::waits` for each block of this size in its key and range end.
 /// The limit on the number of watches thereby also bounds their memory.
@@ -53,7 +55,8 @@ pub(super) async fn watch(
     // Wrong credentials do not end the stream, because etcd's clients expect each watch to be refused.
     let mut rights = call.requester().local_rights().await;
     let mut session = WatchSession::new(Arc::clone(call.store().revisions()));
-    let mut timer = time::interval_at(time::Instant::now() + NOTIFY_INTERVAL, NOTIFY_INTERVAL);
+    let interval = call.context.limits().v3_progress_interval.clamp(NOTIFY_INTERVAL_MIN, NOTIFY_INTERVAL_MAX);
+    let mut timer = time::interval_at(time::Instant::now() + interval, interval);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
     loop {

@@ -53,7 +53,8 @@ fn write_value(value: Value<'_>, out: &mut Vec<u8>) {
         Value::Signed(number) => _ = write!(out, "\"{number}\""),
         Value::Unsigned(number) => _ = write!(out, "\"{number}\""),
         Value::Unsigned32(number) => _ = write!(out, "{number}"),
-        Value::Enum(_, name) => _ = write!(out, "\"{name}\""),
+        Value::Enum(number, None) => _ = write!(out, "{number}"),
+        Value::Enum(_, Some(name)) => _ = write!(out, "\"{name}\""),
         Value::Bytes(bytes) => _ = write!(out, "\"{}\"", STANDARD.encode(bytes)),
         Value::Text(text) => _ = serde_json::to_writer(out, text),
         Value::Message(message) => encode(message, out),
@@ -86,7 +87,8 @@ fn read_field(
         (Slot::Unsigned(field), _) => *field = json.as_u64().ok_or(invalid)?,
         (Slot::Enum(field), _) => {
             let by_name = field.names().iter().position(|name| json == name).map(|number| number as u64);
-            by_name.or(json.as_u64()).and_then(|number| field.select(number)).ok_or(invalid)?;
+            let by_number = json.as_i64().map(i64::cast_unsigned);
+            by_name.or(by_number).and_then(|number| field.select(number)).ok_or(invalid)?;
         }
         (Slot::Bytes(field), Json::String(text)) => {
             let text = text.trim_end_matches('=').replace(['\r', '\n'], "");

@@ -6,13 +6,14 @@ use bytes::Bytes;
 use super::schema::{Enum, Field, Message, Slot, Value, choices, enums, fields, messages};
 
 enums! {
-    SortOrder { None "NONE", Ascend "ASCEND", Descend "DESCEND" }
-    SortTarget { Key "KEY", Version "VERSION", Create "CREATE", Mod "MOD", Value "VALUE" }
-    CompareResult { Equal "EQUAL", Greater "GREATER", Less "LESS", NotEqual "NOT_EQUAL" }
-    CompareTarget { Version "VERSION", Create "CREATE", Mod "MOD", Value "VALUE", Lease "LEASE" }
+    SortOrder { None "NONE", Ascend "ASCEND", Descend "DESCEND"; else Unknown }
+    SortTarget { Key "KEY", Version "VERSION", Create "CREATE", Mod "MOD", Value "VALUE"; else Unknown }
+    CompareResult { Equal "EQUAL", Greater "GREATER", Less "LESS", NotEqual "NOT_EQUAL"; else Unknown }
+    CompareTarget { Version "VERSION", Create "CREATE", Mod "MOD", Value "VALUE", Lease "LEASE"; else Unknown }
+    ServingStatus { Unknown "UNKNOWN", Serving "SERVING", NotServing "NOT_SERVING", ServiceUnknown "SERVICE_UNKNOWN" }
     EventType { Put "PUT", Delete "DELETE" }
-    FilterType { NoPut "NOPUT", NoDelete "NODELETE" }
     PermissionType { Read "READ", Write "WRITE", ReadWrite "READWRITE" }
+    FilterType { NoPut "NOPUT", NoDelete "NODELETE"; else Unknown }
     AlarmAction { Get "GET", Activate "ACTIVATE", Deactivate "DEACTIVATE" }
     AlarmType { None "NONE", NoSpace "NOSPACE", Corrupt "CORRUPT" }
 }
@@ -33,6 +34,10 @@ choices! {
 }
 
 messages! {
+    // gRPC's `health.proto`
+    HealthCheckRequest { 1 service: String }
+    HealthCheckResponse { 1 status: ServingStatus }
+
     /// Stands in for every etcd request type without fields.
     Empty {}
     /// Stands in for every etcd response type that contains only a header.

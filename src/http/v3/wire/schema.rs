@@ -39,7 +39,8 @@ pub(crate) enum Value<'a> {
     Signed(&'a i64),
     Unsigned(&'a u64),
     Unsigned32(&'a u32),
-    Enum(u64, &'static str),
+    /// The number of a variant, and its name unless the variant stands for unknown numbers.
+    Enum(u64, Option<&'static str>),
     Bytes(&'a Bytes),
     Text(&'a String),
     Message(&'a dyn Message),
@@ -62,7 +63,7 @@ pub(crate) enum Slot<'a> {
 /// A protobuf enum whose variants are numbered consecutively from 0.
 pub(crate) trait Enum {
     fn names(&self) -> &'static [&'static str];
-    /// Sets `self` to the variant with this number. Returns `None` if there is no such variant.
+    /// Sets `self` to the variant with this number. Returns `None` if the enum does not accept the number.
     fn select(&mut self, number: u64) -> Option<()>;
 }
 
@@ -265,11 +266,15 @@ macro_rules! choices {
 }
 
 /// Declares protobuf enums. Each variant is followed by its JSON name, and is numbered by its position.
+///
+/// `; else Name` adds a variant for all other numbers, so that the handler can treat them as etcd does. Without
+/// it, the decoder refuses such a number.
 macro_rules! enums {
-    ($($name:ident { $($variant:ident $json:literal),* })*) => {$(
+    ($($name:ident { $($variant:ident $json:literal),* $(; else $other:ident)? })*) => {$(
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum $name {
             $($variant,)*
+            $($other,)?
         }
 
         impl Default for $name {
@@ -284,13 +289,16 @@ macro_rules! enums {
             }
 
             fn select(&mut self, number: u64) -> Option<()> {
-                [$(Self::$variant),*].get(usize::try_from(number).ok()?).map(|variant| *self = *variant)
+                let known = [$(Self::$variant),*].into_iter().find(|variant| *variant as u64 == number);
+                let selected = known$(.or(Some(Self::$other)))?;
+                *self = selected?;
+                Some(())
             }
         }
 
         impl Field for $name {
             fn value(&self) -> Value<'_> {
-                Value::Enum(*self as u64, self.names()[*self as usize])
+                Value::Enum(*self as u64, self.names().get(*self as usize).copied())
             }
 
             fn slot(&mut self) -> Slot<'_> {

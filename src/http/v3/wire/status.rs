@@ -64,6 +64,7 @@ impl Status {
         KEY_NOT_FOUND: InvalidArgument "key not found",
         VALUE_PROVIDED: InvalidArgument "value is provided",
         LEASE_PROVIDED: InvalidArgument "lease is provided",
+        INVALID_SORT_OPTION: InvalidArgument "invalid sort option",
         TOO_MANY_OPS: InvalidArgument "too many operations in txn request",
         DUPLICATE_KEY: InvalidArgument "duplicate key given in txn request",
         REQUEST_TOO_LARGE: InvalidArgument "request is too large",

@@ -25,7 +25,13 @@ impl Txn {
     ///
     /// [`Error::TooManyOps`], [`Error::EmptyKey`], [`Error::TooDeep`] and [`Error::DuplicateKey`].
     pub fn validate(&self) -> Result<(), Error> {
-        self.check_size_and_keys(OPS_MAX, &mut 0)?;
+        self.validate_with_limit(OPS_MAX)
+    }
+
+    /// Like [`Self::validate`], with `ops_max` in place of [`OPS_MAX`]. No version checks this limit when it
+    /// applies a command, so members with different limits still reach the same state.
+    pub(crate) fn validate_with_limit(&self, ops_max: usize) -> Result<(), Error> {
+        self.check_size_and_keys(ops_max, &mut 0)?;
 
         // Look for duplicate keys only if there are at least two writes. Most transactions contain just one.
         if self.writes().nth(1).is_some() {

@@ -1,0 +1,92 @@
+//! Configurable limits, unknown enum values, and gRPC's health service.
+
+use std::time::Duration;
+
+use serde_json::json;
+use spinney::Store;
+
+use super::client::{Client, b64};
+use super::requests::{by_both, etcd_error, items, key, keys_of, manage, merged, range, revision};
+use super::serve_with;
+use crate::harness;
+
+#[test]
+fn an_idle_watch_gets_progress_at_the_configured_interval() {
+    let (_store, _running, address) = serve_with(|limits| limits.v3_progress_interval = Duration::ZERO);
+    let mut watch = Client::grpc(address).stream("watch");
+    watch.send(json!({"create_request": {"key": b64("a"), "progress_notify": true}}));
+
+    let created = watch.next().unwrap().unwrap();
+    let progress = watch.next().unwrap().unwrap();
+    assert_eq!(revision(&progress), revision(&created));
+}
+
+#[test]
+fn a_token_expires_after_the_configured_lifetime() {
+    for (seconds, extends, error) in [(0, false, Some(16)), (0, true, Some(16)), (u64::MAX, true, None)] {
+        let (_store, _running, address) = serve_with(|limits| {
+            limits.v3_token_lifetime = Duration::from_secs(seconds);
+            limits.v3_extends_tokens = extends;
+        });
+        manage(address, "users/root", json!({"user": "root", "password": "root"}));
+        manage(address, "enable", json!({}));
+
+        let client = Client::grpc(address);
+        let login = client.call("auth/authenticate", json!({"name": "root", "password": "root"})).unwrap();
+        let read = client.with("token", login["token"].as_str().unwrap()).call("kv/range", key("a"));
+        assert_eq!(read.err().map(|error| error.code), error);
+    }
+}
+
+#[test]
+fn unknown_enum_values_are_treated_as_in_etcd() {
+    by_both(|_, client| {
+        let first = client.put_key("a", "2");
+        client.put_key("b", "1");
+
+        let read = |options| client.call("kv/range", merged(range("a", "c"), options));
+        let unsorted = read(json!({"sort_order": 9, "sort_target": "VALUE"})).unwrap();
+        assert_eq!(keys_of(&unsorted["kvs"]), ["a", "b"]);
+        assert_eq!(read(json!({"sort_target": -1})), etcd_error(3, "invalid sort option"));
+
+        for (name, comparison, holds) in [
+            ("a", json!({"result": 9, "target": "VALUE"}), true),
+            ("missing", json!({"result": 9, "target": "VALUE"}), false),
+            ("missing", json!({"result": 9, "target": "MOD"}), true),
+            ("a", json!({"result": "EQUAL", "target": 9}), true),
+            ("a", json!({"result": "GREATER", "target": 9}), false),
+        ] {
+            let request = json!({"compare": [merged(key(name), comparison)]});
+            let response = client.call("kv/txn", request.clone()).unwrap();
+            assert_eq!(response["succeeded"] == true, holds, "{request}");
+        }
+
+        let mut watch = client.stream("watch");
+        watch.send(json!({"create_request": {"key": b64("a"), "start_revision": first, "filters": [9]}}));
+        assert_eq!(watch.next().unwrap().unwrap()["created"], true);
+        assert_eq!(items(&watch.next().unwrap().unwrap()["events"]).len(), 1);
+    });
+}
+
+#[test]
+fn the_health_service_answers_even_while_v3_is_off() {
+    let (running, address) = harness::serve(&Store::in_memory());
+    let client = Client::grpc(address);
+    let check = |service| client.call("/grpc.health.v1.Health/Check", json!({"service": service}));
+    assert_eq!(check(""), Ok(json!({"status": "SERVING"})));
+    assert_eq!(check("other").unwrap_err().code, 5);
+
+    let mut watches = Vec::new();
+    for (service, status) in [("", "SERVING"), ("other", "SERVICE_UNKNOWN")] {
+        let mut watch = client.stream("/grpc.health.v1.Health/Watch");
+        watch.send(json!({"service": service}));
+        watch.close();
+        assert_eq!(watch.next(), Ok(Some(json!({"status": status}))));
+        watches.push(watch);
+    }
+
+    running.stop();
+    for mut watch in watches {
+        assert!(watch.next().is_err());
+    }
+}
