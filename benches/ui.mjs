@@ -1,11 +1,12 @@
-// The web page beside a large, busy store: how long it takes, how much memory its tab needs, and what writers lose.
+// Measures the web page on a large, busy store: its load time, its memory, and how much it slows down writers.
 //
 //   cargo build --release --features cli && npm --prefix tests/ui ci
 //   SPINNEY_PROGRAM=target/release/spinney node benches/ui.mjs [--keys N] [--rounds N] [--seconds N] [--members N]
 //
-// One cluster has 100 keys and no writer. The other has `--keys`, a tenth of them in /big, and 1,000 writes per second.
-// The two sides of each row take turns; the ratio is the median of the rounds' ratios. Server, writers and browser share
-// the machine, so the writers' rows include the processor time that the browser takes from them.
+// It compares two clusters. The small one contains 100 keys and is idle. The large one contains `--keys` keys,
+// a tenth of them in /big, and receives 1,000 writes per second. Each row of the output alternates between two
+// measurements, and reports the median of their ratios. The servers, the writers and the browser share one
+// machine, so the results for writers include the processor time that the browser takes from them.
 
 import { once } from "node:events";
 import { Agent, request } from "node:http";
@@ -16,10 +17,10 @@ import { Worker, isMainThread, parentPort, workerData } from "node:worker_thread
 const WRITES_PER_SECOND = 1_000;
 const CONNECTIONS = 8;
 
-/** A writer that is late makes up for this much, as its timers are coarse. Older writes are lost. */
+/** Timers are coarse, so a late writer catches up on this much of its schedule. It skips older writes. */
 const BACKLOG_MS = 20;
 
-/** Returns the key with this number: each tenth is in /big, the others are in directories of 900. */
+/** Returns the key with this number: every tenth key is in /big, and the others are in directories of 900. */
 function keyOf(number) {
   const digits = (part, width) => String(Math.floor(part)).padStart(width, "0");
   if (number % 10 === 0) return `/big/${digits(number / 10, 6)}`;
@@ -28,7 +29,8 @@ function keyOf(number) {
 
 function median(numbers) {
   const sorted = numbers.toSorted((left, right) => left - right);
-  return (sorted[(sorted.length - 1) >> 1] + sorted[sorted.length >> 1]) / 2;
+  const middle = (sorted.length - 1) / 2;
+  return (sorted[Math.floor(middle)] + sorted[Math.ceil(middle)]) / 2;
 }
 
 async function fill(url, keys) {
@@ -40,7 +42,10 @@ async function fill(url, keys) {
   }
 }
 
-/** Writes at `rate` until the main thread sends a message, then reports. Each twentieth write is to a row on the screen. */
+/**
+ * Runs in a worker thread. Writes `rate` keys per second until the main thread sends a message, then reports
+ * the rate and the latency that it has achieved.
+ */
 async function write({ url, keys, rate }) {
   const agent = new Agent({ keepAlive: true });
   const latencies = [];
@@ -51,15 +56,19 @@ async function write({ url, keys, rate }) {
     for (let due = start; !isStopped; due += (1_000 * CONNECTIONS) / rate) {
       due = Math.max(due, performance.now() - BACKLOG_MS);
       if (due > performance.now()) await sleep(due - performance.now());
-      const number = Math.random() < 0.05 ? 10 * Math.floor(Math.random() * 20) : Math.floor(Math.random() * keys);
+
+      // One write in twenty goes to a key that the page is showing.
+      const isVisible = Math.random() < 0.05;
+      const number = isVisible ? 10 * Math.floor(Math.random() * 20) : Math.floor(Math.random() * keys);
       const sent = performance.now();
       const put = request(`${url}/v2/keys${keyOf(number)}?value=${sent}`, { method: "PUT", agent });
       const [response] = await once(put.end(), "response");
-      if (response.statusCode !== 200) throw new Error(`a write has got status ${response.statusCode}`);
+      if (response.statusCode !== 200) throw new Error(`a write failed with status ${response.statusCode}`);
       await once(response.resume(), "end");
       latencies.push(performance.now() - sent);
     }
   };
+
   parentPort.postMessage("started");
   await Promise.all(Array.from({ length: CONNECTIONS }, connection));
   agent.destroy();
@@ -70,7 +79,7 @@ async function write({ url, keys, rate }) {
 async function whileWriting(load, work) {
   const worker = new Worker(new URL(import.meta.url), { workerData: load });
   await once(worker, "message");
-  // The first requests of a thread take processor time for its compiler.
+  // Let the worker warm up, because its JIT compiler competes for the processor at first.
   await sleep(500);
   const result = await work();
   worker.postMessage("stop");
@@ -78,7 +87,10 @@ async function whileWriting(load, work) {
   return { ...result, ...writers };
 }
 
-/** In the page: goes to `hash`, if there is one. Returns the milliseconds until a frame has a row that matches. */
+/**
+ * Runs in the browser. Navigates to `hash`, and returns the milliseconds until `selector` matches. If `hash`
+ * is empty, it measures from the start of the page load.
+ */
 async function untilShown([hash, selector]) {
   const start = hash ? performance.now() : 0;
   if (hash) location.hash = hash;
@@ -114,11 +126,17 @@ async function sampleMemory(page, count, seconds) {
   return { samples };
 }
 
-/** Runs both sides `rounds` times, in changing order. Returns the pairs of results. */
+/** Runs both functions `rounds` times, alternating which goes first. Returns `[base, other]` result pairs. */
 async function takeTurns(rounds, base, other) {
   const pairs = [];
   for (let round = 0; round < rounds; round++) {
-    pairs.push(round % 2 ? [await other(), await base()].reverse() : [await base(), await other()]);
+    if (round % 2 === 0) {
+      const baseResult = await base();
+      pairs.push([baseResult, await other()]);
+    } else {
+      const otherResult = await other();
+      pairs.push([await base(), otherResult]);
+    }
   }
   return pairs;
 }
@@ -126,7 +144,9 @@ async function takeTurns(rounds, base, other) {
 function report(name, pairs, field, target = "") {
   const side = (which) => median(pairs.map((pair) => pair[which][field])).toFixed(2);
   const ratios = pairs.map(([base, other]) => other[field] / base[field]);
-  const [middle, least, most] = [median(ratios), Math.min(...ratios), Math.max(...ratios)].map((ratio) => ratio.toFixed(2));
+  const middle = median(ratios).toFixed(2);
+  const least = Math.min(...ratios).toFixed(2);
+  const most = Math.max(...ratios).toFixed(2);
   console.log(`| ${name} | ${side(0)} | ${side(1)} | ${middle} (${least} to ${most}) | ${target} |`);
 }
 
@@ -147,7 +167,7 @@ async function measure(browser, small, load, { rounds, seconds }) {
   report("time of a write, ms: no tab, one tab", paced, "latency");
   report("writes per second without a pause: no tab, one tab", await writeAt(Infinity), "rate");
 
-  // The first third is for the compiler and the caches of the tab.
+  // The tab warms up during the first third of the samples, so compare the second third with the last.
   const { samples } = await inLarge((page) => sampleMemory(page, 3 * rounds, seconds));
   const thirds = samples.slice(rounds, 2 * rounds).map((earlier, i) => [earlier, samples[2 * rounds + i]]);
   report(`heap of the tab, MB: ${rounds * seconds} s apart`, thirds, "heap", "about 1");
@@ -157,12 +177,24 @@ async function measure(browser, small, load, { rounds, seconds }) {
 async function main() {
   const { launch } = await import("../tests/ui/support/browser.js");
   const { startCluster } = await import("../tests/ui/support/cluster.js");
-  const defaults = Object.entries({ keys: "1000000", rounds: "7", seconds: "4", members: "1" });
-  const { values } = parseArgs({ options: Object.fromEntries(defaults.map(([name, value]) => [name, { type: "string", default: value }])) });
-  const [keys, rounds, seconds, members] = defaults.map(([name]) => Number(values[name]));
-  if (!(keys >= 200 && rounds >= 1 && seconds > 0 && members >= 1)) throw new Error("the flags take numbers, and --keys at least 200");
 
-  const [small, large] = [await startCluster({ members }), await startCluster({ members })];
+  const { values } = parseArgs({
+    options: {
+      keys: { type: "string", default: "1000000" },
+      rounds: { type: "string", default: "7" },
+      seconds: { type: "string", default: "4" },
+      members: { type: "string", default: "1" },
+    },
+  });
+  const keys = Number(values.keys);
+  const rounds = Number(values.rounds);
+  const seconds = Number(values.seconds);
+  const members = Number(values.members);
+  const isValid = keys >= 200 && rounds >= 1 && seconds > 0 && members >= 1;
+  if (!isValid) throw new Error("all flags require positive numbers, and --keys must be at least 200");
+
+  const small = await startCluster({ members });
+  const large = await startCluster({ members });
   const browser = await launch();
   try {
     await fill(small.urls[0], [keyOf(1), ...Array.from({ length: 99 }, (_, i) => keyOf(10 * i))]);
@@ -173,4 +205,8 @@ async function main() {
   }
 }
 
-await (isMainThread ? main() : write(workerData));
+if (isMainThread) {
+  await main();
+} else {
+  await write(workerData);
+}

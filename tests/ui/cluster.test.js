@@ -1,4 +1,4 @@
-// The views of locks and of the cluster, and the page while members fail.
+// Tests the Locks and Cluster views, and how the page behaves while members fail.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -11,16 +11,16 @@ const { cluster, open, store } = await suite();
 
 test("locks have holders and waiters, and a lock ends after a confirmation", async (t) => {
   const page = await open(t, "locks");
-  await see(page, "No locks and no registrations");
+  await see(page, "No locks or registrations");
   const hold = (/** @type {string[]} */ ...args) => {
     const program = start(PROGRAM, ["--endpoints", cluster.urls[0], ...args, "--ttl", "120", "--", "cat"]);
     t.after(program.kill);
   };
   hold("lock", "/jobs/nightly");
-  await expectTexts(page.locator("td.state"), ["holds"]);
+  await expectTexts(page.locator("td.state"), ["holding"]);
   hold("lock", "/jobs/nightly");
   hold("register", "/services/web", "10.0.0.1:80");
-  await expectTexts(page.locator("td.state"), ["holds", "waits"]);
+  await expectTexts(page.locator("td.state"), ["holding", "waiting"]);
   await see(row(page, "/services/web"), "10.0.0.1:80");
 
   /** @type {{key: string}[]} */
@@ -30,14 +30,14 @@ test("locks have holders and waiters, and a lock ends after a confirmation", asy
   assert.match(await page.locator("[data-title=Age]").first().innerText(), /\d+s$/);
   await assertAccessible(page);
 
-  await button(page, "End…").click();
-  await see(page, "End the lock /jobs/nightly?");
+  await button(page, "Release…").click();
+  await see(page, "Release the lock /jobs/nightly by force?");
   await button(page, "Cancel").click();
   assert.ok(await store.node(contenders[0].key));
-  await button(page, "End…").click();
-  await button(page, "End the lock").click();
+  await button(page, "Release…").click();
+  await button(page, "Release lock").click();
   await expectTexts(page.locator("[data-title=Token]"), [tokens[1]]);
-  await expectTexts(page.locator("td.state"), ["holds"]);
+  await expectTexts(page.locator("td.state"), ["holding"]);
 });
 
 test("the cluster has a picture and charts, and the leadership moves", async (t) => {
@@ -62,9 +62,11 @@ test("the cluster has a picture and charts, and the leadership moves", async (t)
 test("the page continues by itself after the leader, the majority and its member were killed", async (t) => {
   await store.set({ "/survivor": "before" });
   const leader = await cluster.leader();
-  const [own, third] = [(leader + 1) % 3, (leader + 2) % 3];
+  const own = (leader + 1) % 3;
+  const third = (leader + 2) % 3;
   const url = cluster.urls[own];
-  const [page, overview] = [await open(t, "keys", { url }), await open(t, "cluster", { url })];
+  const page = await open(t, "keys", { url });
+  const overview = await open(t, "cluster", { url });
   await edit(page, "/survivor", "typed meanwhile");
 
   await cluster.kill(leader);
@@ -79,7 +81,7 @@ test("the page continues by itself after the leader, the majority and its member
   await overview.close();
 
   await cluster.kill(own);
-  await see(page, "The member is unreachable.");
+  await see(page, "The server is unreachable.");
   await button(page, "Review").click();
   await see(page, "The edits cannot be checked now.");
 

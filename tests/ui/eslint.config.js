@@ -1,8 +1,8 @@
-// Lints of the page and of its tests. ESLint runs in the root of the repository: `npm run lint`.
+// The lints for the page and its tests. `npm run lint` runs them from the root of the repository.
 
 import js from "@eslint/js";
 
-/** Ways to turn text into markup. The page has no use for them: names and values stay text. */
+/** These APIs parse text as HTML. They are forbidden, so that a name or value can never inject markup. */
 const MARKUP = ["innerHTML", "outerHTML", "insertAdjacentHTML", "createContextualFragment", "setHTMLUnsafe"];
 
 export default [
@@ -15,6 +15,7 @@ export default [
       "max-len": ["error", { code: 110 }],
       "no-eval": "error",
       "no-implied-eval": "error",
+      "no-nested-ternary": "error",
       "no-new-func": "error",
       "no-restricted-properties": ["error", ...MARKUP.map((property) => ({ property }))],
       "no-var": "error",

@@ -1,4 +1,4 @@
-// The view of keys: the tree, values, search, and what they do with unusual names and values.
+// Tests the tree, the Keys view and the search, also with unusual names and values.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -73,7 +73,7 @@ test("search finds names and values, and says when it stops", async (t) => {
   await expectTexts(page.locator("main .label"), ["/find/Needle", "/find/deep/down"]);
   await expectTexts(page.locator("main mark"), ["Needle", "needle"]);
   await go(page, "search?q=straw");
-  await see(page, "The search stopped at its limit.");
+  await see(page, "The search reached its limit");
   await go(page, "search/find?q=straw");
   await see(page, "Nothing found");
 });
@@ -134,7 +134,7 @@ test("bytes that are not UTF-8 are shown and edited as hex, and CR LF survives a
   await see(page, "ff 00 41");
   await button(page, "Edit").click();
   await page.locator("textarea").fill("ff 00 4");
-  await see(page, "Hex needs two digits");
+  await see(page, "Enter two hex digits");
   await page.locator("textarea").fill("ff 00 42");
   await go(page, "keys/bytes/dos");
   await button(page, "Edit").click();
@@ -174,7 +174,7 @@ test("the keyboard reaches a key, edits it, and saves it", async (t) => {
   await press("ArrowDown", "ArrowDown", "Enter");
   await button(page, "Edit").waitFor();
   await press("e", "End", "0", "Control+Enter");
-  await see(page, "The dry run has passed.");
+  await see(page, "Ready to save.");
   await press("Enter");
   await see(page, "Saved 1 edit");
   assert.equal(await store.get("/0keyboard/b"), "20");

@@ -1,4 +1,5 @@
-// Each view in light, in dark and on a phone, and the pure functions of the page.
+// Checks each view in the light theme, in the dark theme and on a phone. Also tests the page's pure functions
+// with random input.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -11,6 +12,7 @@ await store.set({ "/app/json": '{"port":80,"host":"a"}', [`/app/${long}`]: long,
 await store.set({ "/app/json": '{"port":81,"host":"a"}' }, long);
 await store.txn([{ set: "/app/raw", base64: "/wBB", ttl: 3000 }]);
 
+/** The route of each view, and a text that appears once the view has loaded. */
 const VIEWS = [
   ["keys/app", "raw"],
   ["keys/app/json", "port"],
@@ -34,7 +36,7 @@ for (const [look, options] of Object.entries(LOOKS)) {
     await edit(page, "/app/json", '{"port":82}');
     await assertAccessible(page);
     await button(page, "Review").click();
-    await see(page, "The dry run has passed.");
+    await see(page, "Ready to save.");
     await assertAccessible(page);
   });
 }
@@ -44,26 +46,36 @@ test("differences, URLs of keys, hex and indentation lose nothing", async (t) =>
   const failures = await page.evaluate(async (url) => {
     /** @type {typeof import("../../src/http/ui/page/lib/index.js")} */
     const lib = await import(url);
+
+    // The generator starts from a fixed seed, so that a failure can be reproduced.
     let seed = 1;
-    const below = (/** @type {number} */ limit) => (seed = (seed * 48_271) % 2_147_483_647) % limit;
+    /** @param {number} limit */
+    function below(limit) {
+      seed = (seed * 48_271) % 2_147_483_647;
+      return seed % limit;
+    }
     const some = (/** @type {string[]} */ parts) =>
       Array.from({ length: below(12) }, () => parts[below(parts.length)]);
+
     const failed = [];
     for (let round = 0; round < 2000; round += 1) {
-      const [before, after] = [some(["a", "b", "c", ""]), some(["a", "b", "c", ""])];
-      const lines = lib.diffLines([before, after]);
+      const before = some(["a", "b", "c", ""]);
+      const after = some(["a", "b", "c", ""]);
+      const lines = lib.diffLines(before, after);
       const without = (/** @type {string} */ kind) =>
         lines.filter((line) => line.kind !== kind).map(({ text }) => text);
       const key = some(["a", "/", "%41", "%", "?", "é", "€", "😀", "\n", "\u{10FFFF}", "\u{10FFC3}"]).join("");
       const bytes = Uint8Array.from({ length: below(40) }, () => below(256));
       const name = some(['"', "\\", "{", ",", ":", " "]).join("");
       const value = { [name]: [below(9), {}, some(["]", '\\"', "\n"])] };
+
+      // Each pair contains an actual and an expected result.
       const pairs = [
         [without("added"), before],
         [without("removed"), after],
         [lib.decodeKey(lib.encodeKey(key)), key],
         [lib.fromHex(lib.toHex(bytes)), bytes],
-        [lib.indent(JSON.stringify(value)), JSON.stringify(value, null, 2)],
+        [lib.indentJson(JSON.stringify(value)), JSON.stringify(value, null, 2)],
       ];
       failed.push(...pairs.filter(([got, wanted]) => JSON.stringify(got) !== JSON.stringify(wanted)));
     }

@@ -1,4 +1,4 @@
-// Saving and undoing: reviews, conflicts, the history, and reverts.
+// Tests saving and undoing edits: the review, conflicts, the history, and reverts.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -8,7 +8,11 @@ import { button, edit, expectTexts, go, save, see } from "./support/tab.js";
 
 const { cluster, open, store } = await suite();
 
-/** @param {import("./support/tab.js").Page} page @param {string} dir @param {string} name */
+/**
+ * @param {import("./support/tab.js").Page} page
+ * @param {string} dir
+ * @param {string} name
+ */
 async function create(page, dir, name) {
   await go(page, `keys${dir}`);
   await button(page, "New key").click();
@@ -23,14 +27,15 @@ test("several edits are reviewed, and written as one transaction with a note", a
   await create(page, "/many", "db/url");
   await page.locator("textarea").fill("postgres://db");
   await create(page, "/many", "empty/");
-  await see(page, "will be created as a directory");
+  await see(page, "This directory will be created");
   await go(page, "keys/many/old");
   await button(page, "Delete").click();
   await go(page, "keys/many/port");
   assert.equal(await page.locator("textarea").inputValue(), "8080");
 
   await button(page, "Review").click();
-  await see(page, "The dry run has passed.");
+  await see(page, "Ready to save.");
+  await see(page, "The directory and everything in it (1 direct child).");
   await expectTexts(page.locator("dialog del"), ["80"]);
   await expectTexts(page.locator("dialog ins"), ["postgres://db", "8080"]);
   assert.equal(await store.get("/many/port"), "80");
@@ -49,7 +54,7 @@ test("a TTL is set, stays during an edit of the value, and is removed", async (t
   const page = await open(t, "keys/ttl");
   await button(page, "Edit").click();
   await page.getByLabel("TTL in seconds").fill("soon");
-  await see(page, "Type the TTL in whole seconds");
+  await see(page, "The TTL must be a whole number of seconds");
   await page.getByLabel("TTL in seconds").fill("5000");
   await save(page);
   await see(page, "Expires in");
@@ -74,7 +79,7 @@ test("of two tabs that edit one key, the second sees both versions and keeps its
   await edit(second, "/both/other", "2");
   await edit(second, "/both/key", "from the second");
   await button(second, "Review").click();
-  await see(second, "The dry run has passed.");
+  await see(second, "Ready to save.");
   await save(first);
 
   await button(second, "Save").click();
@@ -96,7 +101,7 @@ test("text that is typed during a slow save is kept, and an untouched editor is 
   await button(page, "Edit").click();
   await edit(page, "/slow/a", "2");
   await button(page, "Review").click();
-  await see(page, "The dry run has passed.");
+  await see(page, "Ready to save.");
   /** @type {import("playwright-core").Route[]} */
   const held = [];
   await page.route(/\/txn/, (route) => held.push(route));
@@ -119,9 +124,9 @@ test("a new key and a deleted directory overwrite no edit of another client", as
   await store.set({ "/race/dir/b": "2", "/race/new": "theirs" });
 
   await button(page, "Review").click();
-  await see(page, "2 keys have changed since you began.");
+  await see(page, "2 keys have changed since you started editing.");
   await button(page.locator("dialog [data-key='/race/dir']"), "Keep theirs").click();
-  await see(page, "1 key has changed since you began.");
+  await see(page, "1 key has changed since you started editing.");
   await button(page, "Keep theirs").click();
   await expectTexts(page.locator("pre"), ["theirs"]);
   assert.equal(await store.get("/race/dir/b"), "2");
@@ -143,10 +148,10 @@ test("the history has time, author, note and difference, and a revert has a prev
   await see(page.locator("dialog ins"), "kept");
   assert.equal(await store.get("/undo/a"), "two");
 
-  // A revert writes nothing that its preview has not shown.
+  // Another client writes after the preview was made, so the revert must fail and show a new preview.
   await store.set({ "/undo/late": "three" });
   await button(page, "Revert").click();
-  await see(page, "The keys changed meanwhile");
+  await see(page, "The keys have changed, so nothing was reverted.");
   await see(page, "This also undoes later edits of 1 other key.");
   await see(page.locator("dialog .change").first(), "three");
   assert.equal(await store.get("/undo/late"), "three");
@@ -163,7 +168,7 @@ test("a new key cannot have the name of an existing one, which shows a space at 
   const page = await open(t, "keys/taken");
   await see(page.locator("main"), "port␣");
   await create(page, "/taken", "port ");
-  await see(page, "This key exists already.");
+  await see(page, "This key already exists.");
 });
 
 test("a revert takes a key with a TTL for a part of its transaction", async (t) => {
@@ -172,14 +177,14 @@ test("a revert takes a key with a TTL for a part of its transaction", async (t) 
   await store.txn([{ set: "/mixed/a", value: "2" }, session, { set: "/mixed/b", value: "2" }], "second");
   const page = await open(t, "history/mixed");
   await button(page, "Revert…").first().click();
-  await see(page, "This also undoes later edits of these keys.");
+  await see(page, "This also undoes any later edits of these keys.");
 });
 
 test("the history is paged, and restores a deleted key", async (t) => {
   for (let i = 1; i <= 16; i += 1) await store.set({ "/gone": `v${i}` });
   await store.remove("/gone");
   const page = await open(t, "keys/gone");
-  await page.getByRole("link", { name: "Its history" }).click();
+  await page.getByRole("link", { name: "its history" }).click();
   await button(page, "Older").click();
   await expectTexts(page.locator("ins"), ["v2", "v1"]);
   await button(page, "Newer").click();

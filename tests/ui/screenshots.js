@@ -1,7 +1,7 @@
 // Takes screenshots of each view, in light and dark and at a phone's width, of a cluster with sample data.
 //
 //   npm run screenshots -- DIR [PATTERN]     all of them, or those whose names match, into DIR
-//   npm run screenshots -- --readme          the one of README.md, into docs/images
+//   npm run screenshots -- --readme          the picture in README.md, into docs/images
 
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -44,6 +44,8 @@ await store.txn([
   { set: "/uploads/invoice\u202Efdp.exe", value: "<b>first line</b>\r\nsecond line\0" },
   ...Array.from({ length: 1200 }, (_, i) => session(i)),
 ]);
+
+// These programs provide the content of the Settings and Locks views.
 const lock = (/** @type {string[]} */ ...args) =>
   start(PROGRAM, ["--endpoints", cluster.urls.join(","), "lock", ...args, "--", "sleep", "600"]);
 const programs = [
@@ -53,6 +55,8 @@ const programs = [
   ...[1, 2].map(() => lock("/jobs/reports", "--shared")),
 ];
 await eventually(async () => (await store.node("/services")).nodes[1].key);
+
+// Edits by two users fill the History view.
 await store.addUser("anna", ["/*"], ["/*"]);
 await store.call("PUT", "v2/auth/users/root", { user: "root", password: "secret" });
 await store.call("PUT", "v2/auth/enable");
@@ -62,6 +66,8 @@ await client(url, "anna:secret").set({
   "/shop/routes": routes(1500, ["10.0.0.11", "10.0.0.12", "10.0.0.13"]),
 }, "Prepare the checkout for the sale");
 await client(url, "anna:secret").set({ "/shop/limits/free": "250" }, "Raise the free limit for the weekend");
+
+// A varying rate of writes gives the charts something to show.
 const load = setInterval(() => {
   for (let i = 0; i < 3 + 3 * Math.sin(Date.now() / 3000); i += 1) {
     store.txn([session(0)]).catch(() => {});
@@ -69,7 +75,7 @@ const load = setInterval(() => {
 }, 500);
 
 /**
- * Each scene begins where the one before it ended.
+ * The steps that lead to each screenshot. They share one tab, so each scene depends on the previous ones.
  * @type {Record<string, (page: import("./support/tab.js").Page) => Promise<unknown>>}
  */
 const SCENES = {
@@ -91,11 +97,11 @@ const SCENES = {
     await edit(page, "/shop/routes", routes(2000, ["10.0.0.12", "10.0.0.13"]));
     await button(page, "Indent").click();
   },
-  review: (page) => button(page, "Review").click().then(() => see(page, "dry run has passed")),
+  review: (page) => button(page, "Review").click().then(() => see(page, "Ready to save.")),
   async conflict(page) {
     await store.set({ "/shop/banner": "Free returns until Sunday" });
     await button(page, "Save").click();
-    await see(page, "In the store now");
+    await see(page, "Changed by someone else");
     await store.set({ "/shop/banner": "Free shipping until Sunday" });
   },
   async problem(page) {

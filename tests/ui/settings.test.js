@@ -1,4 +1,4 @@
-// Typed settings, guards and secrets, with the programs in `examples/`.
+// Tests typed settings, guards and secrets, using the programs in `examples/`.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -7,17 +7,22 @@ import { client } from "./support/store.js";
 import { suite } from "./support/suite.js";
 import { assertAccessible, button, edit, expectTexts, go, row, save, see } from "./support/tab.js";
 
-// The TTLs of `examples/service` need a short election timeout. A member alone loses no election by it.
+// The short TTLs in `examples/service` require a short election timeout. That is safe even on a busy machine,
+// because a single member cannot lose an election.
 const { cluster, open, store } = await suite({ members: 1, electionMs: 300 });
 
 /**
- * Starts `examples/settings`, which has a store and a guard of its own, and serves the page.
- * @param {import("node:test").TestContext} t @param {Record<string, string>} [variables]
+ * Starts `examples/settings`, which runs its own store with a guard, and serves the page. Returns its URL,
+ * and a client of its store.
+ * @param {import("node:test").TestContext} t
+ * @param {Record<string, string>} [variables]
  */
 async function startSettings(t, variables) {
   const address = `127.0.0.1:${await freePort()}`;
   t.after(start(example("settings"), [address], variables).kill);
-  const [url, own] = [`http://${address}`, client(`http://${address}`)];
+
+  const url = `http://${address}`;
+  const own = client(url);
   await eventually(() => own.set({ "/app/limits/free": "100" }));
   return { url, own };
 }

@@ -1,4 +1,4 @@
-// Logging in, and what users with few rights see.
+// Tests logging in, and what the page shows to users with limited permissions.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -16,7 +16,7 @@ const root = client(cluster.urls[0], "root:secret");
 test("a login leaves no password in the browser, and a logout leaves no data", async (t) => {
   const page = await open(t, "keys/private/pay");
   await logIn(page, "root", "wrong");
-  await see(page, "The user or password is wrong.");
+  await see(page, "The user name or password is incorrect.");
   await assertAccessible(page);
   await logIn(page, "root");
   await expectTexts(page.locator("pre"), ["classified"]);
@@ -40,7 +40,7 @@ test("a user who may only read sees the allowed keys, and no way to write", asyn
     ["keys/team", "read me", ["Download"]],
     ["keys/team/notes", "read-only", []],
     ["history/team", "read me", []],
-    ["keys/private/pay", "Your roles do not allow this", []],
+    ["keys/private/pay", "You do not have permission to see this", []],
     ["search?q=classified", "Nothing found", ["Search again"]],
     ["cluster", "leader", []],
   ])) {
@@ -57,7 +57,7 @@ test("a user edits within the roles, and is the author", async (t) => {
   await button(page, "New key").click();
   await page.getByLabel("Name", { exact: true }).fill("elsewhere");
   await button(page, "Continue").click();
-  await see(page, "Your roles do not allow this key.");
+  await see(page, "You do not have permission to write this key.");
   await button(page, "Cancel").click();
 
   await edit(page, "/team/app/port", "81");

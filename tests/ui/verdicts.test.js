@@ -1,4 +1,5 @@
-// The verdict of replicas on a save, a deletion and a revert. The replica is a mirror: `examples/service`.
+// Tests how the page reports whether replicas have applied a save, a deletion or a revert. The only replica
+// is `examples/service`, which runs as a mirror.
 
 import assert from "node:assert/strict";
 import { after, beforeEach, test } from "node:test";
@@ -6,14 +7,18 @@ import { eventually, example, start } from "./support/cluster.js";
 import { suite } from "./support/suite.js";
 import { assertAccessible, button, edit, save, see } from "./support/tab.js";
 
-// The TTLs of `examples/service` need a short election timeout. A member alone loses no election by it.
+// The short TTLs in `examples/service` require a short election timeout. That is safe even on a busy machine,
+// because a single member cannot lose an election.
 const { cluster, open, store } = await suite({ members: 1, electionMs: 300 });
 const KEY = "/app/job_seconds";
 const REASON = "job_seconds is 0, but the job needs a pause";
 await store.set({ [KEY]: "7" });
 after(start(example("service"), [cluster.urls[0]]).kill);
 
-/** Writes a value, and waits until the replica has reported on it. @param {string} value */
+/**
+ * Writes a value, and waits until the replica has reported on it.
+ * @param {string} value
+ */
 async function setAndWait(value) {
   const { index } = await store.set({ [KEY]: value, "/app/greeting": "Hello" });
   await eventually(async () => {
@@ -25,8 +30,8 @@ async function setAndWait(value) {
 beforeEach(() => setAndWait("7"));
 
 /**
- * Opens a tab whose requests for a verdict are held until that is final. On a busy machine, the replica could
- * otherwise count as silent.
+ * Opens a tab whose requests for a verdict are delayed until the replica has answered. Otherwise, a busy
+ * machine could make the page report that the replica did not answer.
  * @param {import("node:test").TestContext} t
  */
 async function openPatiently(t, view = "keys") {
@@ -41,7 +46,10 @@ async function openPatiently(t, view = "keys") {
   return page;
 }
 
-/** Saves a value that the replica refuses. @param {import("./support/tab.js").Page} page */
+/**
+ * Saves a value that the replica refuses.
+ * @param {import("./support/tab.js").Page} page
+ */
 async function saveBadValue(page) {
   await edit(page, KEY, "0");
   await button(page, "Review").click();
@@ -51,7 +59,7 @@ async function saveBadValue(page) {
 test("a refused edit is taken back, and its draft can be corrected and saved", async (t) => {
   const page = await openPatiently(t);
   await saveBadValue(page);
-  await see(page.getByRole("dialog"), "1 of 1 replica refused the edit. It was taken back.");
+  await see(page.getByRole("dialog"), "1 of 1 replica refused the edit. It was reverted automatically.");
   await see(page.getByRole("dialog"), REASON);
   assert.equal(await store.get(KEY), "7");
   await assertAccessible(page);
@@ -78,7 +86,7 @@ test("a revert to a refused state is taken back", async (t) => {
   const page = await openPatiently(t, `history${KEY}`);
   await button(page, "Revert…").first().click();
   await button(page, "Revert").click();
-  await see(page.getByRole("dialog"), "It was taken back.");
+  await see(page.getByRole("dialog"), "It was reverted automatically.");
   assert.equal(await store.get(KEY), "8");
 });
 
@@ -101,7 +109,7 @@ test("taking back never removes the edit of another client", async (t) => {
     await route.continue();
   });
   await saveBadValue(page);
-  await see(page.getByRole("dialog"), "It was not taken back, because another edit has followed it.");
+  await see(page.getByRole("dialog"), "It was not reverted, because the settings have been edited again");
   assert.equal(await store.get("/app/greeting"), "Theirs");
 });
 
@@ -109,7 +117,7 @@ test("a revert without a response is not called a success", async (t) => {
   const page = await openPatiently(t);
   await page.route(/\/v1\/revert/, (route) => route.abort());
   await saveBadValue(page);
-  await see(page.getByRole("dialog"), "It may or may not have been taken back");
+  await see(page.getByRole("dialog"), "It may or may not have been reverted");
 });
 
 test("a missing verdict is reported, but only for settings", async (t) => {

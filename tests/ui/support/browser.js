@@ -1,4 +1,4 @@
-// Chromium, which reaches nothing but loopback.
+// Launches Chromium, configured so that it can connect only to 127.0.0.1.
 
 import { existsSync } from "node:fs";
 import { delimiter, join } from "node:path";
@@ -16,7 +16,7 @@ const FLAGS = [
 ];
 
 /**
- * Starts the browser in the variable `CHROMIUM`, or else `chromium` on the path.
+ * Starts the browser that the environment variable `CHROMIUM` names, or else `chromium` from the `PATH`.
  * @param {string[]} [flags]
  */
 export function launch(flags = []) {

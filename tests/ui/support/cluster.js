@@ -1,4 +1,4 @@
-// Members of `spinney serve` and other programs on free ports of loopback, which end with the test.
+// Starts clusters and other programs on free loopback ports, and kills them when the test process exits.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -15,7 +15,10 @@ export const WAIT_MS = 30_000;
 export const PROGRAM =
   process.env.SPINNEY_PROGRAM ?? fileURLToPath(new URL("../../../target/debug/spinney", import.meta.url));
 
-/** Returns the path of an example that cargo has built with the program. @param {string} name */
+/**
+ * Returns the path of an example that cargo has built with the program.
+ * @param {string} name
+ */
 export const example = (name) => join(dirname(PROGRAM), "examples", name);
 
 /** @type {Set<import("node:child_process").ChildProcess>} */
@@ -25,12 +28,15 @@ for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exi
 
 /**
  * Starts a program, and collects its output.
- * @param {string} program @param {string[]} args @param {Record<string, string>} [variables]
+ * @param {string} program
+ * @param {string[]} args
+ * @param {Record<string, string>} [variables]
  */
 export function start(program, args, variables = {}) {
   const child = spawn(program, args, { env: { ...process.env, ...variables }, stdio: "pipe" });
   let output = "";
   for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (output += text));
+
   running.add(child);
   const ended = once(child, "close").finally(() => running.delete(child));
   return {
@@ -45,21 +51,25 @@ export function start(program, args, variables = {}) {
 
 /**
  * Repeats `attempt` until it returns without an exception, for at most `WAIT_MS`.
- * @template T @param {() => T | Promise<T>} attempt @returns {Promise<T>}
+ * @template T
+ * @param {() => T | Promise<T>} attempt
+ * @returns {Promise<T>}
  */
 export async function eventually(attempt) {
-  for (const deadline = Date.now() + WAIT_MS; ; await sleep(50)) {
+  const deadline = Date.now() + WAIT_MS;
+  while (true) {
     try {
       return await attempt();
     } catch (error) {
       if (Date.now() > deadline) throw error;
     }
+    await sleep(50);
   }
 }
 
 /**
- * Returns a free port. It is below those that the system gives to outgoing connections, so that it is still
- * free when a member starts, or starts again.
+ * Returns a free port. It lies below the range that the system assigns to outgoing connections, so that no
+ * connection takes it before a member starts or restarts.
  */
 export async function freePort() {
   return eventually(async () => {
@@ -80,31 +90,47 @@ const usedPorts = new Set();
 
 /**
  * Starts the members `n1`, `n2` and so on, and waits until all are healthy.
- * The long election timeout keeps a busy machine from causing elections. It needs TTLs of locks from 15 s.
+ * The long election timeout keeps a busy machine from causing elections. With it, a lock requires a TTL of
+ * at least 15 s.
  * @param {{members?: number, electionMs?: number, flags?: string[]}} [options]
  */
 export async function startCluster({ members = 3, electionMs = 2000, flags = [] } = {}) {
   const dir = mkdtempSync(join(tmpdir(), "spinney-page-"));
   process.on("exit", () => rmSync(dir, { recursive: true, force: true, maxRetries: 5 }));
+
   const names = Array.from({ length: members }, (_, i) => `n${i + 1}`);
   const freeUrls = () => Promise.all(names.map(async () => `http://127.0.0.1:${await freePort()}`));
-  const [urls, peerUrls] = [await freeUrls(), await freeUrls()];
+  const urls = await freeUrls();
+  const peerUrls = await freeUrls();
   const initial = names.map((name, i) => `${name}=${peerUrls[i]}`).join(",");
+
   const serve = (/** @type {number} */ i) =>
     start(PROGRAM, [
-      ...["serve", "--name", names[i], "--data-dir", join(dir, names[i])],
-      ...["--listen-client-urls", urls[i], "--listen-peer-urls", peerUrls[i], "--initial-cluster", initial],
-      ...["--election-timeout", `${electionMs}`, ...flags],
+      "serve",
+      "--name", names[i],
+      "--data-dir", join(dir, names[i]),
+      "--listen-client-urls", urls[i],
+      "--listen-peer-urls", peerUrls[i],
+      "--initial-cluster", initial,
+      "--election-timeout", `${electionMs}`,
+      ...flags,
     ]);
   const processes = names.map((_, i) => serve(i));
+
   const cluster = {
     names,
     urls,
-    /** Kills a member as `kill -9` does. @param {number} i */
+    /**
+     * Kills a member as `kill -9` does.
+     * @param {number} i
+     */
     kill: (i) => processes[i].kill(),
     /** Starts all members that were killed, and waits until all are healthy. */
     async heal() {
-      processes.forEach((member, i) => member.isRunning() || (processes[i] = serve(i)));
+      for (const [i, member] of processes.entries()) {
+        if (!member.isRunning()) processes[i] = serve(i);
+      }
+
       for (const [i, url] of urls.entries()) {
         await eventually(async () => {
           const response = await fetch(`${url}/health`).catch(() => undefined);
@@ -124,6 +150,7 @@ export async function startCluster({ members = 3, electionMs = 2000, flags = [] 
       }),
     stop: () => Promise.all(processes.map((member) => member.kill())),
   };
+
   await cluster.heal().catch(async (error) => {
     await cluster.stop();
     throw error;

@@ -1,4 +1,4 @@
-// The browser and the cluster that the tests of one file share. Each test has keys and tabs of its own.
+// Starts the browser and the cluster that the tests of one file share. Each test uses its own keys and tabs.
 
 import assert from "node:assert/strict";
 import { after } from "node:test";
@@ -13,9 +13,10 @@ export async function suite(options) {
   after(() => Promise.all([browser.close(), cluster.stop()]));
 
   /**
-   * Opens a view. At the end of the test, the tab closes, and must not have had a fault.
-   * @param {import("node:test").TestContext} test @param {string} route As in `keys/app`.
-   * @param {{url?: string} & import("./tab.js").Options} options `url` is that of another server.
+   * Opens a view in a new tab, which is closed after the test. The test fails if `openTab` recorded a fault.
+   * @param {import("node:test").TestContext} test
+   * @param {string} route As in `keys/app`.
+   * @param {{url?: string} & import("./tab.js").Options} options `url` selects another server.
    */
   async function open(test, route, { url = cluster.urls[0], ...options } = {}) {
     const { page, faults } = await openTab(browser, `${url}/ui/#/${route}`, options);

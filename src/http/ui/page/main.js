@@ -1,50 +1,86 @@
-// The start of the page, and its shortcuts.
+// Starts the page, and handles its keyboard shortcuts.
 //
-//   main.js, shell.js   start and frame
-//   views/              one function for each view: from the URL and its queries to a description of elements
-//   parts/              controls, dialogs, and safe forms of names, values and differences
-//   lib/                drawing, requests, live queries, permissions, and unsaved edits
+// The page uses no framework and no build step. Its modules form layers, and none imports from a layer above:
 //
-// Imports point down. After any change of state, the whole page is described again, and `lib/dom.js` applies
-// the difference.
+//   main.js, shell.js   the startup, and the layout around the views
+//   views/              the screens, such as Keys and History, and their dialogs
+//   parts/              building blocks: buttons, tables, dialogs, and the display of names and values
+//   lib/                drawing, requests, live updates, permissions, and unsaved edits
+//
+// A view is a function that returns a description of elements. After any change of state, the whole page is
+// described again, and `lib/dom.js` applies the difference to the document.
+//
+// Start with `views/search.js`, which is a small but complete view. Then read `lib/frame.js` and
+// `lib/query.js` to see how views keep state and load data. A new file must be listed in `files.rs`.
 
 import {
-  currentRoute, discard, drafts, followChanges, isPending, page, pendingDrafts, redraw,
+  currentRoute, discardDrafts, drafts, followChanges, isPending, pendingDrafts, redraw, setRootView,
 } from "./lib/index.js";
-import { plain } from "./parts/index.js";
+import { escapeInvisible } from "./parts/index.js";
 import { shell } from "./shell.js";
-import { review } from "./views/saving.js";
+import { openReview } from "./views/saving.js";
 
-/** Interval between frames, in which TTLs count down and queries that are due start. */
+/** Interval between periodic redraws, which update the countdowns and start the queries that are due. */
 const TICK_MS = 1000;
 
-/** The control that each key stands for. A control that the user's roles hide has no shortcut either. */
-const SHORTCUTS = new Map([["/", ".search input"], ["e", ".button.edit"], ["n", ".button.new"]]);
+/**
+ * Maps each shortcut to the selector of the control that it clicks. If the control is missing, for example
+ * because the user lacks the permission, the shortcut does nothing.
+ */
+const SHORTCUTS = new Map([
+  ["/", ".search input"],
+  ["e", ".button.edit"],
+  ["n", ".button.new"],
+]);
 
 /** @param {KeyboardEvent} event */
-function onKey(event) {
+function onKeyDown(event) {
   if (document.querySelector("dialog")) return;
-  const hasCommand = event.ctrlKey || event.metaKey;
-  if (hasCommand && event.key === "Enter" && pendingDrafts().length > 0) return review();
-  if (hasCommand || event.altKey || document.activeElement?.matches("input, textarea")) return;
-  const control = SHORTCUTS.has(event.key) && document.querySelector(`${SHORTCUTS.get(event.key)}`);
-  if (!(control instanceof HTMLElement)) return;
-  event.preventDefault();
-  control.focus();
-  control.click();
+
+  if (event.ctrlKey || event.metaKey) {
+    if (event.key === "Enter" && pendingDrafts().length > 0) openReview();
+    return;
+  }
+
+  const isTyping = document.activeElement?.matches("input, textarea");
+  const selector = SHORTCUTS.get(event.key);
+  if (isTyping || event.altKey || !selector) return;
+
+  const control = document.querySelector(selector);
+  if (control instanceof HTMLElement) {
+    event.preventDefault();
+    control.focus();
+    control.click();
+  }
 }
 
 function onNavigation() {
   const { view, key } = currentRoute();
-  document.title = `${plain(key === "/" ? view : `${key} · ${view}`)} · Spinney`;
-  // An editor in which nothing was typed would show an old value later.
-  discard([...drafts.values()].filter((draft) => !isPending(draft)));
+  const title = key === "/" ? view : `${key} · ${view}`;
+  document.title = `${escapeInvisible(title)} · Spinney`;
+
+  // Close the editors in which nothing was typed, because they could show a stale value when the user
+  // returns. This call also schedules the redraw that shows the new view.
+  discardDrafts([...drafts.values()].filter((draft) => !isPending(draft)));
 }
 
-page.view = shell;
+/**
+ * Makes the browser ask for confirmation before it closes a tab with unsaved edits.
+ * @param {BeforeUnloadEvent} event
+ */
+function onBeforeUnload(event) {
+  if (pendingDrafts().length > 0) event.preventDefault();
+}
+
+function onTick() {
+  if (!document.hidden) redraw();
+}
+
+setRootView(shell);
 onNavigation();
 followChanges();
-setInterval(() => document.hidden || redraw(), TICK_MS);
+
+setInterval(onTick, TICK_MS);
 addEventListener("hashchange", onNavigation);
-addEventListener("keydown", onKey);
-addEventListener("beforeunload", (event) => pendingDrafts().length > 0 && event.preventDefault());
+addEventListener("keydown", onKeyDown);
+addEventListener("beforeunload", onBeforeUnload);

@@ -1,84 +1,135 @@
-// The frame around all views: the top bar, the banner, the tree, and the bar of unsaved edits.
+// Chooses the view for the current URL, and renders the layout around it: the top bar, the warning banners,
+// the tree of keys, and the bar that counts unsaved edits.
 
-import { currentRoute, h, href, live, maySeeKeys, session } from "./lib/index.js";
-import { badge, empty, icon, loaded, notice, overlays } from "./parts/index.js";
+import { capitalize, connection, currentRoute, h, mayReadAnyKey, session, viewUrl } from "./lib/index.js";
+import { badge, emptyState, icon, notice, overlays, whenLoaded } from "./parts/index.js";
 import { clusterQuery, clusterView, memberName } from "./views/cluster/members.js";
 import { historyView } from "./views/history/edits.js";
 import { keysView } from "./views/keys/node.js";
 import { tree } from "./views/keys/tree.js";
 import { locksView } from "./views/locks.js";
-import { account, lockedView } from "./views/login.js";
+import { accountControls, noAccessView } from "./views/login.js";
 import { unsavedBar } from "./views/saving.js";
 import { searchView } from "./views/search.js";
 import { settingsView } from "./views/settings.js";
 import { verdictBanner } from "./views/verdict.js";
 
-/** The views of a key, which have the tree beside them. */
+/** The views that show a key or directory, by their name in the URL. The tree appears beside them. */
 const KEY_VIEWS = new Map(Object.entries({
-  keys: keysView, history: historyView, settings: settingsView, locks: locksView, search: searchView,
+  keys: keysView,
+  history: historyView,
+  settings: settingsView,
+  locks: locksView,
+  search: searchView,
 }));
-const TABS = ["Keys", "History", "Settings", "Locks", "Cluster"];
 
+const TABS = ["keys", "history", "settings", "locks", "cluster"];
+
+/** Renders the whole page. */
 export function shell() {
   const route = currentRoute();
-  const hasTree = KEY_VIEWS.has(route.view) && session.me && maySeeKeys();
+  const showsTree = KEY_VIEWS.has(route.view) && session.me && mayReadAnyKey();
+
   return [
     topBar(route),
-    h("div.banner", banner(), verdictBanner()),
-    h("div.panes", hasTree && tree(route), h("main", { key: location.hash, tabindex: 0 }, view(route))),
+    h("div.banner", connectionBanner(), verdictBanner()),
+    h("div.panes",
+      showsTree && tree(route),
+      // Because of `key`, each URL gets a new element, which starts scrolled to the top.
+      h("main", { key: location.hash, tabindex: 0 }, currentView(route)),
+    ),
     unsavedBar(),
     overlays(),
   ];
 }
 
 /** @param {Route} route */
-function view(route) {
+function currentView(route) {
+  // The state of the cluster requires no permission, so it is shown without a login.
   if (route.view === "cluster") return clusterView();
-  const show = KEY_VIEWS.get(route.view);
-  if (!show) return empty("search", "There is no such view", h("a", { href: href("keys") }, "Show all keys"));
-  return loaded({ data: session.me }, () => (maySeeKeys() ? show(route) : lockedView()));
+
+  const view = KEY_VIEWS.get(route.view);
+  if (!view) {
+    return emptyState("search", "Page not found", h("a", { href: viewUrl("keys") }, "Show all keys"));
+  }
+  return whenLoaded({ data: session.me }, () => (mayReadAnyKey() ? view(route) : noAccessView()));
 }
 
 /** @param {Route} route */
 function topBar(route) {
   const cluster = clusterQuery().data;
-  const self = cluster?.members.find(({ id }) => id === cluster.member);
-  const tabs = TABS.map((title) => {
-    const name = title.toLowerCase();
-    // Locks are seldom below the key that the user was looking at.
-    const key = name === "locks" || name === "cluster" ? "/" : route.key;
-    const problems = name === "cluster" && cluster?.problems.length;
-    return h("a", { href: href(name, key), "aria-current": name === route.view ? "page" : undefined }, title,
-      Boolean(problems) && badge("warn", problems));
-  });
-  const tone = live.error ? "bad" : live.hasLeader ? "good" : "warn";
+  const connectedMember = cluster?.members.find(({ id }) => id === cluster.member);
+  const problemCount = cluster?.problems.length ?? 0;
+
   return h("header.top",
-    h("a.brand", { href: href("keys"), "aria-label": "Spinney" }, icon("logo"), h("span", "Spinney")),
-    h("nav", { "aria-label": "Views" }, tabs),
-    maySeeKeys() && searchBox(route.text),
-    h("div.status",
-      self && h("span.self", { title: "The member that answers" }, h(`span.dot.${tone}`), memberName(self)),
-      account()));
+    h("a.brand", { href: viewUrl("keys"), "aria-label": "Spinney" }, icon("logo"), h("span", "Spinney")),
+    h("nav", { "aria-label": "Views" }, TABS.map((view) => tab(view, route, problemCount))),
+    mayReadAnyKey() && searchBox(route.searchText),
+    h("div.status", connectedMember && connectionStatus(connectedMember), accountControls()),
+  );
 }
 
-/** @param {string} text */
-function searchBox(text) {
-  const onsubmit = (/** @type {SubmitEvent & {target: HTMLFormElement}} */ event) => {
-    event.preventDefault();
-    location.hash = href("search", "/", String(new FormData(event.target).get("q")));
-  };
-  const label = "Search names and values";
-  return h("form.search", { role: "search", autocomplete: "off", onsubmit }, icon("search"),
-    h("input", { name: "q", value: text, "aria-label": label, placeholder: label, maxlength: 256 }),
-    h("kbd", { "aria-hidden": true }, "/"));
+/**
+ * @param {string} view
+ * @param {Route} route
+ * @param {number} problemCount
+ */
+function tab(view, route, problemCount) {
+  // Most tabs keep the selected key. The Locks tab starts at the root, because locks are rarely stored below
+  // the key that the user was looking at.
+  const key = view === "locks" || view === "cluster" ? "/" : route.key;
+
+  return h("a", { href: viewUrl(view, key), "aria-current": view === route.view ? "page" : undefined },
+    capitalize(view),
+    view === "cluster" && problemCount > 0 && badge("warn", problemCount),
+  );
 }
 
-function banner() {
-  if (live.error?.isTemporary) {
-    return notice("bad", "The member is unreachable.",
-      "What you see may be old. Your edits are kept, and the page continues when the member is back.");
+/**
+ * Renders the name of the member that the page is connected to, with a dot whose colour shows its health.
+ * @param {Member} member
+ */
+function connectionStatus(member) {
+  let tone = "good";
+  if (connection.error) {
+    tone = "bad";
+  } else if (!connection.hasLeader) {
+    tone = "warn";
   }
-  if (live.error) return notice("bad", live.error.message, "The page needs a member with the feature ui.");
-  return !live.hasLeader && notice("warn", "The cluster has no leader.",
-    "Saving fails until a majority of the members is back. Your edits are kept.");
+
+  const title = "The cluster member that this page is connected to";
+  return h("span.self", { title }, h(`span.dot.${tone}`), memberName(member));
+}
+
+/** @param {string} searchText */
+function searchBox(searchText) {
+  /** @param {SubmitEvent & {target: HTMLFormElement}} event */
+  function onsubmit(event) {
+    event.preventDefault();
+    location.hash = viewUrl("search", "/", String(new FormData(event.target).get("q")));
+  }
+
+  const label = "Search names and values";
+  return h("form.search", { role: "search", autocomplete: "off", onsubmit },
+    icon("search"),
+    h("input", { name: "q", value: searchText, "aria-label": label, placeholder: label, maxlength: 256 }),
+    h("kbd", { "aria-hidden": true }, "/"),
+  );
+}
+
+/** Renders a warning while the page cannot follow changes, or the cluster has no leader. */
+function connectionBanner() {
+  const { error, hasLeader } = connection;
+  if (error?.isTransient) {
+    return notice("bad", "The server is unreachable.",
+      "The data may be out of date. Your unsaved edits are kept, and the page reconnects automatically.");
+  }
+  if (error) {
+    return notice("bad", error.message, "This page requires a server that was built with the “ui” feature.");
+  }
+  if (!hasLeader) {
+    return notice("warn", "The cluster has no leader.",
+      "You cannot save until a majority of the voting members is reachable. Your unsaved edits are kept.");
+  }
+  return undefined;
 }

@@ -1,42 +1,171 @@
-// Types that all modules share. This file is no module, so TypeScript knows them everywhere.
+// The types that all modules share. They are global, because this file contains no import or export
+// statement. Only the type checker reads it.
+//
+// Most types describe the JSON of the API. `docs/reference/browsing-api.md` and `docs/reference/http-api.md`
+// explain every field. An index is the value of a counter that the store increases with each change.
 
-// The JSON of the API, as `docs/reference/browsing-api.md` and `docs/reference/http-api.md` describe it.
 /**
- * @typedef {{value?: string, base64?: string}} Content A value as text, or as bytes that are not UTF-8.
- * @typedef {Content & {key: string, dir?: boolean, count?: number, size?: number, cut?: boolean,
- *   secret?: boolean, leased?: boolean, modified?: number, expires?: number, excerpt?: string,
- *   v3?: string}} KeyNode
- * @typedef {{index: number, node: KeyNode, total: number, offset: number, children?: KeyNode[]}} Listing
- * @typedef {{auth: boolean, user?: string, root?: boolean, read?: string[], write?: string[]}} User
- * @typedef {KeyNode & {modifiedIndex: number}} ChangedNode
- * @typedef {{action: string, node: ChangedNode, prevNode?: ChangedNode}} Change
- * @typedef {{index: number, changes: Change[]}} Written The result of a transaction or a revert.
- * @typedef {{index: number, previous: number, time: string, author?: string, authorKind?: string,
- *   note?: string, changes: Change[]}} Edit
- * @typedef {{member: string, mirrors?: number}} Replica A member, or so many of its mirrors.
- * @typedef {Replica & {index: number, has_guard: boolean, is_reachable: boolean,
- *   problem: {key: string, index: number, reason: string} | null}} Applied
- * @typedef {{members: Applied[], keys: Record<string, Record<string, Replica[]>>,
- *   unknown: Record<string, string | null>, unreported: Replica[], is_truncated: boolean}} Settings
- * @typedef {{directory: string, index: number, previous: number, applied: number, refusing: number,
- *   silent: number, refusals: {key: string, reason: string, is_older: boolean}[], take_back: boolean,
- *   unknown: Record<string, string | null>, from_file: string[], overridden: Record<string, number>,
- *   is_superseded: boolean}} Verdict
- * @typedef {KeyNode & {token: number, mode: string, holds?: boolean, since?: number}} Contender
- * @typedef {{key: string, contenders: Contender[]}} NamedLock
- * @typedef {{id: string, name: string, role: string, reachable: boolean, lag?: number, mirrors?: number,
- *   client_urls?: string[]}} Member
- * @typedef {{now: number, member: string, leader?: string, term: number, members: Member[],
- *   problems: {text: string, remedy?: string}[], counters: Record<string, number>}} Cluster
+ * A value. The server sends `value` if it is valid UTF-8, and otherwise `base64`.
+ * @typedef {{value?: string, base64?: string}} Content
  */
 
-// The page's own.
 /**
+ * A file or directory in the store.
+ * @typedef {object} KeyNode
+ * @property {string} key
+ * @property {string} [value]
+ * @property {string} [base64]
+ * @property {boolean} [dir]
+ * @property {number} [count] The number of a directory's direct children, if the user may read them all.
+ * @property {number} [size] The size of the whole value in bytes.
+ * @property {boolean} [cut] Whether the value was truncated for a list.
+ * @property {boolean} [secret] Whether a program has declared the value as a secret.
+ * @property {boolean} [leased] Whether the key exists only as long as a process renews it.
+ * @property {number} [modified] The index of the last change.
+ * @property {number} [expires] The time of expiry, in milliseconds on the store's clock.
+ * @property {string} [excerpt] In a search result, the text around the match.
+ * @property {string} [v3] The key in etcd's v3 API, if it differs from `key`.
+ */
+
+/**
+ * A node as it was at `index`. For a directory, `children` is one page of its `total` children.
+ * @typedef {{index: number, node: KeyNode, total: number, offset: number, children?: KeyNode[]}} Listing
+ */
+
+/**
+ * @typedef {object} User
+ * @property {boolean} auth Whether authentication is enabled.
+ * @property {string} [user] The name, which is missing for a guest.
+ * @property {boolean} [root]
+ * @property {string[]} [read] Patterns of the keys that the user may read, such as `/app/*`.
+ * @property {string[]} [write] Patterns of the keys that the user may write.
+ */
+
+/** @typedef {KeyNode & {modifiedIndex: number}} ChangedNode */
+
+/**
+ * A change of one key. `prevNode` is missing if the key did not exist before.
+ * @typedef {{action: string, node: ChangedNode, prevNode?: ChangedNode}} Change
+ */
+
+/**
+ * The response to a transaction or a revert.
+ * @typedef {{index: number, changes: Change[]}} WriteResult
+ */
+
+/**
+ * An entry of the history: the changes that were written together.
+ * @typedef {object} Edit
+ * @property {number} index The store's index after the edit.
+ * @property {number} previous The store's index before the edit.
+ * @property {string} time
+ * @property {string} [author]
+ * @property {string} [authorKind] What `author` names, such as "user" or "member".
+ * @property {string} [note]
+ * @property {Change[]} changes
+ */
+
+/**
+ * A running program that uses typed settings. It is the cluster member `member`, unless `mirrors` is set. In
+ * that case, this stands for that many mirrors, which are programs that copy their data from the member.
+ * @typedef {{member: string, mirrors?: number}} Replica
+ */
+
+/**
+ * The `index` of the settings that a replica uses, and the `problem` for which it refuses newer ones.
+ * @typedef {Replica & {
+ *   index: number,
+ *   has_guard: boolean,
+ *   is_reachable: boolean,
+ *   problem: {key: string, index: number, reason: string} | null,
+ * }} ReplicaStatus
+ */
+
+/**
+ * An unknown setting in an environment variable of some replicas, or in their file if `variable` is null.
+ * @typedef {{key: string, variable: string | null, nearest: string | null, replicas: Replica[]}} LocalKey
+ */
+
+/**
+ * What the replicas report about one directory of typed settings.
+ * @typedef {object} SettingsReport
+ * @property {ReplicaStatus[]} members
+ * @property {Record<string, Record<string, Replica[]>>} keys For each key and each source of its value, such
+ *   as "store" or "file", the replicas that use this source.
+ * @property {Record<string, string | null>} unknown Maps each key that no replica reads to a similar one.
+ * @property {LocalKey[]} [unknown_local]
+ * @property {Replica[]} unreported The replicas that have not reported which keys they read.
+ * @property {boolean} is_truncated Whether a replica's report has reached its size limit.
+ */
+
+/**
+ * How the replicas have reacted to an edit of the settings in `directory`.
+ * @typedef {object} Verdict
+ * @property {string} directory
+ * @property {number} index The store's index after the edit.
+ * @property {number} previous The store's index before the edit.
+ * @property {number} applied The number of replicas that use the new settings.
+ * @property {number} refusing The number of replicas that refuse them.
+ * @property {number} silent The number of replicas that have not answered.
+ * @property {{key: string, reason: string, is_older: boolean}[]} refusals
+ * @property {boolean} take_back Whether the page should revert the edit.
+ * @property {Record<string, string | null>} unknown Maps each key that no replica reads to a similar one.
+ * @property {string[]} from_file Items of lists that now come from a replica's configuration file.
+ * @property {Record<string, number>} overridden For each key, on how many replicas a variable overrides it.
+ * @property {boolean} is_superseded Whether the directory has been edited again since.
+ */
+
+/**
+ * A process that holds a lock or waits for it.
+ * @typedef {KeyNode & {token: number, mode: string, holds?: boolean, since?: number}} Contender
+ */
+
+/** @typedef {{key: string, contenders: Contender[]}} NamedLock */
+
+/**
+ * A server of the cluster.
+ * @typedef {object} Member
+ * @property {string} id
+ * @property {string} name
+ * @property {string} role "voter", "standby" or "learner".
+ * @property {boolean} reachable
+ * @property {number} [lag] How many log entries the member is behind, if that is known.
+ * @property {number} [mirrors] The number of mirrors that are connected to the member, if that is known.
+ * @property {string[]} [client_urls]
+ */
+
+/**
+ * The state of the cluster, as one member sees it.
+ * @typedef {object} Cluster
+ * @property {number} now
+ * @property {string} member The ID of the member that has answered.
+ * @property {string} [leader] The ID of the leader, if there is one.
+ * @property {number} term
+ * @property {Member[]} members
+ * @property {{text: string, remedy?: string}[]} problems
+ * @property {Record<string, number>} counters
+ */
+
+// The remaining types belong to the page itself.
+
+/**
+ * The parts of the page's URL.
+ * @typedef {{view: string, key: string, searchText: string}} Route
+ */
+
+/**
+ * Both fields are missing until the first response arrives. Both are set if a reload has failed with a
+ * transient error, and the earlier data is still shown.
+ * @template T
+ * @typedef {{data?: T, error?: ApiError}} QueryResult
+ */
+
+/**
+ * @typedef {import("./lib/api.js").ApiError} ApiError
  * @typedef {import("./lib/dom.js").Child} Child
  * @typedef {import("./lib/dom.js").Props} Props
- * @typedef {import("./lib/api.js").ApiError} ApiError
  * @typedef {import("./lib/drafts.js").Draft} Draft
+ * @typedef {import("./parts/controls.js").TableColumn} TableColumn
+ * @typedef {import("./parts/controls.js").TableRow} TableRow
  * @typedef {import("./parts/icons.js").IconName} IconName
- * @typedef {{view: string, key: string, text: string}} Route `text` is the text of a search.
  */
-/** @template T @typedef {{data?: T, error?: ApiError}} Loaded Data on its way has neither. */

@@ -1,90 +1,146 @@
-// Requests to the server that serves the page. `docs/reference/browsing-api.md` describes the routes.
+// Sends requests to the server that serves the page. The routes are described in
+// `docs/reference/browsing-api.md` and `docs/reference/http-api.md`.
 
 import { toBase64 } from "./bytes.js";
 import { encodeKey } from "./keys.js";
 
-/** Maximum time for a response. It is longer than the server's own limit for a write. */
+/** Maximum time to wait for a response. It is longer than the server's own timeout for a write. */
 const TIMEOUT_MS = 30_000;
 
-/** Error codes of the API. */
-export const CODE = { missing: 100, changed: 101, denied: 110 };
+/** Smaller changes of the clock offset are ignored, so that network jitter does not make countdowns jump. */
+const CLOCK_TOLERANCE_MS = 500;
 
-/** The header `Authorization`. It is in this variable only, so it ends with the page. */
-let authorization = "";
+/** The HTTP status with which a read-only proxy rejects a write. */
+const STATUS_READ_ONLY = 501;
 
-/** The store's clock minus that of the browser. */
+/** The error codes of etcd's v2 API that the page handles specially. */
+export const ERROR_CODE = { keyNotFound: 100, compareFailed: 101, unauthorized: 110 };
+
+/**
+ * The `Authorization` header of the logged-in user, or an empty string for a guest. It contains the password,
+ * so it is stored nowhere else, and a reload forgets it.
+ */
+let currentAuthorization = "";
+
+/** How far the store's clock is ahead of the browser's clock. */
 let clockOffsetMs = 0;
 
-/** Returns the time of the store, which TTLs and ages refer to. */
-export const now = () => Date.now() + clockOffsetMs;
+/** Returns the current time on the store's clock, to which all times in responses refer. */
+export function storeNow() {
+  return Date.now() + clockOffsetMs;
+}
 
-/** A request that failed. */
+/** The error of a request that the server rejected or did not answer. */
 export class ApiError extends Error {
   /**
-   * @param {number} status 0 if there was no response.
-   * @param {{errorCode?: number, message?: string, cause?: string}} body
+   * @param {number} status The HTTP status, or 0 if there was no response.
+   * @param {{errorCode?: number, message?: string, cause?: string}} body The JSON of the error response.
    */
   constructor(status, { errorCode, message, cause }) {
-    const fallback = status === 501 ? "This proxy is read-only" : `The server answered with status ${status}`;
+    const isReadOnly = status === STATUS_READ_ONLY;
+    const fallback = isReadOnly ? "This proxy is read-only" : `The server returned HTTP status ${status}`;
     super([message ?? fallback, cause].filter(Boolean).join(": "));
+
     this.code = errorCode;
-    /** Whether the same request may succeed later. If it was a write, its outcome is unknown. */
-    this.isTemporary = status === 0 || (status >= 500 && status !== 501);
+    /** Whether a retry may succeed. A write that fails in this way may still have been applied. */
+    this.isTransient = status === 0 || (status >= 500 && !isReadOnly);
   }
 }
 
-/** Returns a caught value as an error of the API. @param {unknown} error */
-export const asApiError = (error) =>
-  error instanceof ApiError ? error : new ApiError(0, { message: "The server does not answer" });
+/**
+ * Converts a caught value to an `ApiError`. Any other exception is assumed to be a network failure.
+ * @param {unknown} error
+ */
+export function asApiError(error) {
+  if (error instanceof ApiError) return error;
+  return new ApiError(0, { message: "The server is not responding" });
+}
 
-/** Makes `name` the user of further requests if the password is right; without a name, the guest. */
+/**
+ * Checks a password, and uses it for all later requests if it is correct. Without arguments, it switches
+ * back to the guest.
+ * @returns {Promise<User>}
+ */
 export async function authenticate(name = "", password = "") {
-  const header = name && `Basic ${toBase64(new TextEncoder().encode(`${name}:${password}`))}`;
-  const user = await (await send(path("whoami"), { signal: AbortSignal.timeout(TIMEOUT_MS) }, header)).json();
-  authorization = header;
+  const credentials = new TextEncoder().encode(`${name}:${password}`);
+  const authorization = name ? `Basic ${toBase64(credentials)}` : "";
+
+  const signal = AbortSignal.timeout(TIMEOUT_MS);
+  const response = await sendRequest(apiPath("whoami"), { signal }, authorization);
+  const user = await response.json();
+
+  currentAuthorization = authorization;
   return user;
 }
 
 /**
- * Returns the path of a route with a key. Parameters that are `undefined` are left out.
- * @param {string} route @param {Record<string, string | number | boolean | undefined>} parameters
+ * Builds the path of a request. For example, `apiPath("nodes", "/app", { limit: 1 })` returns
+ * `spinney/v1/nodes/app?limit=1`. Parameters that are `undefined` are left out.
+ * @param {string} route
+ * @param {string} key
+ * @param {Record<string, string | number | boolean | undefined>} parameters
  */
-export function path(route, key = "", parameters = {}) {
-  const given = Object.entries(parameters).filter(([, value]) => value !== undefined);
-  const query = given.map(([name, value]) => `${name}=${encodeKey(String(value))}`).join("&");
-  return `${route === "keys" ? "v2" : "spinney/v1"}/${route}${encodeKey(key)}${query && `?${query}`}`;
+export function apiPath(route, key = "", parameters = {}) {
+  const prefix = route === "keys" ? "v2" : "spinney/v1";
+  const path = `${prefix}/${route}${encodeKey(key)}`;
+
+  const queryString = Object.entries(parameters)
+    .filter(([, value]) => value !== undefined)
+    .map(([name, value]) => `${name}=${encodeKey(String(value))}`)
+    .join("&");
+  return queryString ? `${path}?${queryString}` : path;
 }
 
-/** Sends a request, and returns its response if that is a success. @param {string} path */
-export async function send(path, /** @type {RequestInit} */ options = {}, user = authorization) {
+/**
+ * Sends a request and returns its response. Throws an `ApiError` if the status is not a success.
+ * @param {string} path
+ * @param {RequestInit} options
+ */
+export async function sendRequest(path, options = {}, authorization = currentAuthorization) {
   const headers = new Headers(options.headers);
-  if (user) headers.set("authorization", user);
-  // The page is at `ui/`, beside the API, wherever a program has mounted both.
+  if (authorization) headers.set("authorization", authorization);
+
+  // The URL is relative to `ui/`, because an application may mount the page and the API below any prefix.
   const response = await fetch(`../${path}`, { ...options, headers, cache: "no-store" });
-  if (!response.ok) throw new ApiError(response.status, await response.json().catch(() => ({})));
+  if (!response.ok) {
+    const body = await response.json().catch(() => ({}));
+    throw new ApiError(response.status, body);
+  }
   return response;
 }
 
-/** Sends a request, and returns the JSON of its response. @param {string} path @param {object} [body] */
-export async function call(path, method = "GET", body) {
-  const options = { method, body: JSON.stringify(body), signal: AbortSignal.timeout(TIMEOUT_MS) };
-  const result = await (await send(path, options)).json();
-  // The offset ignores the jitter of the network, so that a countdown never steps back.
-  if (Math.abs(result.now - now()) > 500) clockOffsetMs = result.now - Date.now();
+/**
+ * Sends a request and returns the JSON of its response.
+ * @param {string} path
+ * @param {string} method
+ * @param {object} [body]
+ */
+export async function callApi(path, method = "GET", body) {
+  const signal = AbortSignal.timeout(TIMEOUT_MS);
+  const response = await sendRequest(path, { method, body: JSON.stringify(body), signal });
+  const result = await response.json();
+
+  // Many responses contain the store's time, which keeps `storeNow` accurate.
+  if (result.now !== undefined && Math.abs(result.now - storeNow()) > CLOCK_TOLERANCE_MS) {
+    clockOffsetMs = result.now - Date.now();
+  }
   return result;
 }
 
 /**
- * Sends a request that changes keys. Returns the JSON of its response. If the keys belong to settings, it
- * also returns the path at which the server tells whether their replicas have applied the edit.
- * @param {string} target @param {string} method @param {object} [body]
+ * Sends a request that changes keys, and returns the JSON of its response as `result`. If the keys are typed
+ * settings, a request to `verdictPath` tells whether the programs that use them have applied the edit.
+ * @param {string} path
+ * @param {string} method
+ * @param {object} [body]
  */
-export async function write(target, method, body) {
+export async function sendWrite(path, method, body) {
   const headers = { "x-spinney-verdict": "ask" };
   const signal = AbortSignal.timeout(TIMEOUT_MS);
-  const response = await send(target, { method, headers, body: JSON.stringify(body), signal });
-  // Behind a proxy, the member can be of an earlier version, which sends no such header.
-  const query = response.headers.get("x-spinney-verdict") ?? "none";
-  const verdictPath = query === "none" ? undefined : `${path("verdict", "/")}?${query}`;
+  const response = await sendRequest(path, { method, headers, body: JSON.stringify(body), signal });
+
+  // Behind a proxy, the member may run an earlier version, which does not send this header.
+  const verdictQuery = response.headers.get("x-spinney-verdict") ?? "none";
+  const verdictPath = verdictQuery === "none" ? undefined : `${apiPath("verdict", "/")}?${verdictQuery}`;
   return { result: await response.json(), verdictPath };
 }

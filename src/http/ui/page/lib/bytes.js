@@ -1,55 +1,98 @@
-// Values as text, bytes and hex, and JSON with indentation.
+// Converts values between text, bytes, Base64 and hex, and indents JSON.
 
-/** Maximum depth of indentation. Deeper JSON would grow with the square of its size. */
-const INDENT_MAX = 24;
+export const HEX_BYTES_PER_LINE = 16;
 
-/** @param {Content} content */
+/** Maximum depth of indentation. Without a limit, deeply nested JSON would grow quadratically. */
+const INDENT_DEPTH_MAX = 24;
+
+/** Matches one token of JSON: a string, an empty array or object, punctuation, or a number or keyword. */
+const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\[\s*\]|\{\s*\}|[[\]{},:]|[^\s[\]{},:]+/g;
+
+/**
+ * Returns the bytes of a value, which the API sends either as text or as Base64.
+ * @param {Content} content
+ */
 export function bytesOf({ value = "", base64 }) {
   if (base64 === undefined) return new TextEncoder().encode(value);
   return Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
 }
 
 /** @param {Uint8Array} bytes */
-export const toBase64 = (bytes) => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
-
-/** Formats bytes as hex, 16 in a line. @param {Uint8Array} bytes */
-export function toHex(bytes) {
-  const pairs = Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0"));
-  return pairs.join(" ").replace(/(.{47}) /g, "$1\n");
+export function toBase64(bytes) {
+  const characters = Array.from(bytes, (byte) => String.fromCharCode(byte));
+  return btoa(characters.join(""));
 }
 
-/** Whether `text` is pairs of hex digits, with any white space. @param {string} text */
-export const isHex = (text) => !/[^\da-f\s]/i.test(text) && text.replace(/\s/g, "").length % 2 === 0;
+/**
+ * Formats bytes as lines of hex, as in `0a ff 41`.
+ * @param {Uint8Array} bytes
+ */
+export function toHex(bytes) {
+  const pairs = Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0"));
 
-/** @param {string} text */
-export const fromHex = (text) =>
-  Uint8Array.from(text.replace(/\s/g, "").match(/../g) ?? [], (pair) => parseInt(pair, 16));
+  const lines = [];
+  for (let start = 0; start < pairs.length; start += HEX_BYTES_PER_LINE) {
+    lines.push(pairs.slice(start, start + HEX_BYTES_PER_LINE).join(" "));
+  }
+  return lines.join("\n");
+}
 
-/** Whether `text` is an object or a list in JSON. @param {string} text */
+/**
+ * Whether `text` consists of an even number of hex digits. White space is ignored.
+ * @param {string} text
+ */
+export function isHex(text) {
+  const digits = text.replace(/\s/g, "");
+  return digits.length % 2 === 0 && !/[^\da-f]/i.test(digits);
+}
+
+/**
+ * Parses text that has passed `isHex`.
+ * @param {string} text
+ */
+export function fromHex(text) {
+  const pairs = text.replace(/\s/g, "").match(/../g) ?? [];
+  return Uint8Array.from(pairs, (pair) => parseInt(pair, 16));
+}
+
+/**
+ * Whether `text` is a JSON object or array. A lone number or string does not count.
+ * @param {string} text
+ */
 export function isJson(text) {
+  if (!/^\s*[[{]/.test(text)) return false;
   try {
-    return /^\s*[[{]/.test(text) && Boolean(JSON.parse(text));
+    JSON.parse(text);
+    return true;
   } catch {
     return false;
   }
 }
 
-/** Matches a string, an empty list or object, a sign, or a number or word. */
-const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\[\s*\]|\{\s*\}|[[\]{},:]|[^\s[\]{},:]+/g;
-
 /**
- * Indents valid JSON. Only white space changes: `JSON.stringify` would round numbers and reorder fields.
+ * Indents valid JSON, and changes nothing but its white space. It works on tokens, because parsing and
+ * printing the JSON would round large numbers and reorder fields.
  * @param {string} json
  */
-export function indent(json) {
+export function indentJson(json) {
   let depth = 0;
-  const newLine = () => `\n${"  ".repeat(Math.min(depth, INDENT_MAX))}`;
-  const place = (/** @type {string} */ token) => {
-    if (token === "{" || token === "[") depth += 1;
-    if (token === "}" || token === "]") depth -= 1;
-    if (token === "{" || token === "[" || token === ",") return token + newLine();
-    if (token === "}" || token === "]") return newLine() + token;
-    return token === ":" ? ": " : token;
-  };
-  return (json.match(JSON_TOKEN) ?? []).map(place).join("");
+  const newLine = () => `\n${"  ".repeat(Math.min(depth, INDENT_DEPTH_MAX))}`;
+
+  const output = [];
+  for (const token of json.match(JSON_TOKEN) ?? []) {
+    if (token === "{" || token === "[") {
+      depth += 1;
+      output.push(token, newLine());
+    } else if (token === "}" || token === "]") {
+      depth -= 1;
+      output.push(newLine(), token);
+    } else if (token === ",") {
+      output.push(token, newLine());
+    } else if (token === ":") {
+      output.push(": ");
+    } else {
+      output.push(token);
+    }
+  }
+  return output.join("");
 }

@@ -1,51 +1,96 @@
-// The difference between two texts, by lines.
+// Compares two texts line by line. `parts/difference.js` displays the result.
 
-/** @typedef {{kind: "same" | "removed" | "added", text: string}} Line */
-
-/** Maximum size of the table of common lines. Beyond it, all lines in between count as replaced. */
-const CELLS_MAX = 1_000_000;
+/** @typedef {{kind: "same" | "removed" | "added", text: string}} DiffLine */
 
 /**
- * Returns the number of items that both have at their start, and then at their end.
- * @param {ArrayLike<string>} a @param {ArrayLike<string>} b
+ * Maximum size of the table that `alignLines` builds, which needs one cell per pair of lines. For larger
+ * texts, everything from the first changed line to the last one is reported as replaced.
  */
-export function commonEnds(a, b) {
-  const shorter = Math.min(a.length, b.length);
-  let [start, end] = [0, 0];
-  while (start < shorter && a[start] === b[start]) start += 1;
-  while (start + end < shorter && a[a.length - 1 - end] === b[b.length - 1 - end]) end += 1;
-  return [start, end];
+const TABLE_CELLS_MAX = 1_000_000;
+
+/**
+ * Returns the lengths of the common prefix and the common suffix of two lists. The two never overlap.
+ * @param {ArrayLike<string>} left
+ * @param {ArrayLike<string>} right
+ */
+export function commonEnds(left, right) {
+  const shorter = Math.min(left.length, right.length);
+
+  let prefix = 0;
+  while (prefix < shorter && left[prefix] === right[prefix]) {
+    prefix += 1;
+  }
+
+  let suffix = 0;
+  while (prefix + suffix < shorter && left[left.length - 1 - suffix] === right[right.length - 1 - suffix]) {
+    suffix += 1;
+  }
+  return { prefix, suffix };
 }
 
-/** Returns all lines of both, in order. @param {string[][]} texts @returns {Line[]} */
-export function diffLines([before, after]) {
-  const [start, end] = commonEnds(before, after);
-  const [a, b] = [before.slice(start, before.length - end), after.slice(start, after.length - end)];
-  const middle = a.length * b.length > CELLS_MAX ? [...all("removed", a), ...all("added", b)] : align(a, b);
-  const [head, tail] = [before.slice(0, start), before.slice(before.length - end)];
-  return [...all("same", head), ...middle, ...all("same", tail)];
+/**
+ * Returns the lines of both texts in order, each labelled as unchanged, removed or added.
+ * @param {string[]} before
+ * @param {string[]} after
+ * @returns {DiffLine[]}
+ */
+export function diffLines(before, after) {
+  // The comparison takes quadratic time, so first set aside the unchanged lines at both ends.
+  const { prefix, suffix } = commonEnds(before, after);
+  const head = labelLines("same", before.slice(0, prefix));
+  const tail = labelLines("same", before.slice(before.length - suffix));
+  const oldLines = before.slice(prefix, before.length - suffix);
+  const newLines = after.slice(prefix, after.length - suffix);
+
+  if (oldLines.length * newLines.length > TABLE_CELLS_MAX) {
+    return [...head, ...labelLines("removed", oldLines), ...labelLines("added", newLines), ...tail];
+  }
+  return [...head, ...alignLines(oldLines, newLines), ...tail];
 }
 
-/** @param {Line["kind"]} kind @param {string[]} texts */
-const all = (kind, texts) => texts.map((text) => ({ kind, text }));
+/**
+ * @param {DiffLine["kind"]} kind
+ * @param {string[]} texts
+ */
+function labelLines(kind, texts) {
+  return texts.map((text) => ({ kind, text }));
+}
 
-/** Keeps the longest common subsequence. @param {string[]} a @param {string[]} b */
-function align(a, b) {
-  // `common[i][j]` is its length for the lines from `a[i]` and `b[j]` on.
-  const common = Array.from({ length: a.length + 1 }, () => new Uint16Array(b.length + 1));
-  for (let i = a.length - 1; i >= 0; i -= 1) {
-    for (let j = b.length - 1; j >= 0; j -= 1) {
-      common[i][j] = a[i] === b[j] ? common[i + 1][j + 1] + 1 : Math.max(common[i + 1][j], common[i][j + 1]);
+/**
+ * Labels the longest common subsequence of two texts as unchanged, and all other lines as removed or added.
+ * @param {string[]} before
+ * @param {string[]} after
+ */
+function alignLines(before, after) {
+  // `common[i][j]` is the length of the longest common subsequence of `before.slice(i)` and `after.slice(j)`.
+  const common = Array.from({ length: before.length + 1 }, () => new Uint16Array(after.length + 1));
+  for (let i = before.length - 1; i >= 0; i -= 1) {
+    for (let j = after.length - 1; j >= 0; j -= 1) {
+      if (before[i] === after[j]) {
+        common[i][j] = common[i + 1][j + 1] + 1;
+      } else {
+        common[i][j] = Math.max(common[i + 1][j], common[i][j + 1]);
+      }
     }
   }
-  /** @type {Line[]} */
+
+  // Walk through both texts. Where they differ, skip the line whose loss leaves the longer subsequence.
+  /** @type {DiffLine[]} */
   const lines = [];
-  let [i, j] = [0, 0];
-  while (i < a.length && j < b.length) {
-    const kind = a[i] === b[j] ? "same" : common[i + 1][j] >= common[i][j + 1] ? "removed" : "added";
-    lines.push({ kind, text: kind === "added" ? b[j] : a[i] });
-    if (kind !== "added") i += 1;
-    if (kind !== "removed") j += 1;
+  let i = 0;
+  let j = 0;
+  while (i < before.length && j < after.length) {
+    if (before[i] === after[j]) {
+      lines.push({ kind: "same", text: before[i] });
+      i += 1;
+      j += 1;
+    } else if (common[i + 1][j] >= common[i][j + 1]) {
+      lines.push({ kind: "removed", text: before[i] });
+      i += 1;
+    } else {
+      lines.push({ kind: "added", text: after[j] });
+      j += 1;
+    }
   }
-  return [...lines, ...all("removed", a.slice(i)), ...all("added", b.slice(j))];
+  return [...lines, ...labelLines("removed", before.slice(i)), ...labelLines("added", after.slice(j))];
 }

@@ -1,98 +1,176 @@
-// Edits that are not saved yet, and the transaction that saves them. They are in memory only, because values
-// can be secrets.
+// Stores the user's unsaved edits, called drafts, and builds the transaction that saves them.
+//
+// Drafts are kept in memory only, and never in the browser's storage, because values can be secrets.
 
-import { now } from "./api.js";
+import { storeNow } from "./api.js";
 import { bytesOf, fromHex, isHex, toBase64, toHex } from "./bytes.js";
 import { redraw } from "./frame.js";
 
 /**
- * `base` is the node that the user saw at the store's `index`; without it, the key must not exist. `text` is
- * that of the editor, which cannot hold a carriage return, and `format` its meaning. `ttl` is as typed, in
- * seconds; without it, the deadline of `base` stays.
- * @typedef {{key: string, kind: "set" | "mkdir" | "remove", base?: KeyNode, index: number, text: string,
- *   format: "text" | "crlf" | "hex", ttl?: string, isTouched?: boolean}} Draft
+ * An unsaved edit of one key.
+ * @typedef {object} Draft
+ * @property {string} key
+ * @property {"set" | "mkdir" | "remove"} kind The operation that saving performs.
+ * @property {KeyNode} [base] The node as it was when the user began to edit. A new key has no base.
+ * @property {number} index The store's index when `base` was read.
+ * @property {string} text The content of the editor.
+ * @property {"text" | "crlf" | "hex"} format How `text` encodes the value. See `toEditorText`.
+ * @property {string} [ttl] The TTL in seconds, as typed. If it is missing, the key keeps its deadline.
+ * @property {boolean} [isTouched] Whether the user has changed anything in the editor.
  */
 
-/** @type {Map<string, Draft>} */
+/** Matches a positive number of up to ten digits, or a blank field, which means "no TTL". */
+const VALID_TTL = /^\s*([1-9]\d{0,9})?\s*$/;
+
+/** Matches a CR or an LF that is not part of a CR LF pair. */
+const LONE_CR_OR_LF = /\r(?!\n)|(?<!\r)\n/;
+
+/**
+ * All drafts, by key.
+ * @type {Map<string, Draft>}
+ */
 export const drafts = new Map();
 
-/** @param {string} key @param {Draft["kind"]} kind @param {Listing} [seen] */
-export function addDraft(key, kind, seen) {
-  drafts.set(key, { key, kind, base: seen?.node, index: seen?.index ?? 0, ...editable(seen?.node ?? {}) });
+/**
+ * Starts a draft, which replaces any earlier draft of the same key.
+ * @param {string} key
+ * @param {Draft["kind"]} kind
+ * @param {Listing} [listing] The key as the user sees it now. Omit it for a new key.
+ */
+export function addDraft(key, kind, listing) {
+  const base = listing?.node;
+  const { text, format } = toEditorText(base ?? {});
+  drafts.set(key, { key, kind, base, index: listing?.index ?? 0, text, format });
   redraw();
 }
 
-/** @param {Draft[]} list */
-export function discard(list) {
-  list.forEach((draft) => drafts.delete(draft.key));
+/** @param {Draft[]} discarded */
+export function discardDrafts(discarded) {
+  for (const { key } of discarded) drafts.delete(key);
   redraw();
 }
 
 /**
- * Updates the drafts of a save that was taken back. Their keys have the old values again, but new indexes, so
- * the next save would otherwise report a conflict with the user's own edit.
- * @param {Draft[]} saved @param {Written} restored
+ * Updates drafts that were saved and then reverted automatically. Their keys contain the old values again,
+ * but with new indexes, so the next save would otherwise report a conflict with the user's own edit.
+ * @param {Draft[]} saved
+ * @param {WriteResult} restored
  */
-export function rebase(saved, restored) {
+export function rebaseDrafts(saved, restored) {
   const indexes = new Map(restored.changes.map(({ node }) => [node.key, node.modifiedIndex]));
   for (const { key } of saved) {
     const draft = drafts.get(key);
     if (!draft?.base) continue;
+
     draft.base = { ...draft.base, modified: indexes.get(key) ?? draft.base.modified };
     draft.index = restored.index;
   }
 }
 
-/** Chooses a form that an editor keeps. @param {Content} content @returns {Pick<Draft, "text" | "format">} */
-function editable(content) {
+/**
+ * Converts a value to text that a `<textarea>` can hold without damaging it.
+ *
+ * A textarea turns every line ending into LF. If all lines end with CR LF, the format "crlf" restores the
+ * CRs when the draft is saved. Other values with a CR, and values that are not UTF-8, are edited as hex.
+ * @param {Content} content
+ * @returns {Pick<Draft, "text" | "format">}
+ */
+function toEditorText(content) {
   const { value = "", base64 } = content;
-  if (base64 === undefined && !value.includes("\r")) return { text: value, format: "text" };
-  const isCrLf = base64 === undefined && !/\r(?!\n)|(?<!\r)\n/.test(value);
-  if (isCrLf) return { text: value.replaceAll("\r", ""), format: "crlf" };
+  if (base64 === undefined) {
+    if (!value.includes("\r")) return { text: value, format: "text" };
+    if (!LONE_CR_OR_LF.test(value)) return { text: value.replaceAll("\r", ""), format: "crlf" };
+  }
   return { text: toHex(bytesOf(content)), format: "hex" };
 }
 
-/** Returns the new value, unless the hex is invalid. @param {Draft} draft @returns {Content | undefined} */
-export function newContent({ text, format }) {
-  if (format !== "hex") return { value: format === "crlf" ? text.replaceAll("\n", "\r\n") : text };
+/**
+ * Returns the value that saving the draft would write, or `undefined` if the editor contains invalid hex.
+ * @param {Draft} draft
+ * @returns {Content | undefined}
+ */
+export function contentToWrite({ text, format }) {
+  if (format === "text") return { value: text };
+  if (format === "crlf") return { value: text.replaceAll("\n", "\r\n") };
   return isHex(text) ? { base64: toBase64(fromHex(text)) } : undefined;
 }
 
-/** Returns the TTL to write, in seconds. @param {Draft} draft */
-export function newTtl({ ttl, base }) {
+/**
+ * Returns the TTL in seconds that saving the draft would write, or `undefined` if the key will not expire.
+ * @param {Draft} draft
+ */
+export function ttlToWrite({ ttl, base }) {
   if (ttl !== undefined) return ttl.trim() === "" ? undefined : Number(ttl);
-  return base?.expires && Math.max(1, Math.round((base.expires - now()) / 1000));
+  if (!base?.expires) return undefined;
+
+  // A write without a TTL would make the key permanent, so send the time that remains.
+  const remainingSeconds = Math.round((base.expires - storeNow()) / 1000);
+  return Math.max(1, remainingSeconds);
 }
 
-/** Returns what the user has to correct before the draft can be saved. @param {Draft} draft */
-export function mistakeIn(draft) {
-  if (!/^\s*([1-9]\d{0,9})?\s*$/.test(draft.ttl ?? "")) return "Type the TTL in whole seconds, from 1.";
-  const isBadHex = draft.kind === "set" && draft.format === "hex" && !isHex(draft.text);
-  return isBadHex ? "Hex needs two digits for each byte, as in 0a ff." : undefined;
+/**
+ * Returns a message that tells the user what to correct, or `undefined` if the draft is valid.
+ * @param {Draft} draft
+ */
+export function validationError(draft) {
+  if (!VALID_TTL.test(draft.ttl ?? "")) {
+    return "The TTL must be a whole number of seconds, at least 1.";
+  }
+  if (draft.kind === "set" && draft.format === "hex" && !isHex(draft.text)) {
+    return "Enter two hex digits for each byte, as in 0a ff.";
+  }
+  return undefined;
 }
 
-/** Whether a draft changes something. An editor that is merely open does not. @param {Draft} [draft] */
-export const isPending = (draft) => draft && (draft.isTouched || draft.kind !== "set" || !draft.base);
-
-export const pendingDrafts = () =>
-  [...drafts.values()].filter(isPending).sort((a, b) => (a.key < b.key ? -1 : 1));
-
-/** Returns the transaction that writes `list` if none of its keys has changed. @param {Draft[]} list */
-export function transactionOf(list) {
-  // Deletions come first and from the bottom up, so that none takes away the key of another operation.
-  const removals = list.filter((draft) => draft.kind === "remove").reverse();
-  const writes = list.filter((draft) => draft.kind !== "remove");
-  return { checks: list.map(checkOf), operations: [...removals, ...writes].map(operationOf) };
+/**
+ * Whether a draft needs to be saved. It does not if the user has only opened the editor of an existing key.
+ * @param {Draft} [draft]
+ */
+export function isPending(draft) {
+  if (!draft) return false;
+  return draft.isTouched || draft.kind !== "set" || !draft.base;
 }
 
-/** @param {Draft} draft */
-function checkOf({ key, base, index }) {
+/** Returns the drafts that need to be saved, sorted by key. */
+export function pendingDrafts() {
+  return [...drafts.values()].filter(isPending).sort((left, right) => (left.key < right.key ? -1 : 1));
+}
+
+/**
+ * Builds a transaction that saves the drafts. It fails if one of the keys has changed since it was read.
+ * @param {Draft[]} sortedDrafts
+ */
+export function transactionOf(sortedDrafts) {
+  // Delete before writing, and children before their parents. Otherwise, deleting a directory could remove
+  // the key of another operation.
+  const removals = sortedDrafts.filter((draft) => draft.kind === "remove").reverse();
+  const writes = sortedDrafts.filter((draft) => draft.kind !== "remove");
+
+  return {
+    checks: sortedDrafts.map(preconditionOf),
+    operations: [...removals, ...writes].map(operationOf),
+  };
+}
+
+/**
+ * Returns the check which ensures that the draft's key is still as the user saw it.
+ * @param {Draft} draft
+ */
+function preconditionOf({ key, base, index }) {
   if (!base) return { key, absent: true };
-  return base.dir ? { key, unchanged_since: index } : { key, index: base.modified };
+  // A directory's own index does not change when the keys in it do, so it requires another kind of check.
+  if (base.dir) return { key, unchanged_since: index };
+  return { key, index: base.modified };
 }
 
 /** @param {Draft} draft */
 function operationOf(draft) {
-  if (draft.kind === "remove") return { remove: draft.key, recursive: draft.base?.dir };
-  return { [draft.kind]: draft.key, ...(draft.kind === "set" && newContent(draft)), ttl: newTtl(draft) };
+  switch (draft.kind) {
+    case "set":
+      return { set: draft.key, ...contentToWrite(draft), ttl: ttlToWrite(draft) };
+    case "mkdir":
+      return { mkdir: draft.key, ttl: ttlToWrite(draft) };
+    case "remove":
+      return { remove: draft.key, recursive: draft.base?.dir };
+  }
 }

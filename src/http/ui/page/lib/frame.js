@@ -1,52 +1,92 @@
-// Drawing of the page, and state that lasts as long as the part of the page that uses it.
+// Redraws the page, and keeps the state of views from one redraw to the next.
+//
+// Each redraw is called a frame. Views are plain functions that run again in every frame, so they keep their
+// state with `remember`. State that no view asks for during a frame is dropped. As a result, views need no
+// cleanup code, and memory does not grow while the user browses.
 
 import { patch } from "./dom.js";
 
-/** The description of the whole page, which `main.js` sets. */
-export const page = { view: /** @type {() => Child} */ (() => "") };
-let isScheduled = false;
+/** @type {() => Child} */
+let rootView = () => "";
+let isRedrawScheduled = false;
 
-/** State that the current frame has asked for. */
-let states = new Map();
-/** State of the frame before. What the current frame does not ask for is dropped, so memory stays flat. */
-let earlier = new Map();
+/** The state that views have asked for in the current frame, by ID. */
+let currentStates = new Map();
 
-/** Draws the page again, once for all calls of the current task. */
+/** While a frame is being drawn, the state of the previous frame, by ID. */
+let previousStates = new Map();
+
+/**
+ * Sets the function that describes the whole page.
+ * @param {() => Child} view
+ */
+export function setRootView(view) {
+  rootView = view;
+}
+
+/** Schedules a redraw for when the running code has returned. Several calls result in a single redraw. */
 export function redraw() {
-  if (isScheduled) return;
-  isScheduled = true;
-  queueMicrotask(() => {
-    isScheduled = false;
-    [earlier, states] = [states, new Map()];
-    patch(document.body, page.view());
-    earlier.clear();
-  });
+  if (isRedrawScheduled) return;
+  isRedrawScheduled = true;
+  queueMicrotask(drawFrame);
+}
+
+function drawFrame() {
+  isRedrawScheduled = false;
+  previousStates = currentStates;
+  currentStates = new Map();
+
+  patch(document.body, rootView());
+  previousStates.clear();
 }
 
 /**
- * Returns the state with the name `id`, which `create` makes if the frame before had none.
- * @template T @param {string} id @param {() => T} create @returns {T}
+ * Returns the state named `id`. If neither this frame nor the previous one has used it, `create` makes it.
+ * @template T
+ * @param {string} id A name that is unique on the whole page.
+ * @param {() => T} create
+ * @returns {T}
  */
 export function remember(id, create) {
-  if (!states.has(id)) states.set(id, earlier.has(id) ? earlier.get(id) : create());
-  return states.get(id);
+  if (!currentStates.has(id)) {
+    const state = previousStates.has(id) ? previousStates.get(id) : create();
+    currentStates.set(id, state);
+  }
+  return currentStates.get(id);
 }
 
 /**
- * Returns the result of `compute`, which runs again only when one of its `inputs` changes.
- * @template T @param {string} id @param {unknown[]} inputs @param {() => T} compute @returns {T}
+ * Returns the result of `compute`, and reuses it in later frames until one of the `inputs` changes.
+ * @template T
+ * @param {string} id A name that is unique on the whole page.
+ * @param {unknown[]} inputs They are compared with `===`.
+ * @param {() => T} compute
+ * @returns {T}
  */
 export function cached(id, inputs, compute) {
   const cache = remember(id, () => ({ inputs, result: compute() }));
-  const isCurrent = inputs.every((input, i) => input === cache.inputs[i]);
-  return (isCurrent ? cache : Object.assign(cache, { inputs, result: compute() })).result;
+  if (inputs.some((input, i) => input !== cache.inputs[i])) {
+    cache.result = compute();
+    cache.inputs = inputs;
+  }
+  return cache.result;
 }
 
-/** Returns all state that is in use. @returns {Iterable<unknown>} */
-export const remembered = () => states.values();
+/**
+ * Returns all state that the views on the screen have stored with `remember`.
+ * @returns {Iterable<unknown>}
+ */
+export function rememberedStates() {
+  return currentStates.values();
+}
 
-/** Changes `state`, and draws the page again. @template {object} T @param {T} state @param {Partial<T>} to */
-export function change(state, to) {
-  Object.assign(state, to);
+/**
+ * Assigns `fields` to `state`, and schedules a redraw.
+ * @template {object} T
+ * @param {T} state
+ * @param {Partial<T>} fields
+ */
+export function setState(state, fields) {
+  Object.assign(state, fields);
   redraw();
 }

@@ -1,4 +1,4 @@
-// All that `parts/` and `views/` use of this directory.
+// Re-exports this directory, so that the layers above it need only one import.
 
 export * from "./api.js";
 export * from "./bytes.js";

@@ -1,41 +1,90 @@
-// Keys as the server stores them: a byte that is not UTF-8 is the character `RAW_BYTES` plus that byte.
+// Splits, compares and encodes keys. A key is a path such as `/app/port`, and its segments are called names.
 
-export const RAW_BYTES = 0x10ff00;
+/**
+ * A key may contain bytes that are not valid UTF-8. The server represents such a byte by the code point
+ * `RAW_BYTE_BASE + byte`, so that the key fits into a JSON string.
+ */
+export const RAW_BYTE_BASE = 0x10ff00;
 
-/** @param {string} key */
-export const namesOf = (key) => key.split("/").filter((name) => !["", ".", ".."].includes(name));
+/** Matches one percent-encoded character: a UTF-8 sequence of two to four bytes, or else a single byte. */
+const ENCODED_CHARACTER =
+  /%([cd]|e[\da-f]%[89ab]|f[0-4]%[89ab][\da-f]%[89ab])[\da-f]%[89ab][\da-f]|%[\da-f]{2}/gi;
+
+/**
+ * Splits a key into its names. Empty names, `.` and `..` are dropped.
+ * @param {string} key
+ */
+export function splitKey(key) {
+  return key.split("/").filter((name) => name !== "" && name !== "." && name !== "..");
+}
 
 /** @param {string[]} names */
-export const keyOf = (names) => `/${names.join("/")}`;
+export function joinKey(names) {
+  return `/${names.join("/")}`;
+}
 
-/** @param {string} key */
-export const nameOf = (key) => key.slice(key.lastIndexOf("/") + 1);
+/**
+ * Returns the last name of a key, or an empty string for the root.
+ * @param {string} key
+ */
+export function nameOf(key) {
+  return key.slice(key.lastIndexOf("/") + 1);
+}
 
-/** @param {string} key */
-export const parentOf = (key) => keyOf(namesOf(key).slice(0, -1));
+/**
+ * Returns the directory that contains a key. The root is its own parent.
+ * @param {string} key
+ */
+export function parentOf(key) {
+  return joinKey(splitKey(key).slice(0, -1));
+}
 
-/** Whether `key` is `dir` or below it. @param {string} key @param {string} dir */
-export const isWithin = (key, dir) => dir === "/" || key === dir || key.startsWith(`${dir}/`);
+/**
+ * Whether `key` is `dir` itself or lies below it.
+ * @param {string} key
+ * @param {string} dir
+ */
+export function isWithin(key, dir) {
+  return dir === "/" || key === dir || key.startsWith(`${dir}/`);
+}
 
-/** Whether one key is within the other. @param {string} a @param {string} b */
-export const isRelated = (a, b) => isWithin(a, b) || isWithin(b, a);
+/**
+ * Whether two keys are equal, or one lies below the other.
+ * @param {string} left
+ * @param {string} right
+ */
+export function keysOverlap(left, right) {
+  return isWithin(left, right) || isWithin(right, left);
+}
 
-/** Encodes a key or a name for a URL. @param {string} key */
+/**
+ * Percent-encodes a key or a name for a URL. Slashes are kept.
+ * @param {string} key
+ */
 export function encodeKey(key) {
   return key.replace(/[^/]/gu, (character) => {
-    const byte = (character.codePointAt(0) ?? 0) - RAW_BYTES;
-    return byte >= 0 ? `%${byte.toString(16).toUpperCase().padStart(2, "0")}` : encodeURIComponent(character);
+    const codePoint = character.codePointAt(0) ?? 0;
+    if (codePoint < RAW_BYTE_BASE) return encodeURIComponent(character);
+
+    const byte = codePoint - RAW_BYTE_BASE;
+    return `%${byte.toString(16).toUpperCase().padStart(2, "0")}`;
   });
 }
 
-/** Decodes what `encodeKey` returns. Any text is accepted, because users type URLs. @param {string} path */
+/**
+ * Reverses `encodeKey`. It never throws, because users can type anything into the address bar.
+ * @param {string} path
+ */
 export function decodeKey(path) {
-  const character = /%([cd]|e[\da-f]%[89ab]|f[0-4]%[89ab][\da-f]%[89ab])[\da-f]%[89ab][\da-f]|%[\da-f]{2}/gi;
-  return path.replaceAll("%00", String.fromCodePoint(RAW_BYTES)).replace(character, (codes) => {
+  // NUL is valid UTF-8, but the server represents it as a raw byte, too.
+  const withoutNul = path.replaceAll("%00", String.fromCodePoint(RAW_BYTE_BASE));
+
+  return withoutNul.replace(ENCODED_CHARACTER, (encoded) => {
     try {
-      return decodeURIComponent(codes);
+      return decodeURIComponent(encoded);
     } catch {
-      return codes.replace(/%(\w\w)/g, (_, hex) => String.fromCodePoint(RAW_BYTES + parseInt(hex, 16)));
+      // The sequence is not valid UTF-8, so keep each of its bytes as a raw byte.
+      return encoded.replace(/%(\w\w)/g, (_, hex) => String.fromCodePoint(RAW_BYTE_BASE + parseInt(hex, 16)));
     }
   });
 }

@@ -1,48 +1,84 @@
-// The stream of changes. It makes queries stale, and tells whether the member is reachable and has a leader.
+// Keeps the page up to date by reading the server's stream of changes.
+//
+// Each line of the stream lists the keys that have changed, so that the queries which show them can reload.
+// The stream also reveals whether the member is reachable, and whether the cluster has a leader.
 
-import { asApiError, path, send } from "./api.js";
-import { keysChanged } from "./query.js";
-import { maySeeKeys, refreshSession, session } from "./session.js";
+import { apiPath, asApiError, sendRequest } from "./api.js";
+import { invalidateKeys } from "./query.js";
+import { mayReadAnyKey, refreshSession, session } from "./session.js";
 
-/** The server sends a line each second, so a stream that is silent for this long is broken. */
+/** The server sends at least one line per second, so a stream that is silent for this long is broken. */
 const SILENCE_MS_MAX = 6000;
-const RETRY_MS = 1000;
+const RECONNECT_DELAY_MS = 1000;
 
-/** @type {{hasLeader: boolean, error?: ApiError, index?: number}} Without `index`, changes were missed. */
-export const live = { hasLeader: true };
+/**
+ * The state of the connection to the server. `error` is set while connecting fails.
+ * @type {{hasLeader: boolean, error?: ApiError}}
+ */
+export const connection = { hasLeader: true };
 
-/** Follows the changes for as long as the page is open. */
+/**
+ * The store's index in the last line received, after which the next stream resumes. It is `undefined` at the
+ * start and after an error, when the page may have missed changes.
+ * @type {number | undefined}
+ */
+let lastIndex;
+
+/** Follows the changes for as long as the page is open, and reconnects whenever the stream ends. */
 export async function followChanges() {
-  for (; ; await new Promise((resolve) => setTimeout(resolve, RETRY_MS))) {
-    // A hidden tab gives up its connection, because a browser has only six for each server.
-    if (document.hidden && session.me) continue;
-    try {
-      await refreshSession();
-      live.error = undefined;
-      if (maySeeKeys()) await readStream();
-    } catch (error) {
-      Object.assign(live, { error: asApiError(error), index: undefined });
-    }
+  while (true) {
+    // A browser allows only six connections per server, so a tab in the background does not occupy one.
+    // It connects only until it knows who the user is.
+    if (!document.hidden || !session.me) await connectOnce();
+    await new Promise((resolve) => setTimeout(resolve, RECONNECT_DELAY_MS));
   }
 }
 
-/** Reads one stream, until the server ends it, the tab is hidden, or the user changes. */
+/** Reloads the user's permissions, then reads one stream. A failure is recorded in `connection`. */
+async function connectOnce() {
+  try {
+    await refreshSession();
+    connection.error = undefined;
+    if (mayReadAnyKey()) await readStream();
+  } catch (error) {
+    connection.error = asApiError(error);
+    lastIndex = undefined;
+  }
+}
+
+/** Reads one stream until the server ends it, the tab is hidden, or the user or the permissions change. */
 async function readStream() {
-  const [me, stream] = [session.me, new AbortController()];
-  let watchdog = setTimeout(() => stream.abort(), SILENCE_MS_MAX);
-  const response = await send(path("changes", "", { after: live.index }), { signal: stream.signal });
+  const userAtStart = session.me;
+  const controller = new AbortController();
+  const startWatchdog = () => setTimeout(() => controller.abort(), SILENCE_MS_MAX);
+  let watchdog = startWatchdog();
+
+  const path = apiPath("changes", "", { after: lastIndex });
+  const response = await sendRequest(path, { signal: controller.signal });
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
-  for (let rest = ""; reader && !document.hidden && session.me === me; ) {
-    const { value, done } = await reader.read();
+
+  let incompleteLine = "";
+  while (reader && !document.hidden && session.me === userAtStart) {
+    const { value: chunk, done } = await reader.read();
     if (done) break;
+
     clearTimeout(watchdog);
-    watchdog = setTimeout(() => stream.abort(), SILENCE_MS_MAX);
-    const lines = (rest + value).split("\n");
-    rest = lines.pop() ?? "";
-    for (const line of lines.filter((text) => text.trim()).map((text) => JSON.parse(text))) {
-      keysChanged(line.reset || live.index === undefined ? ["/"] : line.keys);
-      Object.assign(live, { index: line.index, hasLeader: line.has_leader });
+    watchdog = startWatchdog();
+
+    const lines = (incompleteLine + chunk).split("\n");
+    incompleteLine = lines.pop() ?? "";
+    for (const line of lines) {
+      if (line.trim() !== "") applyLine(JSON.parse(line));
     }
   }
-  stream.abort();
+  controller.abort();
+}
+
+/** @param {{index: number, has_leader: boolean, keys: string[], reset?: boolean}} line */
+function applyLine(line) {
+  const mayHaveMissedChanges = line.reset || lastIndex === undefined;
+  invalidateKeys(mayHaveMissedChanges ? ["/"] : line.keys);
+
+  lastIndex = line.index;
+  connection.hasLeader = line.has_leader;
 }

@@ -1,64 +1,109 @@
-// Data that a view shows. It is read when the view first asks, and again when its keys change.
+// Loads the data that views display.
+//
+// A view calls `query` in every frame, and immediately receives the latest result. The request runs in the
+// background, and the page is redrawn when it completes. It is repeated when the keys that it covers change.
 
-import { asApiError, call } from "./api.js";
-import { redraw, remember, remembered } from "./frame.js";
-import { isRelated } from "./keys.js";
+import { asApiError, callApi } from "./api.js";
+import { redraw, remember, rememberedStates } from "./frame.js";
+import { keysOverlap } from "./keys.js";
 
-/** Pause between two reads of a query, unless the user waits. A slow read is followed by a longer one. */
-const [PAUSE_MS_MIN, PAUSE_MS_MAX, PAUSE_FACTOR] = [900, 8000, 15];
+/**
+ * After a request, a query pauses this many times as long as the request took, within the two limits below.
+ * Otherwise, keys that change constantly would make the page flood the server.
+ */
+const PAUSE_FACTOR = 15;
+const PAUSE_MS_MIN = 900;
+const PAUSE_MS_MAX = 8000;
 
+/** A GET request that is repeated as needed, and its latest result. */
 class Query {
-  /** @type {Loaded<any>} */
+  /** @type {QueryResult<any>} */
   result = {};
-  path = "";
-  /** Key whose changes, and those above and below it, make the data stale. */
-  follows = "";
-  /** @type {"fresh" | "stale" | "urgent"} */
-  state = "urgent";
-  /** End of the pause. It is infinite during a read. */
-  restsUntil = 0;
 
-  async readIfDue() {
+  path = "";
+
+  /** A change of this key, or of a key above or below it, makes the result stale. Empty if there is none. */
+  watchedKey = "";
+
+  /**
+   * A stale query reloads after its pause. An urgent one skips the pause, because the user is waiting for it.
+   * @type {"fresh" | "stale" | "urgent"}
+   */
+  freshness = "urgent";
+
+  isLoading = false;
+
+  /** The end of the pause after the last request, on the clock of `performance.now()`. */
+  pausedUntil = 0;
+
+  async loadIfDue() {
     const start = performance.now();
-    if (this.restsUntil === Infinity || this.state === "fresh") return;
-    if (this.state === "stale" && start < this.restsUntil) return;
-    [this.restsUntil, this.state] = [Infinity, "fresh"];
-    this.result = await call(this.path).then((data) => ({ data }), (caught) => {
+    if (this.isLoading || this.freshness === "fresh") return;
+    if (this.freshness === "stale" && start < this.pausedUntil) return;
+
+    // Mark the query as fresh before the request, so that a change during the request causes another one.
+    this.freshness = "fresh";
+    this.isLoading = true;
+    try {
+      this.result = { data: await callApi(this.path) };
+    } catch (caught) {
+      // Keep showing the old data while the server is unreachable. A banner warns that it may be stale.
       const error = asApiError(caught);
-      // The last data stays while the server is away. The banner says so.
-      return { data: error.isTemporary ? this.result.data : undefined, error };
-    });
+      this.result = { data: error.isTransient ? this.result.data : undefined, error };
+    }
+    this.isLoading = false;
+
     const end = performance.now();
-    this.restsUntil = end + Math.min(PAUSE_MS_MAX, Math.max(PAUSE_MS_MIN, PAUSE_FACTOR * (end - start)));
+    const pauseMs = Math.min(PAUSE_MS_MAX, Math.max(PAUSE_MS_MIN, PAUSE_FACTOR * (end - start)));
+    this.pausedUntil = end + pauseMs;
     redraw();
   }
 }
 
 /**
- * Returns the result of the query `id`. If its `path` is new, the old data stays until the new has arrived.
- * @param {string} id @param {string} path
- * @param {{follows?: string, isPolled?: boolean}} options Polling is for data that no key stands for.
+ * Returns the latest result of the query named `id`, and starts a request if one is due. If `path` differs
+ * from the previous call, the old result is returned until the new one arrives.
+ * @param {string} id
+ * @param {string} path
+ * @param {object} options
+ * @param {string} [options.watchedKey] Reload when this key, or a key above or below it, changes.
+ * @param {boolean} [options.isPolled] Reload periodically, for data that can change while no key does.
  */
-export function query(id, path, { follows = "", isPolled } = {}) {
-  const it = remember(`query ${id}`, () => new Query());
-  if (it.path !== path) it.state = "urgent";
-  if (it.state === "fresh" && (isPolled || it.result.error?.isTemporary)) it.state = "stale";
-  Object.assign(it, { path, follows }).readIfDue();
-  return it.result;
-}
+export function query(id, path, { watchedKey = "", isPolled } = {}) {
+  const state = remember(`query ${id}`, () => new Query());
 
-const queries = () => [...remembered()].filter((state) => state instanceof Query);
-
-/** Marks the queries as stale that follow one of `keys`. @param {string[]} keys */
-export function keysChanged(keys) {
-  for (const it of queries().filter(({ follows, state }) => follows && state === "fresh")) {
-    if (keys.some((key) => isRelated(key, it.follows))) it.state = "stale";
+  if (state.path !== path) {
+    state.freshness = "urgent";
+  } else if (state.freshness === "fresh" && (isPolled || state.result.error?.isTransient)) {
+    state.freshness = "stale";
   }
-  queries().forEach((it) => it.readIfDue());
+  state.path = path;
+  state.watchedKey = watchedKey;
+
+  state.loadIfDue();
+  return state.result;
 }
 
-/** Reads all data again, as after a write of this page. */
+function activeQueries() {
+  return [...rememberedStates()].filter((state) => state instanceof Query);
+}
+
+/**
+ * Marks the queries that watch one of the changed keys as stale, and starts all requests that are due.
+ * @param {string[]} changedKeys
+ */
+export function invalidateKeys(changedKeys) {
+  for (const active of activeQueries()) {
+    const { watchedKey, freshness } = active;
+    if (watchedKey && freshness === "fresh" && changedKeys.some((key) => keysOverlap(key, watchedKey))) {
+      active.freshness = "stale";
+    }
+    active.loadIfDue();
+  }
+}
+
+/** Reloads all data on the screen without a pause, for example after the user has saved an edit. */
 export function refreshAll() {
-  for (const it of queries()) it.state = "urgent";
+  for (const active of activeQueries()) active.freshness = "urgent";
   redraw();
 }

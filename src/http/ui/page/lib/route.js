@@ -1,15 +1,25 @@
-// The URL's fragment names the view and its key, as in `#/history/app/port` or `#/search/app?q=port`.
+// Parses and builds the page's URLs. The fragment names a view and a key, as in `#/history/app/port` or
+// `#/search/app?q=port`.
 
-import { decodeKey, encodeKey, keyOf, namesOf } from "./keys.js";
+import { decodeKey, encodeKey, joinKey, splitKey } from "./keys.js";
 
 /** @returns {Route} */
 export function currentRoute() {
-  const [path, ...parameters] = location.hash.slice(1).split("?");
-  const [view = "keys", ...names] = namesOf(decodeKey(path));
-  return { view, key: keyOf(names), text: new URLSearchParams(parameters.join("?")).get("q") ?? "" };
+  // The query string begins at the first question mark, and may contain further ones.
+  const [path, ...queryParts] = location.hash.slice(1).split("?");
+  const parameters = new URLSearchParams(queryParts.join("?"));
+  const [view = "keys", ...names] = splitKey(decodeKey(path));
+
+  return { view, key: joinKey(names), searchText: parameters.get("q") ?? "" };
 }
 
-/** Returns the URL of a view. @param {string} view */
-export function href(view, key = "/", text = "") {
-  return `#/${view}${key === "/" ? "" : encodeKey(key)}${text && `?${new URLSearchParams({ q: text })}`}`;
+/**
+ * Returns the URL that opens `key` in a view.
+ * @param {string} view
+ */
+export function viewUrl(view, key = "/", searchText = "") {
+  let url = `#/${view}`;
+  if (key !== "/") url += encodeKey(key);
+  if (searchText) url += `?${new URLSearchParams({ q: searchText })}`;
+  return url;
 }

@@ -1,52 +1,106 @@
-// The user and its permissions. The server enforces them; the page uses them to offer only what will work.
+// Tracks the current user and the user's permissions.
+//
+// The server enforces the permissions. The page checks them only to hide actions that would be rejected.
 
-import { CODE, asApiError, authenticate, call, path } from "./api.js";
+import { ERROR_CODE, apiPath, asApiError, authenticate, callApi } from "./api.js";
 import { isWithin } from "./keys.js";
 import { refreshAll } from "./query.js";
 
-/** `me` is unknown until the server has answered. @type {{me?: User}} */
+/**
+ * `me` is the current user, who may be a guest. It is `undefined` until the server's first response.
+ * @type {{me?: User}}
+ */
 export const session = {};
 
-/** Reads the permissions again. If the password is no longer valid, the user becomes the guest. */
+/** Reloads the user's permissions. If the password is no longer valid, the user becomes a guest. */
 export async function refreshSession() {
-  const before = session.me;
-  const me = await call(path("whoami")).catch((error) =>
-    asApiError(error).code === CODE.denied ? authenticate() : Promise.reject(error));
-  // A login meanwhile has the newer answer.
-  if (session.me !== before || JSON.stringify(me) === JSON.stringify(before)) return;
-  session.me = me;
-  refreshAll();
+  const previous = session.me;
+
+  let me;
+  try {
+    me = await callApi(apiPath("whoami"));
+  } catch (error) {
+    if (asApiError(error).code !== ERROR_CODE.unauthorized) throw error;
+    me = await authenticate();
+  }
+
+  // If the user has logged in during the request, this response is already out of date.
+  if (session.me !== previous) return;
+
+  if (JSON.stringify(me) !== JSON.stringify(previous)) {
+    session.me = me;
+    refreshAll();
+  }
 }
 
-/** @param {string} name @param {string} password */
+/**
+ * @param {string} name
+ * @param {string} password
+ */
 export async function logIn(name, password) {
   session.me = await authenticate(name, password);
   refreshAll();
 }
 
-/** @param {string[]} patterns @param {string} key @param {boolean} isRecursive */
-function covers(patterns, key, isRecursive) {
-  if (session.me?.auth === false || session.me?.root) return true;
-  return patterns.some((pattern) =>
-    pattern.endsWith("*") ? key.startsWith(pattern.slice(0, -1)) : !isRecursive && pattern === key);
+/** Whether the user may do everything, either as root or because authentication is disabled. */
+export function isUnrestricted() {
+  return session.me?.auth === false || Boolean(session.me?.root);
 }
 
-/** Whether the user may read `key`, and if `isRecursive` all below it. @param {string} key */
-export const mayRead = (key, isRecursive = false) => covers(session.me?.read ?? [], key, isRecursive);
+/**
+ * Whether the user's patterns grant access to `key`. A pattern that ends with `*` matches by prefix. Any
+ * other pattern matches exactly one key, so it never permits a recursive request.
+ * @param {string[]} patterns
+ * @param {string} key
+ * @param {boolean} isRecursive
+ */
+function isPermitted(patterns, key, isRecursive) {
+  if (isUnrestricted()) return true;
 
-/** Whether the user may write `key`, and if `isRecursive` all below it. @param {string} key */
-export const mayWrite = (key, isRecursive = false) => covers(session.me?.write ?? [], key, isRecursive);
+  return patterns.some((pattern) => {
+    if (pattern.endsWith("*")) return key.startsWith(pattern.slice(0, -1));
+    return !isRecursive && pattern === key;
+  });
+}
 
-/** Names a directory for a request about all in it: the pattern `/app/*` covers `/app/`, but not `/app`. */
-export const whole = (/** @type {string} */ key) =>
-  !mayRead(key, true) && mayRead(`${key}/`, true) ? `${key}/` : key;
+/**
+ * Whether the user may read `key`. With `isRecursive`, this includes all keys below it.
+ * @param {string} key
+ */
+export function mayRead(key, isRecursive = false) {
+  return isPermitted(session.me?.read ?? [], key, isRecursive);
+}
 
-/** Whether the user may write some key below `dir`. @param {string} dir */
-export const mayCreateIn = (dir) =>
-  mayWrite(dir, true) || mayWrite(`${dir}/`, true) || session.me?.write?.some((it) => isWithin(it, dir));
+/**
+ * Whether the user may write `key`. With `isRecursive`, this includes all keys below it.
+ * @param {string} key
+ */
+export function mayWrite(key, isRecursive = false) {
+  return isPermitted(session.me?.write ?? [], key, isRecursive);
+}
 
-/** Whether the user may read any key. */
-export const maySeeKeys = () => mayRead("/") || Boolean(session.me?.read?.length);
+/**
+ * Returns the key to send in a request for a whole directory. The permission `/app/*` matches `/app/` but
+ * not `/app`, so this appends a slash if the server would otherwise reject the request.
+ * @param {string} key
+ */
+export function subtreeKey(key) {
+  const needsSlash = !mayRead(key, true) && mayRead(`${key}/`, true);
+  return needsSlash ? `${key}/` : key;
+}
 
-/** Whether the user may manage the cluster. */
-export const mayManage = () => session.me?.auth === false || Boolean(session.me?.root);
+/**
+ * Whether the user may write at least one key in `dir`.
+ * @param {string} dir
+ */
+export function mayCreateIn(dir) {
+  if (mayWrite(dir, true) || mayWrite(`${dir}/`, true)) return true;
+
+  const patterns = session.me?.write ?? [];
+  return patterns.some((pattern) => isWithin(pattern, dir));
+}
+
+/** Whether there is at least one key that the user may read. */
+export function mayReadAnyKey() {
+  return mayRead("/") || Boolean(session.me?.read?.length);
+}

@@ -1,99 +1,214 @@
-// Small parts that all views share.
+// Small building blocks that all views share, such as buttons, notices and tables.
 
-import { CODE, change, duration, h, href, keyOf, namesOf, now, number, remember } from "../lib/index.js";
+import {
+  ERROR_CODE, capitalize, formatDuration, formatNumber, h, joinKey, remember, setState, splitKey, storeNow,
+  viewUrl,
+} from "../lib/index.js";
 import { icon } from "./icons.js";
-import { inline, keyText } from "./text.js";
-
-/** @typedef {"good" | "info" | "warn" | "bad"} Tone */
+import { inlineText, keyText } from "./text.js";
 
 /**
- * A button that is `off` keeps the focus, which a disabled one would lose. An icon alone needs a `name`.
- * @param {Child} label @param {() => unknown} act
- * @param {{look?: string, icon?: IconName, name?: string, off?: boolean}} options
+ * The colour of a badge or notice.
+ * @typedef {"good" | "info" | "warn" | "bad"} Tone
  */
-export const button = (label, act, { look = "plain", icon: picture, name, off } = {}) =>
-  h(`button.button.${look}`,
-    { type: "button", "aria-label": name, title: name, "aria-disabled": off, onclick: () => off || act() },
-    picture && icon(picture), label);
 
-/** @param {Tone | "plain"} tone @param {Child[]} content */
-export const badge = (tone, ...content) => h(`span.badge.${tone}`, content);
+/**
+ * @typedef {{title: string, className?: string}} TableColumn
+ * @typedef {{key: string, cells: Child[]}} TableRow
+ */
 
-/** @param {Tone} tone @param {Child} title @param {Child} [text] @param {Child} [actions] */
-export const notice = (tone, title, text, actions) =>
-  h(`div.notice.${tone}`, { role: tone === "bad" ? "alert" : "status" }, icon(tone),
-    h("div.grow", h("strong", title), text && h("p", text)), actions && h("div.actions", actions));
+/**
+ * @param {Child} label
+ * @param {() => unknown} onClick
+ * @param {object} options
+ * @param {string} [options.classes] CSS classes, separated by dots.
+ * @param {IconName} [options.iconName]
+ * @param {string} [options.tooltip] Required if there is no label, because screen readers announce it.
+ * @param {boolean} [options.isDisabled]
+ */
+export function button(label, onClick, { classes = "plain", iconName, tooltip, isDisabled } = {}) {
+  const props = {
+    type: "button",
+    "aria-label": tooltip,
+    title: tooltip,
+    // The attribute `disabled` is not used, because it would take the keyboard focus away from the button.
+    "aria-disabled": isDisabled,
+    onclick() {
+      if (!isDisabled) onClick();
+    },
+  };
+  return h(`button.button.${classes}`, props, iconName && icon(iconName), label);
+}
 
-/** Fills a view that has nothing to show. @param {IconName} picture @param {Child[]} rest */
-export const empty = (picture, ...[title, text, action]) =>
-  h("div.empty", icon(picture), h("h2", title), h("p", text), action);
+/**
+ * @param {Tone | "plain"} tone
+ * @param {Child[]} content
+ */
+export function badge(tone, ...content) {
+  return h(`span.badge.${tone}`, content);
+}
 
-/** Shows data or its absence. @template T @param {Loaded<T>} result @param {(data: T) => Child} show */
-export function loaded({ data, error }, show) {
-  if (data) return show(data);
+/**
+ * Renders a message in a coloured box, optionally with buttons.
+ * @param {Tone} tone
+ * @param {Child} title
+ * @param {Child} [text]
+ * @param {Child} [actions]
+ */
+export function notice(tone, title, text, actions) {
+  return h(`div.notice.${tone}`, { role: tone === "bad" ? "alert" : "status" },
+    icon(tone),
+    h("div.grow", h("strong", title), text && h("p", text)),
+    actions && h("div.actions", actions),
+  );
+}
+
+/**
+ * Renders a placeholder that explains why a view has nothing to show.
+ * @param {IconName} iconName
+ * @param {Child} title
+ * @param {Child} text
+ * @param {Child} [action]
+ */
+export function emptyState(iconName, title, text, action) {
+  return h("div.empty", icon(iconName), h("h2", title), h("p", text), action);
+}
+
+/**
+ * Renders the data of a query with `render`. While there is no data, shows "Loading…" or the error instead.
+ * @template T
+ * @param {QueryResult<T>} result
+ * @param {(data: T) => Child} render
+ */
+export function whenLoaded({ data, error }, render) {
+  if (data) return render(data);
   if (!error) return h("p.loading", { role: "status" }, "Loading…");
-  if (error.isTemporary) return empty("bad", inline(error.message), "The page tries again by itself.");
-  if (error.code !== CODE.denied) return empty("bad", inline(error.message), "Try another key or text.");
-  return empty("lock", "Your roles do not allow this", "Choose another key, or log in as another user.");
+
+  if (error.isTransient) {
+    return emptyState("bad", inlineText(error.message), "The page retries automatically.");
+  }
+  if (error.code === ERROR_CODE.unauthorized) {
+    const advice = "Choose another key, or log in as another user.";
+    return emptyState("lock", "You do not have permission to see this", advice);
+  }
+  return emptyState("bad", inlineText(error.message), "Try another key or search term.");
 }
 
-/** The heading of a view, with a link for each directory above. @param {string} view @param {string} key */
-export function heading(view, key, /** @type {Child} */ actions = undefined) {
-  const names = namesOf(key);
-  const root = view === "keys" ? "All keys" : view[0].toUpperCase() + view.slice(1);
-  const crumbs = [root, ...names].map((name, depth) => depth === names.length
-    ? inline(name)
-    : [h("a", { href: href(view, keyOf(names.slice(0, depth))) }, inline(name)), h("span.slash", "/")]);
-  return h("header.heading", h("h1", { dir: "ltr" }, crumbs), h("div.actions", actions));
+/**
+ * Renders the heading of a view as breadcrumbs, with a link to each directory above `key`.
+ * @param {string} view
+ * @param {string} key
+ * @param {Child} [actions]
+ */
+export function heading(view, key, actions) {
+  const names = splitKey(key);
+  const rootLabel = view === "keys" ? "All keys" : capitalize(view);
+
+  const breadcrumbs = [rootLabel, ...names].map((label, depth) => {
+    if (depth === names.length) return inlineText(label);
+
+    const href = viewUrl(view, joinKey(names.slice(0, depth)));
+    return [h("a", { href }, inlineText(label)), h("span.slash", "/")];
+  });
+  return h("header.heading", h("h1", { dir: "ltr" }, breadcrumbs), h("div.actions", actions));
 }
 
-/** @param {Child} title @param {Child} remark @param {Child[]} content */
-export const section = (title, remark, ...content) =>
-  h("section", h("header", h("h2", title), remark && h("p.muted", remark)), content);
+/**
+ * @param {Child} title
+ * @param {Child} subtitle
+ * @param {Child[]} content
+ */
+export function section(title, subtitle, ...content) {
+  return h("section", h("header", h("h2", title), subtitle && h("p.muted", subtitle)), content);
+}
 
 /** @param {string} key */
-export const keyLink = (key, view = "keys") => h("a", { href: href(view, key) }, keyText(key));
+export function keyLink(key, view = "keys") {
+  return h("a", { href: viewUrl(view, key) }, keyText(key));
+}
 
 /**
- * A table whose rows become blocks on a phone. A title can have a class, as in `TTL.number`.
- * @param {string[]} columns @param {{key: string, cells: Child[]}[]} rows
+ * Renders a table. On a phone, the rows become blocks without a header, so each cell carries its column's
+ * title in `data-title`, where the style sheet can find it.
+ * @param {TableColumn[]} columns
+ * @param {TableRow[]} rows
  */
 export function table(columns, rows) {
-  const heads = columns.map((column) => column.split("."));
-  const cell = (/** @type {Child} */ content, /** @type {number} */ i) =>
-    h(`td.${heads[i][1] ?? "text"}`, { "data-title": heads[i][0] }, content);
-  return h("table",
-    h("thead", h("tr", heads.map(([title, look = "text"]) => h(`th.${look}`, h("span", title))))),
-    h("tbody", rows.map(({ key, cells }) => h("tr", { key, "data-key": key }, cells.map(cell)))));
+  const headers = columns.map(({ title, className = "text" }) => h(`th.${className}`, h("span", title)));
+
+  const body = rows.map((row) => {
+    const cells = row.cells.map((content, i) => {
+      const { title, className = "text" } = columns[i];
+      return h(`td.${className}`, { "data-title": title }, content);
+    });
+    return h("tr", { key: row.key, "data-key": row.key }, cells);
+  });
+  return h("table", h("thead", h("tr", headers)), h("tbody", body));
 }
 
 /**
- * Buttons for the pages of a list, if it has several.
- * @param {number} offset @param {number} step @param {number} total @param {(offset: number) => void} go
+ * Renders the position in a list, as in "1–50 of 2,000", with buttons for the previous and the next page.
+ * Renders nothing if the whole list is visible.
+ * @param {number} offset The position of the first visible item.
+ * @param {number} pageSize
+ * @param {number} total
+ * @param {(offset: number) => void} setOffset
  */
-export function pager(offset, step, total, go, unit = "") {
-  const end = Math.min(total, offset + step);
-  const back = () => go(Math.max(0, offset - step));
-  return (offset > 0 || end < total) && h("div.pager",
-    h("span.muted", `${number(Math.min(offset + 1, end))}–${number(end)} of ${number(total)} ${unit}`),
-    button("", back, { icon: "previous", name: "Previous page", off: offset === 0 }),
-    button("", () => go(end), { icon: "next", name: "Next page", off: end === total }));
+export function pager(offset, pageSize, total, setOffset, unit = "") {
+  const end = Math.min(total, offset + pageSize);
+  const isFirst = offset === 0;
+  const isLast = end === total;
+  if (isFirst && isLast) return undefined;
+
+  const range = `${formatNumber(Math.min(offset + 1, end))}–${formatNumber(end)}`;
+  const showPrevious = () => setOffset(Math.max(0, offset - pageSize));
+  const showNext = () => setOffset(end);
+  return h("div.pager",
+    h("span.muted", `${range} of ${formatNumber(total)} ${unit}`),
+    button("", showPrevious, { iconName: "previous", tooltip: "Previous page", isDisabled: isFirst }),
+    button("", showNext, { iconName: "next", tooltip: "Next page", isDisabled: isLast }),
+  );
 }
 
-/** Pages through items in memory: returns offset and buttons. @param {string} id @param {number} total */
-export function pages(id, total, step = 50, unit = "") {
+/**
+ * Remembers the current page of a list that is already loaded. Returns the offset of the first item to
+ * show, and the buttons that change the page.
+ * @param {string} id
+ * @param {number} total
+ * @param {number} pageSize
+ */
+export function paginate(id, total, pageSize, unit = "") {
   const state = remember(`pages ${id}`, () => ({ offset: 0 }));
+
+  // If the list has shrunk so much that the current page is gone, show the first one.
   const offset = state.offset < total ? state.offset : 0;
-  return { offset, buttons: pager(offset, step, total, (to) => change(state, { offset: to }), unit) };
+  const buttons = pager(offset, pageSize, total, (next) => setState(state, { offset: next }), unit);
+  return { offset, buttons };
 }
 
-/** The rest of a TTL. The page is drawn each second, so it counts down. @param {number} [expires] */
-export const countdown = (expires) =>
-  expires !== undefined && h("span.ttl", icon("clock"), duration(expires - now()));
+/**
+ * Renders the time until a key expires, if it does. It counts down because the page is redrawn every second.
+ * @param {number} [expires]
+ */
+export function countdown(expires) {
+  if (expires === undefined) return undefined;
+  return h("span.ttl", icon("clock"), formatDuration(expires - storeNow()));
+}
 
-/** An input with its label. @param {string} label @param {Props} props */
-export const field = (label, props) =>
-  h("label.field", h("span", label), h("input", { autocomplete: "off", spellcheck: "false", ...props }));
+/**
+ * Renders an input with its label.
+ * @param {string} label
+ * @param {Props} props
+ */
+export function field(label, props) {
+  const input = h("input", { autocomplete: "off", spellcheck: "false", ...props });
+  return h("label.field", h("span", label), input);
+}
 
-/** Returns the text of the input that caused an event. @param {Event} event */
-export const typed = (event) => /** @type {HTMLInputElement} */ (event.target).value;
+/**
+ * Returns the text of the input that fired an event.
+ * @param {Event} event
+ */
+export function inputValue(event) {
+  return /** @type {HTMLInputElement} */ (event.target).value;
+}

@@ -1,91 +1,210 @@
-// The difference between two versions of a key.
+// Displays the difference between two versions of a key, for the history and for the review before saving.
 
 import {
-  bytesOf, cached, change, commonEnds, count, diffLines, h, indent, isJson, remember, toHex,
+  bytesOf, cached, commonEnds, diffLines, formatCount, h, indentJson, isJson, remember, setState, toHex,
 } from "../lib/index.js";
-import { badge, button, keyLink, pages } from "./controls.js";
-import { marked } from "./text.js";
-import { masked } from "./value.js";
+import { badge, button, keyLink, paginate } from "./controls.js";
+import { markInvisible } from "./text.js";
+import { maskedSecret } from "./value.js";
 
-/** @typedef {Content & {dir?: boolean, count?: number}} Version */
-/** @typedef {import("../lib/diff.js").Line} Line */
+/**
+ * A key at one point in time: a value, a directory, or `undefined` if the key does not exist.
+ * @typedef {Content & {dir?: boolean, count?: number} | undefined} KeyVersion
+ */
 
-/** Unchanged lines around a change. */
+/** @typedef {import("../lib/diff.js").DiffLine} DiffLine */
+
+/**
+ * A row on the screen: either a line, or a gap that stands for several unchanged lines. If a line replaces
+ * its neighbour or is replaced by it, `counterpart` is the neighbour's text.
+ * @typedef {DiffLine & {counterpart?: string} | {kind: "gap", lineCount: number}} DiffRow
+ */
+
+/** Number of unchanged lines that are shown before and after each change. */
 const CONTEXT_LINES = 2;
 const LINES_PER_PAGE = 60;
 
-/** A piece of a long line. It ends at a space or comma, so that an edit seldom moves later pieces. */
-const PIECE = /.{200,400}?[ ,]|.{1,400}/gsu;
+/**
+ * Long lines are compared in pieces, and this matches one piece. It ends at a space or comma if possible, so
+ * that a small insertion usually does not shift the boundaries of all later pieces.
+ */
+const LINE_PIECE = /.{200,400}?[ ,]|.{1,400}/gsu;
+
+/** Ends a piece whose line continues in the next piece. It is unambiguous, because no line contains it. */
+const CONTINUES = "\n";
+
+const LINE_TAGS = { same: "div", removed: "del", added: "ins" };
 
 /**
- * A key with what happens to it. A version is `undefined` where the key does not exist.
- * @param {string} key @param {Version | undefined} before @param {Version | undefined} after
- * @param {Child} extra Content at the end of the header. @param {Child[]} content
+ * Renders a card whose header names a key, and says whether it is new, changed or deleted.
+ * @param {string} key
+ * @param {KeyVersion} before
+ * @param {KeyVersion} after
+ * @param {Child} headerEnd Badges or buttons for the end of the header.
+ * @param {Child[]} content
  */
-export function changeCard(key, before, after, extra, ...content) {
-  const kind = !after ? badge("bad", "deleted") : before ? badge("info", "changed") : badge("good", "new");
+export function changeCard(key, before, after, headerEnd, ...content) {
   return h("div.card.change", { key, "data-key": key },
-    h("header", kind, h("span.grow", keyLink(key)), extra), content);
+    h("header", changeBadge(before, after), h("span.grow", keyLink(key)), headerEnd),
+    content,
+  );
 }
 
 /**
- * @param {string} id Name of the state of this difference.
- * @param {Version | undefined} before @param {Version | undefined} after @param {boolean} [isSecret]
+ * @param {KeyVersion} before
+ * @param {KeyVersion} after
+ */
+function changeBadge(before, after) {
+  if (!after) return badge("bad", "deleted");
+  if (!before) return badge("good", "new");
+  return badge("info", "changed");
+}
+
+/**
+ * Renders the lines that differ between two versions. A secret stays masked until the user reveals it.
+ * @param {string} id A unique name, under which the current page and other state are remembered.
+ * @param {KeyVersion} before
+ * @param {KeyVersion} after
+ * @param {boolean} [isSecret]
  */
 export function difference(id, before, after, isSecret) {
   const state = remember(`difference ${id}`, () => ({ isRevealed: false }));
-  const keys = before?.count === undefined ? "all keys" : count(before.count, "key");
-  if ((after ?? before)?.dir) return h("p.muted", after ? "A directory." : `The directory, with ${keys}.`);
-  const reveal = () => change(state, { isRevealed: true });
-  if (isSecret && !state.isRevealed) return h("p.row", masked(), button("Reveal", reveal, { look: "quiet" }));
-  const inputs = [before, after].flatMap((version) => [Boolean(version), version?.value, version?.base64]);
-  const rows = cached(`rows ${id}`, inputs, () => withContext(diffLines(linesOf(before, after))));
-  if (rows.length === 0) return h("p.muted", "The value is the same.");
-  const { offset, buttons } = pages(`lines ${id}`, rows.length, LINES_PER_PAGE, "lines");
-  const page = () => h("div.diff", { dir: "ltr" }, rows.slice(offset, offset + LINES_PER_PAGE).map(row));
-  return [cached(`lines ${id}`, [rows, offset], page), buttons];
-}
 
-/** Splits versions into lines of one form: hex, JSON or text. @param {(Version | undefined)[]} versions */
-function linesOf(...versions) {
-  const isBinary = versions.some((version) => version?.base64 !== undefined);
-  let texts = versions.map((any) => any && (isBinary ? toHex(bytesOf(any)) : any.value ?? ""));
-  if (texts.every((text) => text === undefined || isJson(text))) {
-    const indented = texts.map((text) => text && indent(text));
-    // A change of white space alone has to show, too.
-    if (indented[0] !== indented[1]) texts = indented;
+  if (after?.dir) return h("p.muted", "This is a directory.");
+  if (!after && before?.dir) {
+    if (before.count === undefined) return h("p.muted", "The directory and everything in it.");
+
+    // `count` includes only direct children, so the text must not present it as the total.
+    const children = formatCount(before.count, "direct child", "direct children");
+    return h("p.muted", `The directory and everything in it (${children}).`);
   }
-  // A piece that its line continues ends with a line break, which no line has.
-  const pieces = (/** @type {string} */ line) =>
-    (line.match(PIECE) ?? [""]).map((piece, i, all) => (i < all.length - 1 ? `${piece}\n` : piece));
-  return texts.map((text) => text?.split("\n").flatMap(pieces) ?? []);
+  if (isSecret && !state.isRevealed) {
+    const reveal = () => setState(state, { isRevealed: true });
+    return h("p.row", maskedSecret(), button("Reveal", reveal, { classes: "quiet" }));
+  }
+
+  // Values can be large, so compare them only when they change, and not on every redraw.
+  const inputs = [before, after].flatMap((version) => [Boolean(version), version?.value, version?.base64]);
+  const rows = cached(`rows ${id}`, inputs, () => {
+    const [oldLines, newLines] = comparableTexts([before, after]).map(splitIntoPieces);
+    return toRows(diffLines(oldLines, newLines));
+  });
+  if (rows.length === 0) return h("p.muted", "The value is unchanged.");
+
+  const { offset, buttons } = paginate(`lines ${id}`, rows.length, LINES_PER_PAGE, "lines");
+  const page = cached(`lines ${id}`, [rows, offset], () => {
+    const visibleRows = rows.slice(offset, offset + LINES_PER_PAGE);
+    return h("div.diff", { dir: "ltr" }, visibleRows.map(diffRow));
+  });
+  return [page, buttons];
 }
 
 /**
- * Replaces unchanged lines far from a change by their number, and pairs a line with the one that replaces it.
- * @param {Line[]} lines
+ * Converts two versions to the same format: hex if either is binary, indented JSON if both are JSON, and
+ * otherwise plain text. A version that does not exist stays `undefined`.
+ * @param {KeyVersion[]} versions
  */
-function withContext(lines) {
-  /** @type {(number | Line & {other?: string})[]} */
-  const rows = [];
-  for (const [i, line] of lines.entries()) {
-    const near = lines.slice(Math.max(0, i - CONTEXT_LINES), i + CONTEXT_LINES + 1);
-    const partner = line.kind === "removed" ? lines[i + 1] : lines[i - 1];
-    const isPair = line.kind !== "same" && partner?.kind === (line.kind === "added" ? "removed" : "added");
-    if (near.some(({ kind }) => kind !== "same")) rows.push(isPair ? { ...line, other: partner.text } : line);
-    else rows.push(typeof rows.at(-1) === "number" ? Number(rows.pop()) + 1 : 1);
+function comparableTexts(versions) {
+  const isBinary = versions.some((version) => version?.base64 !== undefined);
+  const texts = versions.map((version) => {
+    if (!version) return undefined;
+    return isBinary ? toHex(bytesOf(version)) : (version.value ?? "");
+  });
+
+  if (texts.every((text) => text === undefined || isJson(text))) {
+    const indented = texts.map((text) => text && indentJson(text));
+    // If only white space has changed, indenting would hide the change.
+    if (indented[0] !== indented[1]) return indented;
   }
-  return rows.some((any) => typeof any !== "number") ? rows : [];
+  return texts;
 }
 
-/** @param {number | Line & {other?: string}} line */
-function row(line) {
-  if (typeof line === "number") return h("div.gap.muted", count(line, "unchanged line"));
-  const tag = { same: "div", removed: "del", added: "ins" }[line.kind];
-  const [words, others] = [line.text, line.other].map((text) => text?.match(/\w+|[^\n]/gu) ?? []);
-  const [start, end] = commonEnds(words, others);
-  const part = (/** @type {number[]} */ ...range) => marked(words.slice(...range).join(""), "\t");
-  const to = words.length - end;
-  return h(tag, start + end > 0 ? [part(0, start), h("mark", part(start, to)), part(to)] : part(),
-    line.text.endsWith("\n") && h("span.muted", "…"));
+/**
+ * Splits a text into lines, and long lines into several pieces.
+ * @param {string | undefined} text
+ */
+function splitIntoPieces(text) {
+  if (text === undefined) return [];
+
+  return text.split("\n").flatMap((line) => {
+    const pieces = line.match(LINE_PIECE) ?? [""];
+    return pieces.map((piece, i) => (i < pieces.length - 1 ? piece + CONTINUES : piece));
+  });
+}
+
+/**
+ * Collapses the unchanged lines that are not near a change into gaps. Returns no rows if nothing has changed.
+ * @param {DiffLine[]} lines
+ */
+function toRows(lines) {
+  if (lines.every(({ kind }) => kind === "same")) return [];
+
+  /** @type {DiffRow[]} */
+  const rows = [];
+  for (const [i, line] of lines.entries()) {
+    const nearby = lines.slice(Math.max(0, i - CONTEXT_LINES), i + CONTEXT_LINES + 1);
+    const lastRow = rows.at(-1);
+
+    if (nearby.some(({ kind }) => kind !== "same")) {
+      rows.push({ ...line, counterpart: counterpartOf(lines, i) });
+    } else if (lastRow?.kind === "gap") {
+      lastRow.lineCount += 1;
+    } else {
+      rows.push({ kind: "gap", lineCount: 1 });
+    }
+  }
+  return rows;
+}
+
+/**
+ * A removed line that is directly followed by an added line counts as a replacement. If line `i` is part of
+ * such a pair, returns the text of the other line.
+ * @param {DiffLine[]} lines
+ * @param {number} i
+ */
+function counterpartOf(lines, i) {
+  if (lines[i].kind === "removed" && lines[i + 1]?.kind === "added") return lines[i + 1].text;
+  if (lines[i].kind === "added" && lines[i - 1]?.kind === "removed") return lines[i - 1].text;
+  return undefined;
+}
+
+/** @param {DiffRow} row */
+function diffRow(row) {
+  if (row.kind === "gap") return h("div.gap.muted", formatCount(row.lineCount, "unchanged line"));
+
+  return h(LINE_TAGS[row.kind],
+    highlightChangedWords(row.text, row.counterpart ?? ""),
+    row.text.endsWith(CONTINUES) && h("span.muted", "…"),
+  );
+}
+
+/**
+ * Renders a line. If it begins or ends with the same words as `counterpart`, the rest is highlighted.
+ * @param {string} text
+ * @param {string} counterpart
+ */
+function highlightChangedWords(text, counterpart) {
+  const words = splitIntoWords(text);
+  const { prefix, suffix } = commonEnds(words, splitIntoWords(counterpart));
+  if (prefix === 0 && suffix === 0) return renderWords(words);
+
+  const suffixStart = words.length - suffix;
+  return [
+    renderWords(words.slice(0, prefix)),
+    h("mark", renderWords(words.slice(prefix, suffixStart))),
+    renderWords(words.slice(suffixStart)),
+  ];
+}
+
+/**
+ * Splits a line into words and the single characters between them, and drops the `CONTINUES` marker.
+ * @param {string} text
+ */
+function splitIntoWords(text) {
+  return text.match(/\w+|[^\n]/gu) ?? [];
+}
+
+/** @param {string[]} words */
+function renderWords(words) {
+  return markInvisible(words.join(""), "\t");
 }

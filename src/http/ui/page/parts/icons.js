@@ -1,4 +1,4 @@
-// Icons, as strokes on a grid of 16 by 16.
+// The page's icons. Each is a single SVG path, drawn as an outline on a grid of 16 by 16.
 
 import { h } from "../lib/index.js";
 
@@ -29,5 +29,7 @@ const PATHS = {
 /** @typedef {keyof typeof PATHS} IconName */
 
 /** @param {IconName} name */
-export const icon = (name) =>
-  h(`svg.icon.icon-${name}`, { viewBox: "0 0 16 16", "aria-hidden": true }, h("path", { d: PATHS[name] }));
+export function icon(name) {
+  const path = h("path", { d: PATHS[name] });
+  return h(`svg.icon.icon-${name}`, { viewBox: "0 0 16 16", "aria-hidden": true }, path);
+}

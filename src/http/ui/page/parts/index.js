@@ -1,4 +1,4 @@
-// All that `views/` use of this directory.
+// Re-exports this directory, so that the views need only one import.
 
 export * from "./controls.js";
 export * from "./dialog.js";

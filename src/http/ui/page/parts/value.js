@@ -1,64 +1,129 @@
-// A value: as a line in a list, or whole, as text, indented JSON or hex.
+// Displays a value, either as a short preview in a table, or in full as text, indented JSON or hex.
 
-import { bytesOf, cached, change, count, h, indent, isJson, remember, size, toHex } from "../lib/index.js";
-import { pages } from "./controls.js";
-import { exact, marked } from "./text.js";
+import {
+  HEX_BYTES_PER_LINE, bytesOf, cached, formatCount, formatSize, h, indentJson, isJson, remember, setState,
+  toHex,
+} from "../lib/index.js";
+import { paginate } from "./controls.js";
+import { exactText, markInvisible } from "./text.js";
 
-/** Characters and bytes on one page. A browser takes seconds to lay out a value of megabytes. */
-const TEXT_PAGE = 20_000;
-const HEX_PAGE = 1024;
+// Long values are split into pages, because a browser takes seconds to lay out megabytes of text.
+const CHARACTERS_PER_PAGE = 20_000;
+const HEX_BYTES_PER_PAGE = 1024;
 
-export const masked = () => h("span.masked", { role: "img", "aria-label": "Hidden secret" }, "••••••••");
+/** The width of a full line of hex: two digits per byte, with spaces between the bytes. */
+const HEX_LINE_WIDTH = 3 * HEX_BYTES_PER_LINE - 1;
 
-/** The start of a value, or the size of a directory. @param {Omit<KeyNode, "key">} node */
-export function preview(node) {
-  if (node.dir) return node.count !== undefined && h("span.muted", count(node.count, "key"));
-  if (node.secret) return masked();
-  if (node.base64 !== undefined) return h("code.muted", toHex(bytesOf(node).slice(0, 16)));
-  return node.value ? h("code", exact(node.value), node.cut && "…") : h("span.muted", "empty");
+const JSON_STRING = /("[^"\\\n]*(?:\\.[^"\\\n]*)*")/;
+
+/** Renders the dots that are shown instead of a secret value. */
+export function maskedSecret() {
+  return h("span.masked", { role: "img", "aria-label": "Hidden secret" }, "••••••••");
 }
 
-/** The whole value, with a choice of forms. @param {KeyNode} node */
-export function valueView(node) {
+/**
+ * Renders the beginning of a value, or the number of a directory's children.
+ * @param {Omit<KeyNode, "key">} node
+ */
+export function valuePreview(node) {
+  if (node.dir) return node.count !== undefined && h("span.muted", formatCount(node.count, "key"));
+  if (node.secret) return maskedSecret();
+  if (node.base64 !== undefined) return h("code.muted", toHex(bytesOf(node).slice(0, HEX_BYTES_PER_LINE)));
+  if (!node.value) return h("span.muted", "empty");
+  return h("code", exactText(node.value), node.cut && "…");
+}
+
+/**
+ * Renders a whole value, with buttons that switch between the formats in which it can be shown.
+ * @param {KeyNode} node
+ */
+export function valueCard(node) {
   const { key, value } = node;
-  const json = cached(`json ${key}`, [value], () => value && isJson(value) && indent(value));
-  const forms = [json && "JSON", value !== undefined && "Text", "Hex"].filter((form) => form);
-  const state = remember(`value ${key}`, () => ({ form: forms[0] }));
-  const form = forms.includes(state.form) ? state.form : forms[0];
-  const whole = cached(`whole ${key}`, [value, node.base64, form], () =>
-    form === "Hex" ? bytesOf(node) : (form === "JSON" && json) || value || "");
-  const { offset, buttons } = pages(`${form} ${key}`, whole.length, form === "Hex" ? HEX_PAGE : TEXT_PAGE);
-  const content = cached(`content ${key}`, [whole, form, offset], () => {
-    if (typeof whole !== "string") return h("pre.hex", { tabindex: 0 }, hexDump(whole, offset));
-    const part = pageOf(whole, offset);
-    return h("pre", { dir: "ltr" }, form === "JSON" ? coloured(part) : marked(part, "\n\t"));
+  const json = cached(`json ${key}`, [value], () => (value && isJson(value) ? indentJson(value) : ""));
+
+  /** @type {string[]} */
+  const formats = [];
+  if (json) formats.push("JSON");
+  if (value !== undefined) formats.push("Text");
+  formats.push("Hex");
+
+  // The value can change while it is on the screen, so the chosen format may no longer be available.
+  const state = remember(`value ${key}`, () => ({ format: formats[0] }));
+  const format = formats.includes(state.format) ? state.format : formats[0];
+  const formatButtons = formats.map((choice) => {
+    const onclick = () => setState(state, { format: choice });
+    return h("button", { "aria-pressed": choice === format, onclick }, choice);
   });
-  const choices = forms.map((other) =>
-    h("button", { "aria-pressed": other === form, onclick: () => change(state, { form: other }) }, other));
+
+  const content = cached(`content ${key}`, [value, node.base64, format], () => {
+    if (format === "Hex") return bytesOf(node);
+    return format === "JSON" ? json : (value ?? "");
+  });
+  const pageSize = format === "Hex" ? HEX_BYTES_PER_PAGE : CHARACTERS_PER_PAGE;
+  const { offset, buttons } = paginate(`${format} ${key}`, content.length, pageSize);
+
+  const page = cached(`visible ${key}`, [content, format, offset], () => {
+    if (typeof content !== "string") return h("pre.hex", { tabindex: 0 }, hexDump(content, offset));
+
+    const text = pageOfText(content, offset);
+    return h("pre", { dir: "ltr" }, format === "JSON" ? highlightJson(text) : markInvisible(text, "\n\t"));
+  });
+
   return h("div.card.value",
-    h("header", h("div.choice.grow", choices), buttons, h("span.muted", size(node.size ?? 0))),
-    whole.length > 0 ? content : h("p.muted", "The value is empty."));
+    h("header", h("div.choice.grow", formatButtons), buttons, h("span.muted", formatSize(node.size ?? 0))),
+    content.length > 0 ? page : h("p.muted", "The value is empty."),
+  );
 }
 
-/** Cuts a page out of `text`, but no character in two. @param {string} text @param {number} offset */
-function pageOf(text, offset) {
-  const edge = (/** @type {number} */ at) => ((text.codePointAt(at - 1) ?? 0) > 0xffff ? at + 1 : at);
-  return text.slice(edge(offset), edge(offset + TEXT_PAGE));
+/**
+ * Returns the page of `text` that starts at `offset`.
+ * @param {string} text
+ * @param {number} offset
+ */
+function pageOfText(text, offset) {
+  return text.slice(characterBoundary(text, offset), characterBoundary(text, offset + CHARACTERS_PER_PAGE));
 }
 
-/** Colours the names and strings of indented JSON. @param {string} json */
-const coloured = (json) =>
-  json.split(/("[^"\\\n]*(?:\\.[^"\\\n]*)*")/).map((part, i, parts) =>
-    i % 2 === 0 ? marked(part, "\n") : h(parts[i + 1][0] === ":" ? "bdi.name" : "bdi.string", marked(part)));
+/**
+ * Returns `position`, or the next position if cutting `text` there would split a surrogate pair.
+ * @param {string} text
+ * @param {number} position
+ */
+function characterBoundary(text, position) {
+  const splitsPair = (text.codePointAt(position - 1) ?? 0) > 0xffff;
+  return splitsPair ? position + 1 : position;
+}
 
-/** @param {Uint8Array} bytes @param {number} offset */
+/**
+ * Colours the field names and strings of indented JSON.
+ * @param {string} json
+ */
+function highlightJson(json) {
+  const parts = json.split(JSON_STRING);
+  return parts.map((part, i) => {
+    const isString = i % 2 === 1;
+    if (!isString) return markInvisible(part, "\n");
+
+    const isFieldName = parts[i + 1].startsWith(":");
+    return h(isFieldName ? "bdi.name" : "bdi.string", markInvisible(part));
+  });
+}
+
+/**
+ * Renders the page of `bytes` that starts at `offset`, in three columns: position, hex and ASCII.
+ * @param {Uint8Array} bytes
+ * @param {number} offset
+ */
 function hexDump(bytes, offset) {
+  const end = Math.min(bytes.length, offset + HEX_BYTES_PER_PAGE);
+
   const lines = [];
-  for (let at = offset; at < Math.min(bytes.length, offset + HEX_PAGE); at += 16) {
-    const line = bytes.subarray(at, at + 16);
-    const letters = String.fromCharCode(...line).replace(/[^ -~]/g, "·");
-    const position = h("span.muted", at.toString(16).padStart(6, "0"));
-    lines.push(position, `  ${toHex(line).padEnd(47)}  `, h("span.muted", letters), "\n");
+  for (let start = offset; start < end; start += HEX_BYTES_PER_LINE) {
+    const line = bytes.subarray(start, start + HEX_BYTES_PER_LINE);
+    const position = start.toString(16).padStart(6, "0");
+    const hex = toHex(line).padEnd(HEX_LINE_WIDTH);
+    const ascii = String.fromCharCode(...line).replace(/[^ -~]/g, "·");
+    lines.push([h("span.muted", position), `  ${hex}  `, h("span.muted", ascii), "\n"]);
   }
   return lines;
 }

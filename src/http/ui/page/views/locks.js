@@ -1,68 +1,118 @@
-// Locks with their holders and waiters, and registrations.
+// The Locks view. It shows which processes hold or wait for each lock. It also lists registrations, which
+// are keys that exist only while a process renews them.
 
-import { CODE, asApiError, call, duration, h, mayRead, mayWrite, now, path, query } from "../lib/index.js";
 import {
-  announce, badge, button, countdown, empty, heading, icon, keyLink, keyText, loaded, notice, openDialog,
-  preview, section, table,
+  ERROR_CODE, apiPath, asApiError, callApi, formatDuration, h, mayRead, mayWrite, query, storeNow,
+} from "../lib/index.js";
+import {
+  badge, button, countdown, emptyState, heading, icon, keyLink, keyText, notice, openDialog, reportSuccess,
+  section, table, valuePreview, whenLoaded,
 } from "../parts/index.js";
 
-/** @param {Route} route */
-export const locksView = ({ key }) =>
-  [heading("locks", key), loaded(query(`locks ${key}`, path("locks", key), { follows: key }), show)];
+const CONTENDER_COLUMNS = [
+  { title: "State", className: "state" },
+  { title: "Name", className: "preview" },
+  { title: "Token", className: "number" },
+  { title: "Mode", className: "mode" },
+  { title: "Age", className: "number" },
+  { title: "TTL", className: "number" },
+  { title: "Action", className: "action" },
+];
 
-/** @param {{locks?: NamedLock[], registrations?: KeyNode[], stopped?: string}} data */
-function show({ locks = [], registrations = [], stopped }) {
-  if (locks.length + registrations.length === 0 && !stopped) {
-    return empty("lock", "No locks and no registrations",
-      ["They appear while a program or ", h("code", "spinney lock"), " holds them.",
-        !mayRead("/", true) && " Your roles may hide some."]);
+const REGISTRATION_COLUMNS = [
+  { title: "Key", className: "path" },
+  { title: "Value", className: "preview" },
+  { title: "TTL", className: "number" },
+];
+
+/** @param {Route} route */
+export function locksView({ key }) {
+  const result = query(`locks ${key}`, apiPath("locks", key), { watchedKey: key });
+  return [heading("locks", key), whenLoaded(result, locksAndRegistrations)];
+}
+
+/** @param {{locks?: NamedLock[], registrations?: KeyNode[], stopped?: string}} response */
+function locksAndRegistrations({ locks = [], registrations = [], stopped }) {
+  if (locks.length === 0 && registrations.length === 0 && !stopped) {
+    return emptyState("lock", "No locks or registrations", [
+      "They appear here while a program, such as ", h("code", "spinney lock"), ", holds them.",
+      !mayRead("/", true) && " You see only those that you have permission to read.",
+    ]);
   }
-  const rows = registrations.map((node) =>
-    ({ key: node.key, cells: [keyLink(node.key), preview(node), countdown(node.expires)] }));
+
   return [
-    stopped && notice("info", "This list is not complete.", "Choose a directory to see the rest."),
-    locks.length > 0 && section("Holders and waiters", "In the order of their tokens.", locks.map(lockCard)),
-    rows.length > 0 && section("Registrations", "Keys that live as long as their process renews them.",
-      h("div.card.list", table(["Key.path", "Value.preview", "TTL.number"], rows))),
+    stopped && notice("info", "This list is incomplete.", "Choose a directory in the tree to see the rest."),
+    locks.length > 0 && section("Holders and waiters",
+      "Each request for a lock receives a higher token than the one before, and is listed in that order.",
+      locks.map(lockCard),
+    ),
+    registrations.length > 0 && section("Registrations",
+      "These keys exist only while a process keeps renewing them.",
+      h("div.card.list", table(REGISTRATION_COLUMNS, registrations.map(registrationRow))),
+    ),
   ];
+}
+
+/** @param {KeyNode} node */
+function registrationRow(node) {
+  return { key: node.key, cells: [keyLink(node.key), valuePreview(node), countdown(node.expires)] };
 }
 
 /** @param {NamedLock} lock */
 function lockCard({ key, contenders }) {
-  const columns = ["State.state", "Name.preview", "Token.number", "Mode.mode", "Age.number", "TTL.number"];
-  const rows = contenders.map((contender) => ({
-    key: contender.key,
-    cells: [
-      contender.holds ? badge("good", "holds") : badge("plain", "waits"),
-      preview(contender),
-      contender.token,
-      contender.mode.replace(/^permit-of-/, "1 of "),
-      contender.since !== undefined && duration(now() - contender.since),
-      countdown(contender.expires),
-      contender.holds && mayWrite(contender.key) && button("End…", () => confirmEnd(key, contender)),
-    ],
-  }));
   return h("div.card.list.lock", { key },
-    h("header", icon("lock"), h("h3", keyText(key))), table([...columns, "Action.action"], rows));
+    h("header", icon("lock"), h("h3", keyText(key))),
+    table(CONTENDER_COLUMNS, contenders.map((contender) => contenderRow(key, contender))),
+  );
 }
 
-/** @param {string} lock @param {Contender} holder */
-function confirmEnd(lock, holder) {
+/**
+ * @param {string} lockKey
+ * @param {Contender} contender
+ */
+function contenderRow(lockKey, contender) {
+  const mayRelease = contender.holds && mayWrite(contender.key);
+  const cells = [
+    contender.holds ? badge("good", "holding") : badge("plain", "waiting"),
+    valuePreview(contender),
+    contender.token,
+    // A semaphore with three permits has the mode `permit-of-3`, which is shown as "1 of 3".
+    contender.mode.replace(/^permit-of-/, "1 of "),
+    contender.since !== undefined && formatDuration(storeNow() - contender.since),
+    countdown(contender.expires),
+    mayRelease && button("Release…", () => openReleaseDialog(lockKey, contender)),
+  ];
+  return { key: contender.key, cells };
+}
+
+/**
+ * Asks for confirmation, then takes a lock away from its holder.
+ * @param {string} lockKey
+ * @param {Contender} holder
+ */
+function openReleaseDialog(lockKey, holder) {
+  async function submit() {
+    // Every holder has its own key. So if the lock has changed hands while the dialog was open, the key is
+    // already gone, and the new holder is not affected.
+    try {
+      await callApi(apiPath("keys", holder.key), "DELETE");
+    } catch (error) {
+      if (asApiError(error).code !== ERROR_CODE.keyNotFound) throw error;
+    }
+    reportSuccess(`The process with token ${holder.token} no longer holds the lock.`);
+  }
+
   openDialog(() => ({
-    title: ["End the lock ", keyText(lock), "?"],
+    title: ["Release the lock ", keyText(lockKey), " by force?"],
     body: [
-      h("p", "The holder with token ", h("b", holder.token), holder.value && [", ", preview(holder), ","],
-        " loses the lock, and the next waiter gets it at once."),
-      h("p.muted", "The holder is told, but it may still be in the middle of its work."),
+      h("p",
+        "The holder with token ", h("b", holder.token),
+        holder.value && [" (", valuePreview(holder), ")"],
+        " loses the lock, and the next waiting process can acquire it immediately."),
+      h("p.muted", "The holder is notified, but it may still be working when the next process starts."),
     ],
-    action: "End the lock",
+    submitLabel: "Release lock",
     isDangerous: true,
-    async submit() {
-      // The key names this holder alone, so a later holder cannot be hit.
-      await call(path("keys", holder.key), "DELETE").catch((error) => {
-        if (asApiError(error).code !== CODE.missing) throw error;
-      });
-      announce(`Token ${holder.token} no longer holds the lock.`);
-    },
+    submit,
   }));
 }

@@ -1,33 +1,52 @@
-// Logging in and out. The password stays in a variable of this page, and is never stored.
+// Logs the user in and out. The password is kept in a variable in `lib/api.js`, and is never stored.
 
-import { CODE, asApiError, h, logIn, session } from "../lib/index.js";
-import { Mistake, button, empty, field, inline, openDialog } from "../parts/index.js";
+import { ERROR_CODE, asApiError, h, logIn, session } from "../lib/index.js";
+import { FormError, button, emptyState, field, inlineText, openDialog } from "../parts/index.js";
 
-/** The user in the top bar. A reload logs out, and leaves nothing of the user in memory. */
-export function account() {
-  const { auth, user } = session.me ?? {};
-  if (!user) return auth && button("Log in", askForLogin);
-  return [h("b.user", inline(user)), button("Log out", () => location.reload(), { look: "quiet" })];
+/** Renders the user's name and a button to log in or out, if authentication is enabled. */
+export function accountControls() {
+  const { auth: isAuthEnabled, user } = session.me ?? {};
+  if (!user) return isAuthEnabled && button("Log in", openLoginDialog);
+
+  // Reloading the page discards the password, along with all data that was loaded with it.
+  const logOut = () => location.reload();
+  return [h("b.user", inlineText(user)), button("Log out", logOut, { classes: "quiet" })];
 }
 
-/** Stands in for a view while the user may read no key. */
-export function lockedView() {
-  if (session.me?.user) return empty("lock", "Your roles allow no keys", "Ask an administrator for a role.");
-  return h("div", { mounted: askForLogin }, empty("lock", "Log in to see the keys", "Guests have no rights.",
-    button("Log in", askForLogin, { look: "primary" })));
+/** Replaces the current view if the user may not read any key. For a guest, it opens the login dialog. */
+export function noAccessView() {
+  if (session.me?.user) {
+    return emptyState("lock", "You do not have permission to read any keys",
+      "Ask an administrator to grant you a role.");
+  }
+
+  const loginButton = button("Log in", openLoginDialog, { classes: "primary" });
+  return h("div", { mounted: openLoginDialog },
+    emptyState("lock", "Log in to see the keys", "This server does not show keys to guests.", loginButton),
+  );
 }
 
-function askForLogin() {
+function openLoginDialog() {
   openDialog(() => ({
     title: "Log in",
     body: [
-      field("User", { name: "name", required: true, autocapitalize: "none" }),
+      field("User name", { name: "name", required: true, autocapitalize: "none" }),
       field("Password", { name: "password", type: "password", required: true }),
-      h("p.muted", "The password is not stored, so a reload logs you out."),
+      h("p.muted", "Your password is not stored, so reloading the page logs you out."),
     ],
-    action: "Log in",
-    submit: ({ name, password }) => logIn(name, password).catch((error) => {
-      throw asApiError(error).code === CODE.denied ? new Mistake("The user or password is wrong.") : error;
-    }),
+    submitLabel: "Log in",
+    submit: submitLogin,
   }));
+}
+
+/** @param {Record<string, string>} fields */
+async function submitLogin({ name, password }) {
+  try {
+    await logIn(name, password);
+  } catch (error) {
+    if (asApiError(error).code === ERROR_CODE.unauthorized) {
+      throw new FormError("The user name or password is incorrect.");
+    }
+    throw error;
+  }
 }

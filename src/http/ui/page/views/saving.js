@@ -1,75 +1,118 @@
-// Saving: the bar that counts unsaved edits, and their review with a dry run and conflicts.
+// Reviews and saves the user's unsaved edits (drafts).
+//
+// The review dialog first sends the drafts as a dry run, in which the server checks them without writing.
+// The Save button is enabled only after that has passed. If another client has changed one of the keys since
+// the user began to edit it, the dialog shows both versions of that key, and the user chooses one.
 
 import {
-  CODE, asApiError, cached, call, change, count, discard, drafts, duration, h, href, live, mistakeIn,
-  newContent, newTtl, path, pendingDrafts, rebase, transactionOf,
+  ERROR_CODE, apiPath, asApiError, cached, callApi, connection, contentToWrite, discardDrafts, drafts,
+  formatCount, formatDuration, h, pendingDrafts, rebaseDrafts, setState, transactionOf, ttlToWrite,
+  validationError, viewUrl,
 } from "../lib/index.js";
 import {
-  announce, badge, button, changeCard, closeDialog, difference, field, inline, notice, openDialog,
+  badge, button, changeCard, closeDialog, difference, field, inlineText, notice, openDialog, reportSuccess,
 } from "../parts/index.js";
-import { Refused, writeAndVerify } from "./verdict.js";
+import { EditRefusedError, writeAndVerify } from "./verdict.js";
 
 /**
- * @typedef {{index: number, node?: KeyNode}} Stored A key as it is now. Without a node, it is gone.
- * @typedef {{isPassed?: boolean, error?: ApiError, conflicts?: Map<string, Stored>}} DryRun Its result.
+ * The current state of a key that another client has changed. `node` is missing if the key was deleted.
+ * @typedef {{index: number, node?: KeyNode}} StoredKey
  */
 
-const TXN = path("txn", "", { keys: "stored" });
+/**
+ * The result of a dry run. All fields are missing until the server has answered.
+ * @typedef {{hasPassed?: boolean, error?: ApiError, conflicts?: Map<string, StoredKey>}} DryRunResult
+ */
+
+/** With `keys=stored`, the server accepts keys as it has sent them, even if they are not valid UTF-8. */
+const TRANSACTION_PATH = apiPath("txn", "", { keys: "stored" });
+
+/** Interval between dry runs while they fail with a transient error. */
 const RETRY_MS = 5000;
 
+/** A character takes at most four bytes, so a note of this length fits the server's limit of 1,024 bytes. */
+const NOTE_CHARACTERS_MAX = 256;
+
+/** Renders the bar at the bottom of the page that counts the unsaved edits, if there are any. */
 export function unsavedBar() {
-  const list = pendingDrafts();
-  return list.length > 0 && h("aside.unsaved", { "aria-label": "Unsaved edits" },
-    h("span.dot.warn"), h("strong.grow", count(list.length, "unsaved edit")),
-    button("Review", review, { look: "primary" }));
+  const count = pendingDrafts().length;
+  if (count === 0) return undefined;
+
+  return h("aside.unsaved", { "aria-label": "Unsaved edits" },
+    h("span.dot.warn"),
+    h("strong.grow", formatCount(count, "unsaved edit")),
+    button("Review", openReview, { classes: "primary" }),
+  );
 }
 
-/** Opens the review of all unsaved edits. */
-export function review() {
-  const state = { result: /** @type {DryRun} */ ({}), checkedAt: 0, isRefused: false };
+/** Opens the dialog in which the user reviews and saves all unsaved edits. */
+export function openReview() {
+  /** @type {{result: DryRunResult, checkedAt: number, wasRefused: boolean}} */
+  const state = { result: {}, checkedAt: 0, wasRefused: false };
 
-  /** Starts a dry run. It fills a result of its own, so a late one cannot pass newer edits. */
+  /** Checks the current drafts in a dry run, or closes the dialog if none is left. */
   async function check() {
-    const [list, result] = [pendingDrafts(), {}];
-    if (list.length === 0) return closeDialog();
-    change(state, { result, checkedAt: performance.now(), isRefused: false });
-    if (!list.some(mistakeIn)) change(result, await dryRun(list));
+    const pending = pendingDrafts();
+    if (pending.length === 0) {
+      closeDialog();
+      return;
+    }
+
+    // Each dry run fills its own object, so that a late response cannot approve newer drafts.
+    const result = {};
+    setState(state, { result, checkedAt: performance.now(), wasRefused: false });
+    if (!pending.some(validationError)) setState(result, await dryRun(pending));
   }
 
   /** @param {Record<string, string>} fields */
   async function submit({ note }) {
-    const list = pendingDrafts().map((draft) => ({ ...draft }));
+    // Copy the drafts, because the user can close the dialog and keep typing during a slow save.
+    const saved = pendingDrafts().map((draft) => ({ ...draft }));
+    const transaction = { ...transactionOf(saved), note: note || undefined };
+
     let verdict;
     try {
-      verdict = await writeAndVerify(TXN, "POST", { ...transactionOf(list), note: note || undefined });
+      verdict = await writeAndVerify(TRANSACTION_PATH, "POST", transaction);
     } catch (error) {
-      if (error instanceof Refused) {
-        // The drafts stay, so that the user can correct them.
-        state.isRefused = true;
-        if (error.restored) rebase(list, error.restored);
+      if (asApiError(error).code === ERROR_CODE.compareFailed) {
+        // A key has changed since the dry run. Keep the dialog open, and show the conflict.
+        await check();
+        return false;
       }
-      if (asApiError(error).code !== CODE.changed) throw error;
-      await check();
-      return false;
+      if (error instanceof EditRefusedError) {
+        // Keep the drafts, so that the user can correct them.
+        state.wasRefused = true;
+        if (error.restored) rebaseDrafts(saved, error.restored);
+      }
+      throw error;
     }
-    // During a slow save, the user can close the dialog and type on.
-    discard(list.filter((saved) => JSON.stringify(saved) === JSON.stringify(drafts.get(saved.key))));
-    announce(`Saved ${count(list.length, "edit")}. ${verdict}`.trim());
+
+    const unchanged = saved.filter((copy) => JSON.stringify(copy) === JSON.stringify(drafts.get(copy.key)));
+    discardDrafts(unchanged);
+    reportSuccess(`Saved ${formatCount(saved.length, "edit")}.`, verdict && ` ${verdict}`);
+    return true;
   }
 
   openDialog(() => {
-    const [list, { result }] = [pendingDrafts(), state];
-    if (result.error?.isTemporary && performance.now() > state.checkedAt + RETRY_MS) check();
+    const pending = pendingDrafts();
+    const { result } = state;
+
+    // The dialog is redrawn every second, so the retry needs no timer of its own.
+    if (result.error?.isTransient && performance.now() > state.checkedAt + RETRY_MS) check();
+
     return {
-      title: `Review ${count(list.length, "edit")}`,
+      title: `Review ${formatCount(pending.length, "edit")}`,
       body: [
-        // After a refusal by the replicas, it would be misleading to say that the dry run has passed.
-        !state.isRefused && summary(list, result, check),
-        list.map((draft) => card(draft, result, check)),
+        // After the replicas have refused the edits, it would be misleading to call them ready to save.
+        !state.wasRefused && dryRunNotice(pending, result, check),
+        pending.map((draft) => {
+          const stored = result.conflicts?.get(draft.key);
+          return stored ? conflictCard(draft, stored, check) : draftCard(draft, check);
+        }),
       ],
       footer: noteField(),
-      action: "Save",
-      isBlocked: !result.isPassed,
+      submitLabel: "Save",
+      isBlocked: !result.hasPassed,
       isWide: true,
       submit,
     };
@@ -77,68 +120,190 @@ export function review() {
   check();
 }
 
-/** The note of an edit. 256 characters fit the server's limit of 1,024 bytes. */
-export const noteField = () =>
-  field("Note", { name: "note", maxlength: 256, placeholder: "Why, for the history", autofocus: true });
+/** Renders the input for the note that the history shows with an edit. */
+export function noteField() {
+  return field("Note", {
+    name: "note",
+    maxlength: NOTE_CHARACTERS_MAX,
+    placeholder: "Optional reason, shown in the history",
+    autofocus: true,
+  });
+}
 
-/** @param {Draft[]} list @returns {Promise<DryRun>} */
-async function dryRun(list) {
-  const attempt = (/** @type {object} */ txn) =>
-    call(TXN, "POST", { ...txn, dry_run: true }).then(() => undefined, asApiError);
-  const error = await attempt(transactionOf(list));
+/**
+ * @param {Draft[]} pending
+ * @returns {Promise<DryRunResult>}
+ */
+async function dryRun(pending) {
+  const error = await dryRunError(transactionOf(pending));
+  if (!error) return { hasPassed: true };
+  if (error.code !== ERROR_CODE.compareFailed) return { error };
+  return { error, conflicts: await findConflicts(pending) };
+}
+
+/**
+ * Returns the error with which a transaction would fail, or `undefined` if it would succeed.
+ * @param {object} transaction
+ */
+async function dryRunError(transaction) {
+  try {
+    await callApi(TRANSACTION_PATH, "POST", { ...transaction, dry_run: true });
+    return undefined;
+  } catch (error) {
+    return asApiError(error);
+  }
+}
+
+/**
+ * Finds the drafts whose keys another client has changed, and returns the current state of those keys.
+ * @param {Draft[]} pending
+ */
+async function findConflicts(pending) {
+  /** @type {Map<string, StoredKey>} */
   const conflicts = new Map();
-  // The server names only the first condition that fails, so each is tested alone.
-  for (const draft of error?.code === CODE.changed ? list : []) {
-    if ((await attempt({ ...transactionOf([draft]), operations: [] }))?.code !== CODE.changed) continue;
-    await call(path("nodes", draft.key, { limit: 1, reveal: true })).then(
-      (stored) => conflicts.set(draft.key, stored),
-      (failure) => failure.code === CODE.missing && conflicts.set(draft.key, { index: 0 }));
+
+  // The server reports only the first check that fails, so test the check of each draft separately.
+  for (const draft of pending) {
+    const { checks } = transactionOf([draft]);
+    const checkError = await dryRunError({ checks, operations: [] });
+    if (checkError?.code !== ERROR_CODE.compareFailed) continue;
+
+    try {
+      conflicts.set(draft.key, await callApi(apiPath("nodes", draft.key, { limit: 1, reveal: true })));
+    } catch (error) {
+      // After any other error, the conflict cannot be shown, but the failed dry run still prevents saving.
+      if (asApiError(error).code === ERROR_CODE.keyNotFound) conflicts.set(draft.key, { index: 0 });
+    }
   }
-  return { isPassed: !error, error, conflicts };
+  return conflicts;
 }
 
-/** @param {Draft[]} list @param {DryRun} result @param {() => void} check */
-function summary(list, { isPassed, error, conflicts }, check) {
-  if (isPassed) return notice("good", "The dry run has passed.", "All edits are written, or none.");
+/**
+ * Tells the user whether the edits can be saved, and if not, what to do.
+ * @param {Draft[]} pending
+ * @param {DryRunResult} result
+ * @param {() => void} recheck
+ */
+function dryRunNotice(pending, { hasPassed, error, conflicts }, recheck) {
+  if (hasPassed) {
+    return notice("good", "Ready to save.",
+      "The server has checked your edits. They will be saved together, or not at all.");
+  }
   if (conflicts?.size) {
-    return notice("warn", `${count(conflicts.size, "key has", "keys have")} changed since you began.`,
-      "Nothing was written. Choose which version to keep.");
+    const title = `${formatCount(conflicts.size, "key has", "keys have")} changed since you started editing.`;
+    return notice("warn", title, "Nothing was saved. Choose which version to keep.");
   }
-  if (list.some(mistakeIn)) return notice("bad", "An edit needs a correction.", "Cancel, and edit it again.");
-  const doing = live.hasLeader ? "Checking the edits…" : "Waiting for a leader to check the edits…";
-  if (!error) return notice("info", doing, "Nothing is written yet.");
-  const title = error.isTemporary ? "The edits cannot be checked now." : "The edits are refused.";
-  return notice("bad", title, inline(error.message), button("Check again", check));
+  if (pending.some(validationError)) {
+    return notice("bad", "One of your edits is invalid.", "Choose Cancel, and correct the key marked below.");
+  }
+  if (error) {
+    const title = error.isTransient ? "The edits cannot be checked now." : "The server refused the edits.";
+    return notice("bad", title, inlineText(error.message), button("Check again", recheck));
+  }
+
+  const title = connection.hasLeader ? "Checking the edits…" : "Waiting for the cluster to elect a leader…";
+  return notice("info", title, "Nothing has been saved yet.");
 }
 
-/** @param {Draft} draft @param {DryRun} result @param {() => void} check */
-function card(draft, { conflicts }, check) {
+/**
+ * Renders a draft that has no conflict.
+ * @param {Draft} draft
+ * @param {() => void} recheck
+ */
+function draftCard(draft, recheck) {
+  const after = versionAfterSave(draft);
+  const error = validationError(draft);
+
+  const headerEnd = [
+    after && !error && ttlBadge(draft),
+    button("Discard", () => discardAndRecheck(draft, recheck)),
+  ];
+  const content = error ? h("p.mistake", error) : draftDifference(draft, draft.base?.secret);
+  return changeCard(draft.key, draft.base, after, headerEnd, content);
+}
+
+/**
+ * Renders another client's change beside the user's draft, with a button to keep each of them.
+ * @param {Draft} draft
+ * @param {StoredKey} stored
+ * @param {() => void} recheck
+ */
+function conflictCard(draft, stored, recheck) {
   const { key, base, kind } = draft;
-  const [stored, mistake, ttl] = [conflicts?.get(key), mistakeIn(draft), newTtl(draft)];
-  const content = cached(`new ${key}`, [draft.text, draft.format], () => newContent(draft));
-  const after = { set: content ?? {}, mkdir: { dir: true }, remove: undefined }[kind];
-  const isSecret = base?.secret || stored?.node?.secret;
-  const mine = base?.secret && kind === "remove" ? h("p.muted", "A secret.")
-    : difference(`mine ${key}`, base, after, isSecret);
-  const drop = () => {
-    discard([draft]);
-    check();
-  };
-  if (!stored) {
-    const life = ttl ? `TTL ${duration(ttl * 1000)}` : base?.expires && "TTL removed";
-    const extra = [after && !mistake && life && badge("info", life), button("Discard", drop)];
-    return changeCard(key, base, after, extra, mistake ? h("p.mistake", mistake) : mine);
+  const isSecret = base?.secret || stored.node?.secret;
+
+  const keepTheirs = () => discardAndRecheck(draft, recheck);
+
+  function keepMine() {
+    // Base the draft on the stored version, so that saving overwrites that version.
+    draft.base = stored.node;
+    draft.index = stored.index;
+
+    const isAlreadyDeleted = kind === "remove" && !stored.node;
+    if (isAlreadyDeleted) discardDrafts([draft]);
+    recheck();
   }
-  const keepMine = () => {
-    Object.assign(draft, { base: stored.node, index: stored.index });
-    return kind === "remove" && !stored.node ? drop() : check();
-  };
-  const mayKeep = !stored.node || kind === "remove" || (kind === "set" && !stored.node.dir);
-  const edits = h("a", { href: href("history", key), onclick: closeDialog }, "Its history");
-  const theirs = stored.node?.dir ? h("p", "A directory. ", edits, " has the changes.")
-    : difference(`theirs ${key}`, base, stored.node, isSecret);
-  return changeCard(key, base, after, badge("warn", "conflict"), h("div.conflict",
-    h("section", h("header", h("h3", stored.node ? "In the store now" : "Deleted in the store"),
-      button("Keep theirs", drop)), theirs),
-    h("section", h("header", h("h3", "Your edit"), mayKeep && button("Keep mine", keepMine)), mine)));
+
+  // A value cannot overwrite a directory, and a new directory cannot overwrite anything.
+  const canKeepMine = !stored.node || kind === "remove" || (kind === "set" && !stored.node.dir);
+
+  let theirChange;
+  if (stored.node?.dir) {
+    const historyLink = h("a", { href: viewUrl("history", key), onclick: closeDialog }, "Its history");
+    theirChange = h("p", "This is a directory. ", historyLink, " shows what has changed.");
+  } else {
+    theirChange = difference(`theirs ${key}`, base, stored.node, isSecret);
+  }
+
+  const theirTitle = stored.node ? "Changed by someone else" : "No longer exists";
+  return changeCard(key, base, versionAfterSave(draft), badge("warn", "conflict"),
+    h("div.conflict",
+      h("section",
+        h("header", h("h3", theirTitle), button("Keep theirs", keepTheirs)),
+        theirChange,
+      ),
+      h("section",
+        h("header", h("h3", "Your edit"), canKeepMine && button("Keep mine", keepMine)),
+        draftDifference(draft, isSecret),
+      ),
+    ),
+  );
+}
+
+/**
+ * @param {Draft} draft
+ * @param {() => void} recheck
+ */
+function discardAndRecheck(draft, recheck) {
+  discardDrafts([draft]);
+  recheck();
+}
+
+/**
+ * Returns what the draft's key will contain after saving, or `undefined` if it will be deleted.
+ * @param {Draft} draft
+ */
+function versionAfterSave(draft) {
+  if (draft.kind === "remove") return undefined;
+  if (draft.kind === "mkdir") return { dir: true };
+  return cached(`new ${draft.key}`, [draft.text, draft.format], () => contentToWrite(draft)) ?? {};
+}
+
+/**
+ * @param {Draft} draft
+ * @param {boolean} [isSecret]
+ */
+function draftDifference(draft, isSecret) {
+  // A secret can be deleted without being revealed, so the page may never have loaded its value.
+  if (draft.kind === "remove" && draft.base?.secret) return h("p.muted", "The secret value is not shown.");
+
+  return difference(`mine ${draft.key}`, draft.base, versionAfterSave(draft), isSecret);
+}
+
+/** @param {Draft} draft */
+function ttlBadge(draft) {
+  const seconds = ttlToWrite(draft);
+  if (seconds) return badge("info", `TTL ${formatDuration(seconds * 1000)}`);
+  if (draft.base?.expires) return badge("info", "TTL removed");
+  return undefined;
 }

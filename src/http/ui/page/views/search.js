@@ -1,33 +1,64 @@
-// Results of a search in names and values.
+// The Search view. It lists the keys whose name or value contains a text.
 
-import { count, h, href, nameOf, parentOf, path, query, refreshAll } from "../lib/index.js";
+import { apiPath, formatCount, h, nameOf, parentOf, query, refreshAll, viewUrl } from "../lib/index.js";
 import {
-  button, countdown, empty, highlighted, icon, inline, keyText, loaded, notice, preview, table,
+  button, countdown, emptyState, highlightMatch, icon, inlineText, keyText, notice, table, valuePreview,
+  whenLoaded,
 } from "../parts/index.js";
 
-/** A search reads the whole store, so it does not follow changes. @param {Route} route */
-export function searchView({ key, text }) {
-  if (!text) return empty("search", "Search names and values", "Type in the field at the top.");
-  const results = query(`search ${key} ${text}`, path("search", key, { q: text }));
-  const title = h("h1", "Results for “", inline(text), "”", key !== "/" && [" in ", keyText(key)]);
-  const again = button("Search again", refreshAll);
-  return [h("header.heading", title, again), loaded(results, (data) => found(data, text))];
+const COLUMNS = [
+  { title: "Key", className: "path" },
+  { title: "Value", className: "preview" },
+  { title: "TTL", className: "number" },
+];
+
+/** @param {Route} route */
+export function searchView({ key, searchText }) {
+  if (!searchText) {
+    return emptyState("search", "Search names and values", "Type in the search box above, and press Enter.");
+  }
+
+  // A search may scan the whole store, so it is not repeated automatically when keys change.
+  const result = query(`search ${key} ${searchText}`, apiPath("search", key, { q: searchText }));
+
+  const title = h("h1", "Results for “", inlineText(searchText), "”", key !== "/" && [" in ", keyText(key)]);
+  return [
+    h("header.heading", title, button("Search again", refreshAll)),
+    whenLoaded(result, (response) => searchResults(response, searchText)),
+  ];
 }
 
-/** @param {{matches: KeyNode[], searched: number, stopped?: string}} data @param {string} text */
-function found({ matches, searched, stopped }, text) {
-  const rows = matches.map((node) => {
-    const dir = h("span.muted", parentOf(node.key) !== "/" && keyText(parentOf(node.key)), "/");
-    const name = h("a.node", { href: href("keys", node.key) }, icon(node.dir ? "dir" : "file"),
-      h("span.label", { dir: "ltr" }, dir, highlighted(nameOf(node.key), text)));
-    const value = node.excerpt === undefined ? preview(node) : h("code", highlighted(node.excerpt, text));
-    return { key: node.key, cells: [name, value, countdown(node.expires)] };
-  });
+/**
+ * @param {{matches: KeyNode[], searched: number, stopped?: string}} response
+ * @param {string} searchText
+ */
+function searchResults({ matches, searched, stopped }, searchText) {
+  const rows = matches.map((node) => matchRow(node, searchText));
   return [
-    h("p.facts", `${count(matches.length, "match", "matches")} in ${count(searched, "key")}`),
-    stopped && notice("info", "The search stopped at its limit.",
-      "There may be more. Type a longer text, or choose a directory in the tree to search only there."),
-    rows.length > 0 ? h("div.card.list", table(["Key.path", "Value.preview", "TTL.number"], rows))
-      : empty("search", "Nothing found", "Try a shorter text. The values of secrets are not searched."),
+    h("p.facts", `${formatCount(matches.length, "match", "matches")} in ${formatCount(searched, "key")}`),
+    stopped && notice("info", "The search reached its limit, so there may be more matches.",
+      "Use a longer search term, or choose a directory in the tree to search only there."),
+    rows.length > 0
+      ? h("div.card.list", table(COLUMNS, rows))
+      : emptyState("search", "Nothing found", "Try a shorter search term. Secret values are not searched."),
   ];
+}
+
+/**
+ * @param {KeyNode} node
+ * @param {string} searchText
+ */
+function matchRow(node, searchText) {
+  const { key, excerpt } = node;
+
+  const parent = parentOf(key);
+  const prefix = h("span.muted", parent !== "/" && keyText(parent), "/");
+  const link = h("a.node", { href: viewUrl("keys", key) },
+    icon(node.dir ? "dir" : "file"),
+    h("span.label", { dir: "ltr" }, prefix, highlightMatch(nameOf(key), searchText)),
+  );
+
+  // The server sends an excerpt only if the match is in the value.
+  const value = excerpt === undefined ? valuePreview(node) : h("code", highlightMatch(excerpt, searchText));
+  return { key, cells: [link, value, countdown(node.expires)] };
 }

@@ -1,106 +1,221 @@
-// Typed settings: which replica has which edit, where its values come from, and keys that none knows.
+// The Settings view.
+//
+// A Rust program can read a directory as typed settings, and each running copy of it is called a replica.
+// This view shows whether each replica has applied the latest edit, where each value comes from, and which
+// keys no replica reads, for example because they are misspelt.
 
-import { count, h, isWithin, mayRead, path, query, session, whole } from "../lib/index.js";
+import { apiPath, formatCount, h, isWithin, mayRead, query, session, subtreeKey } from "../lib/index.js";
 import {
-  badge, empty, heading, inline, keyLink, loaded, notice, pages, section, table,
+  badge, emptyState, heading, inlineText, keyLink, notice, paginate, section, table, whenLoaded,
 } from "../parts/index.js";
 
-/** Replicas report outside of the keys that the stream of changes has. */
+/** The reports of replicas do not appear in the stream of changes, so this view has to poll for them. */
 const POLLED = { isPolled: true };
-const KEYS_PER_PAGE = 50;
+const ROWS_PER_PAGE = 50;
+
+const REPLICA_COLUMNS = [
+  { title: "Replica" },
+  { title: "State", className: "wide" },
+  { title: "Guard", className: "mode" },
+  { title: "At index", className: "number" },
+];
+
+const SUGGESTION_COLUMN = { title: "Suggestion", className: "wide" };
 
 /** @param {Route} route */
 export function settingsView({ key }) {
-  // A user who may not read `key` finds the settings at the start of each pattern of the roles.
-  const asked = mayRead(key) ? [key] : (session.me?.read ?? []).map((pattern) => pattern.replace(/\*$/, ""));
-  const outlines = asked.map((it) => query(`outline ${it}`, path("settings", it, { outline: true }), POLLED));
+  const outlines = outlineQueries(key);
   const dirs = [...new Set(outlines.flatMap(({ data }) => data?.directories ?? []))].sort();
-  const dir = dirs.findLast((it) => isWithin(key, it)) ?? (dirs.length === 1 && dirs[0]);
-  if (!dir) return [heading("settings", key), loaded(outlines[0], () => choice(dirs))];
 
-  const settings = query(`settings ${dir}`, path("settings", whole(dir)), POLLED);
-  const latest = path("history", whole(dir), { edits: true, recursive: true, limit: 1 });
-  const edit = query(latest, latest, { follows: dir }).data?.edits[0];
-  const show = (/** @type {Settings} */ data) =>
-    [replicas(data, edit), unknownKeys(data), unknownLocalKeys(data), origins(data)];
-  return [heading("settings", dir), loaded(settings, show)];
-}
+  // Show the deepest directory that contains the selected key, or the only one. Otherwise, offer a choice.
+  const dir = dirs.length === 1 ? dirs[0] : dirs.findLast((candidate) => isWithin(key, candidate));
+  if (!dir) return [heading("settings", key), whenLoaded(outlines[0], () => directoryChooser(dirs))];
 
-/** @param {string[]} dirs */
-function choice(dirs) {
-  const rows = dirs.map((dir) => ({ key: dir, cells: [keyLink(dir, "settings")] }));
-  return rows.length > 0 ? paged(["Directories with settings"], rows) : empty("settings", "No settings here",
-    ["A directory appears when a Rust program follows it with ", h("code", "Store::settings"), "."]);
-}
+  const result = query(`settings ${dir}`, apiPath("settings", subtreeKey(dir)), POLLED);
+  const historyPath = apiPath("history", subtreeKey(dir), { edits: true, recursive: true, limit: 1 });
+  const latestEdit = query(historyPath, historyPath, { watchedKey: dir }).data?.edits[0];
 
-/** @param {Replica[]} list */
-const names = (list) => list.map(({ member, mirrors }, i) =>
-  [i > 0 && ", ", mirrors ? `${count(mirrors, "mirror")} of ` : "", inline(member)]);
-
-/** @param {Settings} settings @param {Edit} [latest] The latest edit of the directory. */
-function replicas({ members }, latest) {
-  const rows = members.map((replica) => {
-    const { member, mirrors, index, problem } = replica;
-    const state = !replica.is_reachable ? badge("warn", "unreachable")
-      : problem ? badge("bad", `refuses edit ${problem.index}`)
-      : latest && index <= latest.previous ? badge("warn", "behind") : badge("good", "up to date");
-    const reason = problem && h("p.reason", keyLink(problem.key), ": ", inline(problem.reason));
-    const guard = replica.has_guard ? "on" : h("span.muted", "off");
-    return { key: `${member} ${mirrors}`, cells: [h("b", names([replica])), [state, reason], guard, index] };
-  });
-  return section("Replicas", "A replica that refuses an edit keeps the settings from before it.",
-    rows.length > 0 ? paged(["Replica", "State.wide", "Guard.mode", "At index.number"], rows)
-      : notice("info", "No replica follows these settings now.", "Start the program to see its state."));
-}
-
-/** @param {Settings} settings */
-function unknownKeys({ unknown, unreported }) {
-  if (unreported.length > 0) {
-    return notice("info", "Unknown keys cannot be found.", ["Upgrade ", names(unreported), " to see them."]);
-  }
-  const rows = Object.entries(unknown).map(([key, nearest]) =>
-    ({ key, cells: [keyLink(key), nearest ? ["Did you mean ", keyLink(nearest), "?"] : "No similar name"] }));
-  return rows.length > 0 && section("Unknown keys", "No replica reads these keys, so they have no effect.",
-    paged(["Name", "Nearest known name.wide"], rows));
+  return [
+    heading("settings", dir),
+    whenLoaded(result, (report) => [
+      replicasSection(report, latestEdit),
+      unknownKeysSection(report),
+      unknownLocalKeysSection(report),
+      sourcesSection(report),
+    ]),
+  ];
 }
 
 /**
- * A key that a variable sets on some replicas, or their file if `variable` is null.
- * @typedef {{key: string, variable: string | null, nearest: string | null, replicas: Replica[]}} LocalKey
+ * Asks the server which directories at, above or below `key` contain settings.
+ * @param {string} key
+ * @returns {QueryResult<{directories: string[]}>[]}
  */
+function outlineQueries(key) {
+  // If the user may not read `key`, ask instead about each prefix that the user may read.
+  const readablePrefixes = (session.me?.read ?? []).map((pattern) => pattern.replace(/\*$/, ""));
+  const starts = mayRead(key) ? [key] : readablePrefixes;
 
-/** @param {Settings & {unknown_local?: LocalKey[]}} settings */
-function unknownLocalKeys({ unknown_local = [] }) {
-  const rows = unknown_local.map((unknown) => {
-    const { key, variable, nearest } = unknown;
-    const source = h("p.origin",
-      badge("info", variable ? "environment" : "file"), h("span.muted", names(unknown.replicas)));
-    const hint = nearest ? ["Did you mean ", keyLink(nearest), "?"] : "No similar name";
-    // The name is not a link, because the store does not contain this key.
-    return { key: `${key} ${variable}`, cells: [h("code", inline(variable ?? key)), source, hint] };
+  return starts.map((start) => {
+    const path = apiPath("settings", start, { outline: true });
+    return query(`outline ${start}`, path, POLLED);
   });
-  return rows.length > 0 && section("Unknown keys in files and variables",
-    "No replica reads these, so they have no effect. Correct them where the replicas are deployed.",
-    paged(["Key or variable", "Set in", "Nearest known name.wide"], rows));
 }
 
-/** @param {Settings} settings */
-function origins({ keys, is_truncated }) {
-  const rows = Object.entries(keys).map(([key, layers]) => {
-    const isMixed = Object.keys(layers).length > 1;
-    const lines = Object.entries(layers).map(([origin, users]) => h("p.origin",
-      badge(origin === "store" ? "good" : origin === "default" ? "plain" : "info", origin),
-      h("span.muted", isMixed ? names(users) : "all replicas")));
+/** @param {string[]} dirs */
+function directoryChooser(dirs) {
+  if (dirs.length === 0) {
+    return emptyState("settings", "No settings here", [
+      "A directory is listed here when a Rust program reads its settings from it with ",
+      h("code", "Store::settings"), ".",
+    ]);
+  }
+
+  const rows = dirs.map((dir) => ({ key: dir, cells: [keyLink(dir, "settings")] }));
+  return pagedTable([{ title: "Directories with settings" }], rows);
+}
+
+/**
+ * Renders a list such as "n1, 3 mirrors of n2".
+ * @param {Replica[]} replicas
+ */
+function replicaNames(replicas) {
+  return replicas.map(({ member, mirrors }, i) => [
+    i > 0 && ", ",
+    mirrors ? `${formatCount(mirrors, "mirror")} of ` : "",
+    inlineText(member),
+  ]);
+}
+
+/**
+ * @param {SettingsReport} report
+ * @param {Edit} [latestEdit]
+ */
+function replicasSection({ members }, latestEdit) {
+  const rows = members.map((replica) => {
+    const { member, mirrors, index, problem } = replica;
+    const reason = problem && h("p.reason", keyLink(problem.key), ": ", inlineText(problem.reason));
+    const cells = [
+      h("b", replicaNames([replica])),
+      [replicaBadge(replica, latestEdit), reason],
+      replica.has_guard ? "on" : h("span.muted", "off"),
+      index,
+    ];
+    return { key: `${member} ${mirrors}`, cells };
+  });
+
+  const subtitle = [
+    "The running programs that use these settings. If one refuses an edit, it keeps its previous settings. ",
+    "If its guard is on, an invalid edit can also be blocked or reverted.",
+  ];
+  const content = rows.length > 0
+    ? pagedTable(REPLICA_COLUMNS, rows)
+    : notice("info", "No running program uses these settings.", "Start the program to see its state.");
+  return section("Replicas", subtitle, content);
+}
+
+/**
+ * @param {ReplicaStatus} replica
+ * @param {Edit} [latestEdit]
+ */
+function replicaBadge(replica, latestEdit) {
+  if (!replica.is_reachable) return badge("warn", "unreachable");
+  if (replica.problem) return badge("bad", `refuses edit ${replica.problem.index}`);
+  if (latestEdit && replica.index <= latestEdit.previous) return badge("warn", "behind");
+  return badge("good", "up to date");
+}
+
+/**
+ * Lists the keys in the store that no replica reads.
+ * @param {SettingsReport} report
+ */
+function unknownKeysSection({ unknown, unreported }) {
+  // A replica that does not report its keys might read any key, so none can be called unknown.
+  if (unreported.length > 0) {
+    return notice("info", "The check for unknown keys is unavailable.",
+      ["Upgrade these replicas, which do not report the keys they read: ", replicaNames(unreported), "."]);
+  }
+
+  const rows = Object.entries(unknown).map(([key, nearest]) => ({
+    key,
+    cells: [keyLink(key), suggestion(nearest)],
+  }));
+  if (rows.length === 0) return undefined;
+
+  return section("Unknown keys",
+    "No replica reads these keys, so they have no effect.",
+    pagedTable([{ title: "Name" }, SUGGESTION_COLUMN], rows),
+  );
+}
+
+/**
+ * Lists the environment variables and the entries of configuration files that no replica reads.
+ * @param {SettingsReport} report
+ */
+function unknownLocalKeysSection({ unknown_local: localKeys = [] }) {
+  if (localKeys.length === 0) return undefined;
+
+  const rows = localKeys.map(({ key, variable, nearest, replicas }) => {
+    // The name is not a link, because the store does not contain this key.
+    const name = h("code", inlineText(variable ?? key));
+    const source = sourceLine(variable ? "environment" : "file", replicaNames(replicas));
+    return { key: `${key} ${variable}`, cells: [name, source, suggestion(nearest)] };
+  });
+  return section("Unknown keys in files and variables",
+    "No replica reads these, so they have no effect. Correct them where the replicas are deployed.",
+    pagedTable([{ title: "Key or variable" }, { title: "Set in" }, SUGGESTION_COLUMN], rows),
+  );
+}
+
+/** @param {string | null} nearestKey */
+function suggestion(nearestKey) {
+  return nearestKey ? ["Did you mean ", keyLink(nearestKey), "?"] : "No similar name";
+}
+
+/**
+ * Shows where each setting's value comes from, such as the store or an environment variable.
+ * @param {SettingsReport} report
+ */
+function sourcesSection({ keys, is_truncated: isTruncated }) {
+  const rows = Object.entries(keys).map(([key, replicasBySource]) => {
+    const sources = Object.entries(replicasBySource);
+    const lines = sources.map(([source, replicas]) =>
+      sourceLine(source, sources.length > 1 ? replicaNames(replicas) : "all replicas"));
     return { key, cells: [keyLink(key), lines] };
   });
-  return rows.length > 0 && section("Origins",
-    ["The first of these layers wins: environment, store, environment-default, file, default.",
-      is_truncated && " The type has more keys than replicas report."],
-    paged(["Key", "Value comes from.wide"], rows));
+  if (rows.length === 0) return undefined;
+
+  const subtitle = [
+    "If several sources set a key, the first in this order is used: ",
+    "environment, store, environment-default, file, default.",
+    isTruncated && " This list is incomplete, because there are more keys than a replica can report.",
+  ];
+  const columns = [{ title: "Key" }, { title: "Source", className: "wide" }];
+  return section("Where the values come from", subtitle, pagedTable(columns, rows));
 }
 
-/** @param {string[]} columns @param {Parameters<typeof table>[1]} rows */
-function paged(columns, rows) {
-  const { offset, buttons } = pages(columns[0], rows.length, KEYS_PER_PAGE);
-  return h("div.card.list", table(columns, rows.slice(offset, offset + KEYS_PER_PAGE)), buttons);
+/**
+ * @param {string} source
+ * @param {Child} replicas
+ */
+function sourceLine(source, replicas) {
+  return h("p.origin", sourceBadge(source), h("span.muted", replicas));
+}
+
+/** @param {string} source */
+function sourceBadge(source) {
+  if (source === "store") return badge("good", source);
+  if (source === "default") return badge("plain", source);
+  return badge("info", source);
+}
+
+/**
+ * Renders a table in pages. The current page is remembered under the first column's title, so that title
+ * must differ between the tables of this view.
+ * @param {TableColumn[]} columns
+ * @param {TableRow[]} rows
+ */
+function pagedTable(columns, rows) {
+  const { offset, buttons } = paginate(columns[0].title, rows.length, ROWS_PER_PAGE);
+  return h("div.card.list", table(columns, rows.slice(offset, offset + ROWS_PER_PAGE)), buttons);
 }

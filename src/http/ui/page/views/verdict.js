@@ -1,12 +1,14 @@
-// Writes an edit, and shows whether the replicas have applied it to their settings.
+// Writes an edit, and reports whether the replicas have applied it. A replica is a running program that
+// reads typed settings from the store, and the answers of all replicas together are called the verdict.
 //
-// A mirror can check an edit only after it has been stored, so a dry run cannot know its answer. After each
-// write of settings, the page therefore asks for the verdict of the replicas, and takes a refused edit back.
+// A replica outside the cluster (a mirror) sees an edit only after it has been stored, so a dry run cannot
+// predict its answer. The page therefore asks for the verdict after each write, and reverts a refused edit.
 
 import {
-  CODE, asApiError, call, change, count, h, href, number, path, refreshAll, whole, write,
+  ERROR_CODE, apiPath, asApiError, callApi, formatCount, formatNumber, h, refreshAll, sendWrite, setState,
+  subtreeKey, viewUrl,
 } from "../lib/index.js";
-import { Mistake, button, inline, keyText, notice, plain } from "../parts/index.js";
+import { FormError, button, escapeInvisible, inlineText, keyText, notice } from "../parts/index.js";
 
 /**
  * The problem with the last edit. Unlike a toast, it stays until the user dismisses it or writes again.
@@ -14,11 +16,11 @@ import { Mistake, button, inline, keyText, notice, plain } from "../parts/index.
  */
 const banner = {};
 
-/** An edit that the replicas have refused. The message says whether it was taken back. */
-export class Refused extends Mistake {
+/** The error for an edit that was stored, but that replicas refused. Its message says if it was reverted. */
+export class EditRefusedError extends FormError {
   /**
    * @param {string} message
-   * @param {Written} [restored] If the edit was taken back: its changes, followed by those of the revert.
+   * @param {WriteResult} [restored] If the edit was reverted: its changes, followed by the revert's changes.
    */
   constructor(message, restored) {
     super(message);
@@ -26,131 +28,172 @@ export class Refused extends Mistake {
   }
 }
 
+/** Renders the problem with the last edit, if there was one. */
 export function verdictBanner() {
-  if (!banner.problem) return false;
+  if (!banner.problem) return undefined;
   const { tone, title, lines, directory } = banner.problem;
-  const history = h("a", { href: href("history", directory) }, "See or revert it in the history.");
-  const dismiss = button("Dismiss", () => change(banner, { problem: undefined }));
-  return notice(tone, title, [lines.map((line) => [line, " "]), tone === "warn" && history], dismiss);
+
+  const historyLink = h("a", { href: viewUrl("history", directory) }, "View or revert it in the history.");
+  const text = [lines.map((line) => [line, " "]), tone === "warn" && historyLink];
+  return notice(tone, title, text, button("Dismiss", () => setState(banner, { problem: undefined })));
 }
 
 /**
- * Sends a write, and waits for the verdict if it has changed settings. Returns a sentence for the toast, such
- * as "Applied by 40 of 40 replicas.", or an empty text. Throws `Refused` if guards of replicas refuse it.
- * @param {string} target @param {string} method @param {object} [body]
+ * Sends a write. If it changes typed settings, also waits for the replicas to apply them.
+ *
+ * Returns a sentence such as "Applied by 40 of 40 replicas.", or an empty string if there is nothing to
+ * report. Throws an `EditRefusedError` if the replicas' guards refuse the edit.
+ * @param {string} path
+ * @param {string} method
+ * @param {object} [body]
  */
-export async function writeAndVerify(target, method, body) {
-  const { result, verdictPath } = await write(target, method, body);
-  change(banner, { problem: undefined });
+export async function writeAndVerify(path, method, body) {
+  const { result, verdictPath } = await sendWrite(path, method, body);
+  setState(banner, { problem: undefined });
   if (!verdictPath) return "";
 
-  /** @type {Verdict[]} */
-  let verdicts;
-  try {
-    verdicts = (await call(verdictPath)).verdicts;
-  } catch (caught) {
-    // The write has succeeded, so this must not look like a failure that the user should retry.
-    const error = asApiError(caught);
-    if (error.code !== CODE.denied) {
-      const title = "The edit is stored, but it is unknown whether the replicas have applied it.";
-      const lines = [[inline(error.message), "."]];
-      change(banner, { problem: { tone: "warn", title, lines, directory: "/" } });
-    }
-    return "";
-  }
-
+  const verdicts = await fetchVerdicts(verdictPath);
   const refused = verdicts.find((verdict) => verdict.take_back);
-  if (refused) throw await takeBack(refused, result.changes ?? []);
+  if (refused) throw await revertRefusedEdit(refused, result.changes ?? []);
 
-  const doubtful = verdicts.filter((verdict) => warnings(verdict).length > 0);
-  if (doubtful.length > 0) {
-    const title = "The edit is stored, but needs your attention.";
-    const directory = doubtful.length === 1 ? doubtful[0].directory : "/";
-    change(banner, { problem: { tone: "warn", title, lines: doubtful.flatMap(warnings), directory } });
+  const withWarnings = verdicts.filter((verdict) => warningsOf(verdict).length > 0);
+  if (withWarnings.length > 0) {
+    const title = "The edit was saved, but needs your attention.";
+    const lines = withWarnings.flatMap(warningsOf);
+    const directory = withWarnings.length === 1 ? withWarnings[0].directory : "/";
+    setState(banner, { problem: { tone: "warn", title, lines, directory } });
   }
-  const applied = verdicts.reduce((sum, verdict) => sum + verdict.applied, 0);
-  const all = verdicts.reduce((sum, verdict) => sum + total(verdict), 0);
-  return all > 0 ? `Applied by ${number(applied)} of ${count(all, "replica")}.` : "";
+
+  let applied = 0;
+  let total = 0;
+  for (const verdict of verdicts) {
+    applied += verdict.applied;
+    total += replicaCount(verdict);
+  }
+  return total > 0 ? `Applied by ${formatNumber(applied)} of ${formatCount(total, "replica")}.` : "";
 }
 
 /**
- * Reverts a refused edit, unless another edit has followed it. Returns the error for the dialog.
- * @param {Verdict} verdict @param {Change[]} edited
+ * Returns one verdict for each directory of settings that an edit has changed, or none if the request fails.
+ * @param {string} verdictPath
+ * @returns {Promise<Verdict[]>}
  */
-async function takeBack(verdict, edited) {
-  const { directory, index, previous } = verdict;
-  // The note leaves out the replicas' reason, because that can quote a value.
-  const note = `Take back edit ${index}, which replicas refuse`;
-  const target = path("revert", whole(directory), { index: previous, unchanged_since: index, note });
+async function fetchVerdicts(verdictPath) {
+  try {
+    const { verdicts } = await callApi(verdictPath);
+    return verdicts;
+  } catch (caught) {
+    // The write itself has succeeded, so this must not look like a failure that the user should retry.
+    const error = asApiError(caught);
+    if (error.code !== ERROR_CODE.unauthorized) {
+      const title = "The edit was saved, but it is unknown whether the replicas have applied it.";
+      const lines = [[inlineText(error.message), "."]];
+      setState(banner, { problem: { tone: "warn", title, lines, directory: "/" } });
+    }
+    return [];
+  }
+}
 
-  let outcome = "It was not taken back, because a revert leaves keys with a renewed TTL alone.";
+/**
+ * Reverts an edit that replicas have refused, unless another edit has followed it. Returns the error that
+ * tells the user what has happened.
+ * @param {Verdict} verdict
+ * @param {Change[]} refusedChanges
+ */
+async function revertRefusedEdit(verdict, refusedChanges) {
+  const { directory, index, previous } = verdict;
+  // The note omits the replicas' reason, because the reason can quote a value.
+  const note = `Take back edit ${index}, which replicas refuse`;
+  const path = apiPath("revert", subtreeKey(directory), { index: previous, unchanged_since: index, note });
+
+  let outcome;
   let restored;
   try {
-    const { result, verdictPath } = await write(target, "POST");
+    const { result, verdictPath } = await sendWrite(path, "POST");
     if (result.changes.length > 0) {
-      outcome = "It was taken back.";
-      restored = { index: result.index, changes: [...edited, ...result.changes] };
+      outcome = "It was reverted automatically.";
+      restored = { index: result.index, changes: [...refusedChanges, ...result.changes] };
+    } else {
+      outcome = "It was not reverted, because a revert skips keys whose TTL was renewed.";
     }
-    // The next edit can be taken back only if the replicas have applied this revert, so wait for them.
-    if (verdictPath) await call(verdictPath).catch(() => undefined);
+
+    // Wait until the replicas have applied the revert. Otherwise, they would still be refusing this edit when
+    // the user saves the next one, which then could not be reverted automatically.
+    if (verdictPath) await callApi(verdictPath).catch(() => undefined);
   } catch (error) {
-    outcome = whyNotTakenBack(asApiError(error));
+    outcome = describeFailedRevert(asApiError(error));
   }
 
-  // The banner repeats the message of the dialog, because the user may have closed that while waiting.
-  const title = `${share(verdict.refusing, verdict)} refused the edit. ${outcome}`;
-  const lines = verdict.refusals.map(({ key, reason }) => plain(`${key}: ${reason}.`));
-  change(banner, { problem: { tone: "bad", title, lines, directory } });
+  // The banner repeats the dialog's message, because the user may have closed the dialog while waiting.
+  const title = `${formatShare(verdict.refusing, verdict)} refused the edit. ${outcome}`;
+  const lines = verdict.refusals.map(({ key, reason }) => escapeInvisible(`${key}: ${reason}.`));
+  setState(banner, { problem: { tone: "bad", title, lines, directory } });
   refreshAll();
-  return new Refused([title, ...lines].join(" "), restored);
+
+  return new EditRefusedError([title, ...lines].join(" "), restored);
 }
 
 /** @param {ApiError} error */
-function whyNotTakenBack(error) {
-  if (error.isTemporary) return "It may or may not have been taken back: see the history.";
-  if (error.code === CODE.changed) return "It was not taken back, because another edit has followed it.";
-  return `It was not taken back: ${plain(error.message)}.`;
+function describeFailedRevert(error) {
+  if (error.isTransient) return "It may or may not have been reverted. Check the history.";
+  if (error.code === ERROR_CODE.compareFailed) {
+    return "It was not reverted, because the settings have been edited again since.";
+  }
+  return `It was not reverted: ${escapeInvisible(error.message)}.`;
 }
 
-/** Returns a sentence for each thing that keeps the edit from having its effect. @param {Verdict} verdict */
-function warnings(verdict) {
-  const directory = keyText(verdict.directory);
+/**
+ * Returns a message for each reason why a saved edit may not have the intended effect.
+ * @param {Verdict} verdict
+ */
+function warningsOf(verdict) {
   /** @type {Child[]} */
   const lines = [];
-  if (total(verdict) === 0) {
-    lines.push(["No replica of ", directory, " is running, so nothing has checked the edit."]);
+
+  if (replicaCount(verdict) === 0) {
+    lines.push(["No running program uses ", keyText(verdict.directory), ", so none has checked the edit."]);
+  } else if (verdict.is_superseded) {
+    lines.push("Another edit followed immediately, so the replicas may have seen only the newer values.");
   }
-  if (verdict.is_superseded && total(verdict) > 0) {
-    lines.push("Another edit has followed at once, so the replicas may have read only the newer content.");
-  }
+
   if (verdict.refusing > 0) {
-    lines.push(`It is not active on ${share(verdict.refusing, verdict)}.`);
+    lines.push(`It is not active on ${formatShare(verdict.refusing, verdict)}.`);
   }
   for (const { key, reason, is_older: isOlder } of verdict.refusals) {
-    // A failed check names the directory and no key, so either edit may be its cause.
+    // If a check of the whole settings fails, it names only the directory, so either edit may be the cause.
     const cause = key === verdict.directory
-      ? " The content before this edit was not active either."
+      ? " The values from before this edit were not active either."
       : " An earlier edit has caused this, so correct that first.";
-    lines.push([keyText(key), ": ", inline(reason), ".", isOlder && cause]);
+    lines.push([keyText(key), ": ", inlineText(reason), ".", isOlder && cause]);
   }
   if (verdict.silent > 0) {
-    lines.push(`There is no answer from ${share(verdict.silent, verdict)}.`);
+    lines.push(`${formatShare(verdict.silent, verdict)} did not answer.`);
   }
+
   for (const [key, nearest] of Object.entries(verdict.unknown)) {
     const hint = nearest !== null && [" Did you mean ", keyText(nearest), "?"];
-    lines.push(["No replica knows ", keyText(key), ".", hint]);
+    lines.push(["No replica reads ", keyText(key), ".", hint]);
   }
-  for (const [key, replicas] of Object.entries(verdict.overridden)) {
-    lines.push(["An environment variable overrides ", keyText(key), ` on ${share(replicas, verdict)}.`]);
+  for (const [key, count] of Object.entries(verdict.overridden)) {
+    lines.push(["An environment variable overrides ", keyText(key), ` on ${formatShare(count, verdict)}.`]);
   }
   for (const key of verdict.from_file) {
-    lines.push([keyText(key), " now comes from a replica's file. To remove an item, write the whole list."]);
+    const advice = "To remove an item from a list, write the whole list.";
+    lines.push([keyText(key), " now comes from a replica's configuration file. ", advice]);
   }
   return lines;
 }
 
 /** @param {Verdict} verdict */
-const total = ({ applied, refusing, silent }) => applied + refusing + silent;
+function replicaCount({ applied, refusing, silent }) {
+  return applied + refusing + silent;
+}
 
-/** Formats a part of the replicas, as in `3 of 40 replicas`. @param {number} part @param {Verdict} verdict */
-const share = (part, verdict) => `${number(part)} of ${count(total(verdict), "replica")}`;
+/**
+ * Formats a number of replicas together with their total, as in `3 of 40 replicas`.
+ * @param {number} count
+ * @param {Verdict} verdict
+ */
+function formatShare(count, verdict) {
+  return `${formatNumber(count)} of ${formatCount(replicaCount(verdict), "replica")}`;
+}

@@ -1,81 +1,149 @@
-// The cluster: its problems, a picture of members and links, and charts.
+// The Cluster view. It shows the current problems, a diagram of the members, and charts of their activity.
 
-import { call, count, h, mayManage, number, path, query } from "../../lib/index.js";
-import { announce, badge, button, inline, loaded, notice, openDialog, section } from "../../parts/index.js";
-import { charts, record } from "./charts.js";
+import {
+  apiPath, callApi, capitalize, formatCount, formatNumber, h, isUnrestricted, query,
+} from "../../lib/index.js";
+import {
+  badge, button, inlineText, notice, openDialog, reportSuccess, section, whenLoaded,
+} from "../../parts/index.js";
+import { charts, recordSample } from "./charts.js";
 
-/** Reads the state of the cluster. All views call this, so the charts have a past when they are opened. */
+/**
+ * Polls the state of the cluster, and records it for the charts. The top bar calls this in every view, so
+ * the charts already contain data when the user opens them.
+ */
 export function clusterQuery() {
-  /** @type {Loaded<Cluster>} */
-  const cluster = query("cluster", path("cluster"), { isPolled: true });
-  if (cluster.data) record(cluster.data);
-  return cluster;
+  /** @type {QueryResult<Cluster>} */
+  const result = query("cluster", apiPath("cluster"), { isPolled: true });
+  if (result.data) recordSample(result.data);
+  return result;
 }
 
 /** @param {Member} member */
-export const memberName = ({ name, id }) => inline(name || id);
+export function memberName({ name, id }) {
+  return inlineText(name || id);
+}
 
-export const clusterView = () => [h("header.heading", h("h1", "Cluster")), loaded(clusterQuery(), show)];
+export function clusterView() {
+  return [h("header.heading", h("h1", "Cluster")), whenLoaded(clusterQuery(), clusterOverview)];
+}
 
 /** @param {Cluster} cluster */
-function show(cluster) {
+function clusterOverview(cluster) {
   const { members, problems } = cluster;
-  const voters = members.filter(({ role }) => role === "voter").length;
-  const self = members.find(({ id }) => id === cluster.member);
+  const voterCount = members.filter(({ role }) => role === "voter").length;
+
+  const connectedMember = members.find(({ id }) => id === cluster.member);
+  const membersSubtitle = connectedMember && [
+    "The servers of the cluster, as seen from ", memberName(connectedMember), ". ",
+    "Lag is the number of log entries by which a member is behind.",
+  ];
+
   return [
-    h("p.facts", h("span", count(members.length, "member")), h("span", count(voters, "voter")),
-      h("span", `Term ${cluster.term}`),
-      problems.length === 0 && cluster.leader && badge("good", "no problems")),
-    problems.map(({ text, remedy }, i) => notice("warn", prose(text[0].toUpperCase() + text.slice(1)),
-      remedy && remedy !== problems[i - 1]?.remedy && prose(remedy))),
-    section("Members", self && ["As ", memberName(self), " sees them. Lag counts entries of the log."],
-      picture(cluster)),
-    section("Activity", "While this page is open, up to the last two minutes.", charts(cluster)),
+    h("p.facts",
+      h("span", formatCount(members.length, "member")),
+      h("span", formatCount(voterCount, "voter")),
+      h("span", `Raft term ${cluster.term}`),
+      problems.length === 0 && cluster.leader && badge("good", "no problems"),
+    ),
+    problemNotices(problems),
+    section("Members", membersSubtitle, memberDiagram(cluster)),
+    section("Activity", "The last two minutes, recorded while this page is open.", charts(cluster)),
   ];
 }
 
-/** Shows a message of the server, which has commands in backticks. @param {string} text */
-const prose = (text) => text.split("`").map((part, i) => h(i % 2 === 1 ? "code" : "span", inline(part)));
-
-/** Draws the leader, and a link from it to each other member. @param {Cluster} cluster */
-function picture(cluster) {
-  const leader = cluster.members.find(({ id }) => id === cluster.leader);
-  const others = cluster.members.filter((member) => member !== leader);
-  const link = (/** @type {Member} */ member) => {
-    const isLevel = member.lag === 0 && leader;
-    const lag = member.lag ? `lags by ${number(member.lag)}` : isLevel ? "in sync" : "lag unknown";
-    const look = !member.reachable ? "broken" : member.role === "voter" ? "voting" : "following";
-    return h("li", { key: member.id }, h(`span.link.${look}`, member.reachable ? lag : "unreachable"),
-      memberCard(member, cluster));
-  };
-  return h("div.picture",
-    leader ? memberCard(leader, cluster) : h("div.card.member.vacant", h("h3", "No leader")),
-    others.length > 0 && h("ul", others.sort((a, b) => a.name.localeCompare(b.name)).map(link)));
+/**
+ * Renders a warning for each problem. If consecutive problems share a remedy, only the first one shows it.
+ * @param {Cluster["problems"]} problems
+ */
+function problemNotices(problems) {
+  return problems.map(({ text, remedy }, i) => {
+    const isRepeated = remedy === problems[i - 1]?.remedy;
+    return notice("warn", serverMessage(capitalize(text)), remedy && !isRepeated && serverMessage(remedy));
+  });
 }
 
-/** @param {Member} member @param {Cluster} cluster */
+/**
+ * Renders a message from the server. The parts in backticks, such as commands, are shown as code.
+ * @param {string} text
+ */
+function serverMessage(text) {
+  return text.split("`").map((part, i) => h(i % 2 === 1 ? "code" : "span", inlineText(part)));
+}
+
+/**
+ * Draws the leader, and a line from it to each other member.
+ * @param {Cluster} cluster
+ */
+function memberDiagram(cluster) {
+  const leader = cluster.members.find(({ id }) => id === cluster.leader);
+  const followers = cluster.members.filter((member) => member !== leader);
+  followers.sort((left, right) => left.name.localeCompare(right.name));
+
+  const items = followers.map((member) =>
+    h("li", { key: member.id }, replicationLine(member, leader !== undefined), memberCard(member, cluster)));
+  return h("div.picture",
+    leader ? memberCard(leader, cluster) : h("div.card.member.vacant", h("h3", "No leader")),
+    items.length > 0 && h("ul", items),
+  );
+}
+
+/**
+ * Draws the line from the leader to a member, labelled with how far the member is behind.
+ * @param {Member} member
+ * @param {boolean} hasLeader
+ */
+function replicationLine({ reachable, role, lag }, hasLeader) {
+  if (!reachable) return h("span.link.broken", "unreachable");
+
+  const selector = role === "voter" ? "span.link.voting" : "span.link.following";
+  if (lag) return h(selector, `lags by ${formatNumber(lag)}`);
+  if (lag === 0 && hasLeader) return h(selector, "in sync");
+  return h(selector, "lag unknown");
+}
+
+/**
+ * @param {Member} member
+ * @param {Cluster} cluster
+ */
 function memberCard(member, cluster) {
-  const { id, role, reachable, mirrors } = member;
+  const { id, role, reachable } = member;
   const isLeader = id === cluster.leader;
-  const mayLead = mayManage() && cluster.leader && !isLeader && reachable && role === "voter";
+  const canTakeOver = cluster.leader && !isLeader && reachable && role === "voter";
+
   return h(isLeader ? "div.card.member.leader" : "div.card.member", { "data-member": member.name },
-    h("div.row", h(reachable ? "span.dot.good" : "span.dot.bad"), h("h3", memberName(member)),
-      isLeader ? badge("good", "leader") : badge("plain", role)),
-    h("code.muted", inline(member.client_urls?.[0] ?? id)),
-    mayLead && button("Make leader…", () => confirmTransfer(member)),
-    mirrors ? h("p.mirrors.muted", count(mirrors, "mirror"))
-      : reachable && mirrors === undefined && h("p.mirrors.muted", "Only its own page shows its mirrors."));
+    h("div.row",
+      h(reachable ? "span.dot.good" : "span.dot.bad"),
+      h("h3", memberName(member)),
+      isLeader ? badge("good", "leader") : badge("plain", role),
+    ),
+    h("code.muted", inlineText(member.client_urls?.[0] ?? id)),
+    canTakeOver && isUnrestricted() && button("Make leader…", () => openTransferDialog(member)),
+    mirrorCount(member),
+  );
+}
+
+/**
+ * Shows how many mirrors are connected to a member. A mirror is a program that keeps a copy of the data.
+ * @param {Member} member
+ */
+function mirrorCount({ mirrors, reachable }) {
+  if (mirrors) return h("p.mirrors.muted", formatCount(mirrors, "mirror"));
+  if (mirrors === undefined && reachable) {
+    return h("p.mirrors.muted", "Open this member's page to see its mirrors.");
+  }
+  return undefined;
 }
 
 /** @param {Member} member */
-function confirmTransfer(member) {
+function openTransferDialog(member) {
   openDialog(() => ({
     title: ["Make ", memberName(member), " the leader?"],
-    body: h("p", "Writes pause for a moment while the leadership moves. Locks and watches continue."),
-    action: "Transfer leadership",
+    body: h("p", "Writes pause briefly during the transfer. Locks and watches are not interrupted."),
+    submitLabel: "Transfer leadership",
     async submit() {
-      await call(path("leader"), "PUT", { member: member.id });
-      announce(memberName(member), " is the leader now.");
+      await callApi(apiPath("leader"), "PUT", { member: member.id });
+      reportSuccess(memberName(member), " is now the leader.");
     },
   }));
 }

@@ -1,59 +1,112 @@
-// The history of a key or directory: its edits, newest first.
+// The History view. It lists the edits of a key or directory, newest first.
 
 import {
-  change, duration, h, isWithin, mayRead, mayWrite, now, parentOf, path, query, remember, time, whole,
+  apiPath, formatDuration, formatTime, h, isWithin, mayRead, mayWrite, parentOf, query, remember, setState,
+  storeNow, subtreeKey,
 } from "../../lib/index.js";
-import { button, empty, heading, inline, loaded } from "../../parts/index.js";
-import { REPLACEMENT, changeList } from "./changes.js";
-import { previewRevert } from "./revert.js";
+import { button, emptyState, heading, inlineText, whenLoaded } from "../../parts/index.js";
+import { REPLACEMENT_CHARACTER, changeList } from "./changes.js";
+import { openRevertDialog } from "./revert.js";
 
-/** Edits on a page. */
-const PAGE = 15;
+const EDITS_PER_PAGE = 15;
+
+/**
+ * Each click on "Older" pushes the newest index of the next page onto `pageStarts`, and "Newer" pops it.
+ * The stack is empty on the first page.
+ * @typedef {{pageStarts: number[]}} HistoryPaging
+ */
 
 /** @param {Route} route */
 export function historyView({ key }) {
-  // `starts` has the newest index of each page that the user has turned to.
-  const state = remember(`history ${key}`, () => ({ starts: /** @type {number[]} */ ([]) }));
-  const until = state.starts.at(-1);
-  const parameters = { edits: true, recursive: mayRead(whole(key), true), hidden: true, limit: PAGE, until };
-  const history = query(`edits ${key}`, path("history", whole(key), parameters), { follows: key });
+  /** @type {HistoryPaging} */
+  const paging = remember(`history ${key}`, () => ({ pageStarts: [] }));
 
-  const show = (/** @type {{edits: Edit[], more?: boolean}} */ { edits, more }) => {
-    if (edits.length === 0 && !until) {
-      return empty("clock", "No edits to show", "The store keeps its latest edits of keys without a TTL.");
-    }
-    const newer = () => change(state, { starts: state.starts.slice(0, -1) });
-    const older = () => change(state, { starts: [...state.starts, edits[edits.length - 1].previous] });
-    return [
-      h("ol.timeline", edits.map((edit) => entry(key, edit))),
-      h("div.pager", h("span.muted.grow", !more && "The history reaches back to here."),
-        (more || until !== undefined) &&
-          [button("Newer", newer, { off: !until }), button("Older", older, { off: !more })]),
-    ];
-  };
-  return [heading("history", key), loaded(history, show)];
+  const path = apiPath("history", subtreeKey(key), {
+    edits: true,
+    recursive: mayRead(subtreeKey(key), true),
+    hidden: true,
+    limit: EDITS_PER_PAGE,
+    until: paging.pageStarts.at(-1),
+  });
+  const result = query(`edits ${key}`, path, { watchedKey: key });
+  return [heading("history", key), whenLoaded(result, (page) => timeline(key, page, paging))];
 }
 
-/** @param {string} key @param {Edit} edit */
-function entry(key, edit) {
+/**
+ * @param {string} key
+ * @param {{edits: Edit[], more?: boolean}} page
+ * @param {HistoryPaging} paging
+ */
+function timeline(key, { edits, more: hasOlder }, paging) {
+  const { pageStarts } = paging;
+  const hasNewer = pageStarts.length > 0;
+  if (edits.length === 0 && !hasNewer) {
+    return emptyState("clock", "No edits to show",
+      "The history contains only recent edits, and does not include keys with a TTL.");
+  }
+
+  const showNewer = () => setState(paging, { pageStarts: pageStarts.slice(0, -1) });
+  const showOlder = () => setState(paging, { pageStarts: [...pageStarts, edits[edits.length - 1].previous] });
+  return [
+    h("ol.timeline", edits.map((edit) => timelineEntry(key, edit))),
+    h("div.pager",
+      h("span.muted.grow", !hasOlder && "The history contains no older edits."),
+      (hasNewer || hasOlder) && [
+        button("Newer", showNewer, { isDisabled: !hasNewer }),
+        button("Older", showOlder, { isDisabled: !hasOlder }),
+      ],
+    ),
+  ];
+}
+
+/**
+ * @param {string} key
+ * @param {Edit} edit
+ */
+function timelineEntry(key, edit) {
   const { index, author, authorKind, note, changes } = edit;
-  const at = Date.parse(edit.time);
-  // A revert touches as little as it can: the deepest key that has all changes and that can be named.
-  const keys = changes.map(({ node }) => (isWithin(node.key, key) ? node.key : key));
-  let scope = keys[0];
-  while (scope !== key && (scope.includes(REPLACEMENT) || !keys.every((it) => isWithin(it, scope)))) {
+  const time = Date.parse(edit.time);
+
+  const title = note ? h("h2", inlineText(note)) : h("h2.muted", "No note");
+  const facts = h("p.facts",
+    author && h("span", authorKind !== "user" && `${authorKind} `, h("b", inlineText(author))),
+    h("time", { datetime: edit.time, title: `${formatDuration(storeNow() - time)} ago` }, formatTime(time)),
+    h("span", `Index ${index}`),
+  );
+  return h("li", { key: index, "data-index": index },
+    h("header", h("div.grow", title, facts), revertButton(key, edit)),
+    changeList(`edit ${index}`, key, changes, { before: edit.previous, after: index }),
+  );
+}
+
+/**
+ * Renders the button that reverts an edit, if the user has the permissions for that.
+ * @param {string} key
+ * @param {Edit} edit
+ */
+function revertButton(key, edit) {
+  const scope = revertScope(key, edit.changes);
+  const isDir = edit.changes.some(({ node }) => node.dir || node.key !== scope);
+  if (!mayRead(subtreeKey(scope), isDir) || !mayWrite(subtreeKey(scope), isDir)) return undefined;
+
+  return button("Revert…", () => openRevertDialog(scope, edit), { iconName: "undo" });
+}
+
+/**
+ * Chooses the key to revert. A revert restores everything below its key, so this is the deepest key that
+ * contains all changes. It is never above the key whose history the user is viewing.
+ * @param {string} viewedKey
+ * @param {Change[]} changes
+ */
+function revertScope(viewedKey, changes) {
+  const changedKeys = changes.map(({ node }) => (isWithin(node.key, viewedKey) ? node.key : viewedKey));
+
+  let scope = changedKeys[0];
+  while (scope !== viewedKey) {
+    // If the history has replaced bytes in a name, the real key is unknown, so use a directory above it.
+    const isRealKey = !scope.includes(REPLACEMENT_CHARACTER);
+    if (isRealKey && changedKeys.every((changed) => isWithin(changed, scope))) break;
     scope = parentOf(scope);
   }
-  const isDir = changes.some(({ node }) => node.dir || node.key !== scope);
-  const mayRevert = mayRead(whole(scope), isDir) && mayWrite(whole(scope), isDir);
-  return h("li", { key: index, "data-index": index },
-    h("header",
-      h("div.grow",
-        h(note ? "h2" : "h2.muted", note ? inline(note) : "No note"),
-        h("p.facts",
-          author && h("span", authorKind !== "user" && `${authorKind} `, h("b", inline(author))),
-          h("time", { datetime: edit.time, title: `${duration(now() - at)} ago` }, time(at)),
-          h("span", `Index ${index}`))),
-      mayRevert && button("Revert…", () => previewRevert(scope, edit), { icon: "undo" })),
-    changeList(`edit ${index}`, key, changes, [edit.previous, index]));
+  return scope;
 }

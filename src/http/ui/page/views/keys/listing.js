@@ -1,33 +1,51 @@
-// One page of a directory, and the label of a node, for the tree and the table.
+// The code that the tree and the table of a directory share: loading a page of children, and labelling them.
 
-import { change, drafts, h, isPending, nameOf, path, query, remember } from "../../lib/index.js";
-import { exact, icon } from "../../parts/index.js";
+import { apiPath, drafts, h, isPending, nameOf, query, remember, setState } from "../../lib/index.js";
+import { exactText, icon } from "../../parts/index.js";
 
-/** Children on a page. Time and memory depend on this, not on the size of the directory. */
-export const PAGE = { tree: 25, view: 50 };
-
-/** @typedef {{offset?: number, from?: string, reveal?: boolean}} Position */
+/** Number of children per page. Only one page is loaded, so a huge directory is as cheap as a small one. */
+export const PAGE_SIZES = { tree: 25, table: 50 };
 
 /**
- * Reads a node with a page of its children, and follows its changes.
- * @param {keyof typeof PAGE} owner The part of the page that turns the pages. @param {string} key
+ * @typedef {object} ListingOptions
+ * @property {number} [offset] The position of the first child on the page.
+ * @property {string} [from] Instead of `offset`, the name at which the page starts.
+ * @property {boolean} [reveal] Whether to load the node's value even if it is a secret.
  */
-export function listing(owner, key) {
-  const state = remember(`${owner} ${key}`, () => ({ position: /** @type {Position} */ ({}) }));
-  const { position } = state;
-  /** @type {Loaded<Listing>} */
-  const page = query(owner + key, path("nodes", key, { limit: PAGE[owner], ...position }), { follows: key });
-  return { page, position, go: (/** @type {Position} */ to) => change(state, { position: to }) };
+
+/**
+ * Loads a node with one page of its children, and keeps both up to date. `setOptions` replaces all options,
+ * for example to load another page.
+ * @param {keyof typeof PAGE_SIZES} owner The tree and the table each remember their own page.
+ * @param {string} key
+ */
+export function listingQuery(owner, key) {
+  /** @type {{options: ListingOptions}} */
+  const state = remember(`${owner} ${key}`, () => ({ options: {} }));
+
+  /** @param {ListingOptions} options */
+  const setOptions = (options) => setState(state, { options });
+
+  const path = apiPath("nodes", key, { limit: PAGE_SIZES[owner], ...state.options });
+  /** @type {QueryResult<Listing>} */
+  const result = query(`${owner} ${key}`, path, { watchedKey: key });
+  return { result, options: state.options, setOptions };
 }
 
-/** Icon and name of a node, and whether it has an unsaved edit. @param {KeyNode} node */
+/**
+ * Renders the icon and name of a node. A dot marks an unsaved edit, and an unsaved deletion is struck out.
+ * @param {KeyNode} node
+ */
 export function nodeLabel({ key, dir, v3 }) {
-  // An escaped name means nothing to the writer of the key.
-  const name = v3 && nameOf(key).startsWith("_%") ? v3 : nameOf(key);
+  // A key of etcd's v3 API that is not a valid path is stored under an escaped name. Show the original key,
+  // because the user would not recognise the escaped one.
+  const isEscaped = nameOf(key).startsWith("_%");
+  const name = v3 && isEscaped ? v3 : nameOf(key);
+
   const draft = drafts.get(key);
   return [
     icon(dir ? "dir" : "file"),
-    h(draft?.kind === "remove" ? "s.label" : "span.label", exact(name || "All keys")),
+    h(draft?.kind === "remove" ? "s.label" : "span.label", exactText(name || "All keys")),
     isPending(draft) && h("span.dot.warn", { role: "img", "aria-label": "unsaved", title: "Unsaved edit" }),
   ];
 }

@@ -1,50 +1,123 @@
-// The view of a key: a directory, a file, or an unsaved edit of it.
+// The Keys view. It shows the selected key as a directory, as a value, or in the editor.
 
-import { CODE, addDraft, count, discard, drafts, h, href, mayWrite } from "../../lib/index.js";
 import {
-  badge, button, countdown, empty, heading, inline, loaded, masked, notice, valueView,
+  ERROR_CODE, addDraft, discardDrafts, drafts, formatCount, h, mayWrite, viewUrl,
+} from "../../lib/index.js";
+import {
+  badge, button, countdown, emptyState, heading, inlineText, maskedSecret, notice, valueCard, whenLoaded,
 } from "../../parts/index.js";
 import { directoryActions, directoryTable } from "./directory.js";
 import { editor } from "./editor.js";
-import { listing } from "./listing.js";
+import { listingQuery } from "./listing.js";
 
 /** @param {Route} route */
 export function keysView({ key }) {
-  const { page, position, go } = listing("view", key);
-  const [seen, draft] = [page.data, drafts.get(key)];
-  if (draft?.kind === "set") return [heading("keys", key), seen && facts(seen), editor(draft)];
+  const { result, options, setOptions } = listingQuery("table", key);
+  const draft = drafts.get(key);
 
-  const fate = draft?.kind !== "remove" ? "key will be created as a directory"
-    : draft.base?.dir ? "directory will be deleted with all its keys" : "key will be deleted";
-  const unsaved = draft &&
-    notice("warn", `This ${fate} when you save.`, "", button("Discard", () => discard([draft])));
-  if (page.error?.code === CODE.missing) return [heading("keys", key), unsaved || missing(key)];
+  if (draft?.kind === "set") {
+    return [heading("keys", key), result.data && nodeFacts(result.data), editor(draft)];
+  }
+  if (result.error?.code === ERROR_CODE.keyNotFound) {
+    return [heading("keys", key), draft ? draftNotice(draft) : missingKey(key)];
+  }
 
-  const isMasked = seen?.node.secret && !(position.reveal && ("value" in seen.node || seen.node.base64));
-  const actions = seen && !draft && [
-    seen.node.dir ? directoryActions(key) : !isMasked && mayWrite(key) &&
-      button("Edit", () => addDraft(key, "set", seen), { look: "primary.edit", icon: "edit" }),
-    seen.node.secret && button(isMasked ? "Reveal" : "Hide", () => go({ reveal: !position.reveal })),
-    key !== "/" && mayWrite(key, seen.node.dir) &&
-      button("Delete", () => addDraft(key, "remove", seen), { icon: "remove" }),
+  const isMasked = result.data !== undefined && needsMask(result.data.node, options.reveal);
+  const toggleReveal = () => setOptions({ reveal: !options.reveal });
+  const actions = result.data && !draft && nodeActions(key, result.data, isMasked, toggleReveal);
+
+  /** @param {Listing} listing */
+  function content(listing) {
+    if (listing.node.dir) return directoryTable(listing, setOptions);
+    if (!isMasked) return valueCard(listing.node);
+
+    const hint = "This value is a secret. Choose Reveal to read or edit it.";
+    return h("div.card", h("p.row", maskedSecret(), h("span.muted", hint)));
+  }
+
+  return [
+    heading("keys", key, actions),
+    whenLoaded(result, (listing) => [nodeFacts(listing), draft && draftNotice(draft), content(listing)]),
   ];
-  const secret = h("div.card", h("p.row", masked(), h("span.muted", "Reveal it to read or edit it.")));
-  const content = (/** @type {Listing} */ data) =>
-    data.node.dir ? directoryTable(data, go) : isMasked ? secret : valueView(data.node);
-  return [heading("keys", key, actions), loaded(page, (data) => [facts(data), unsaved, content(data)])];
 }
 
-/** @param {Listing} seen */
-const facts = ({ node, total }) => h("p.facts",
-  node.dir && h("span", count(total, "key")),
-  Boolean(node.modified) && h("span", `${node.dir ? "Created" : "Written"} at index ${node.modified}`),
-  node.v3 && h("span", "Key in the v3 API: ", inline(node.v3)),
-  node.expires && h("span", "Expires in ", countdown(node.expires)),
-  node.leased && badge("info", "kept alive by a process"),
-  node.secret && badge("warn", "secret"),
-  !mayWrite(node.key) && !node.dir && badge("plain", "read-only"));
+/**
+ * Whether a node is a secret that must be masked. The server sends a secret's value only on request, so the
+ * mask stays after a click on Reveal until the value has arrived.
+ * @param {KeyNode} node
+ * @param {boolean} [isRevealRequested]
+ */
+function needsMask(node, isRevealRequested) {
+  if (!node.secret) return false;
+
+  const isValueLoaded = node.value !== undefined || node.base64 !== undefined;
+  return !isRevealRequested || !isValueLoaded;
+}
+
+/**
+ * Renders the buttons for the actions that the user may perform on a key.
+ * @param {string} key
+ * @param {Listing} listing
+ * @param {boolean} isMasked
+ * @param {() => void} toggleReveal
+ */
+function nodeActions(key, listing, isMasked, toggleReveal) {
+  const { dir, secret } = listing.node;
+
+  const actions = [];
+  if (dir) {
+    actions.push(...directoryActions(key));
+  } else if (!isMasked && mayWrite(key)) {
+    const startEditing = () => addDraft(key, "set", listing);
+    actions.push(button("Edit", startEditing, { classes: "primary.edit", iconName: "edit" }));
+  }
+  if (secret) {
+    actions.push(button(isMasked ? "Reveal" : "Hide", toggleReveal));
+  }
+  if (key !== "/" && mayWrite(key, dir)) {
+    actions.push(button("Delete", () => addDraft(key, "remove", listing), { iconName: "remove" }));
+  }
+  return actions;
+}
+
+/**
+ * Explains an unsaved deletion or an unsaved new directory, neither of which has an editor.
+ * @param {Draft} draft
+ */
+function draftNotice(draft) {
+  let title;
+  if (draft.kind === "mkdir") {
+    title = "This directory will be created when you save.";
+  } else if (draft.base?.dir) {
+    title = "This directory and everything in it will be deleted when you save.";
+  } else {
+    title = "This key will be deleted when you save.";
+  }
+  return notice("warn", title, "", button("Discard", () => discardDrafts([draft])));
+}
+
+/**
+ * Renders the line of details below the heading.
+ * @param {Listing} listing
+ */
+function nodeFacts({ node, total }) {
+  const event = node.dir ? "Created" : "Last modified";
+  return h("p.facts",
+    node.dir && h("span", formatCount(total, "key")),
+    Boolean(node.modified) && h("span", `${event} at index ${node.modified}`),
+    node.v3 && h("span", "Key in the v3 API: ", inlineText(node.v3)),
+    node.expires && h("span", "Expires in ", countdown(node.expires)),
+    node.leased && badge("info", "kept alive by a process"),
+    node.secret && badge("warn", "secret"),
+    !node.dir && !mayWrite(node.key) && badge("plain", "read-only"),
+  );
+}
 
 /** @param {string} key */
-const missing = (key) => empty("file", "This key does not exist",
-  [h("a", { href: href("history", key) }, "Its history"), " shows whether it was deleted, and restores it."],
-  mayWrite(key) && button("Create it", () => addDraft(key, "set"), { icon: "add" }));
+function missingKey(key) {
+  const historyLink = h("a", { href: viewUrl("history", key) }, "its history");
+  return emptyState("file", "This key does not exist",
+    ["If it was deleted, you may be able to restore it from ", historyLink, "."],
+    mayWrite(key) && button("Create key", () => addDraft(key, "set"), { iconName: "add" }),
+  );
+}
