@@ -5,6 +5,7 @@
 //!   cargo bench --features http --bench http -- get put      only the rows whose name contains one of these
 //!   cargo bench --features http --bench http -- --quick      fewer and shorter rounds, fewer keys
 //!   cargo bench --features v3 --bench http -- v3:            the rows of the v3 API, which need that feature
+//!   cargo bench --features v3 --bench http -- "paging through 25000"    a single row
 //! ```
 //!
 //! With `--earlier=PROGRAM`, a build of this benchmark from another commit takes the place of etcd, and each ratio

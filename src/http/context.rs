@@ -75,6 +75,8 @@ pub(crate) struct ApiContext {
     mirrors: Mirrors,
     #[cfg(feature = "ui")]
     pub(super) peers: super::ui::browse::peers::Peers,
+    #[cfg(feature = "v3")]
+    pub(super) shared_events: super::v3::SharedEvents,
     event_cache: Arc<EncodedEventCache>,
     watch_permits: Arc<Semaphore>,
     #[cfg(feature = "v3")]
@@ -106,6 +108,8 @@ impl ApiContext {
             mirrors: Mirrors::new(),
             #[cfg(feature = "ui")]
             peers: Default::default(),
+            #[cfg(feature = "v3")]
+            shared_events: Default::default(),
             event_cache: Arc::default(),
             watch_permits: Arc::new(Semaphore::new(limits.waits.min(Semaphore::MAX_PERMITS))),
             #[cfg(feature = "v3")]

@@ -41,13 +41,21 @@ const KNOWN_HEADERS: [u8; 6] = [0x83, 0x86, 0xc1, 0xc0, 0xbf, 0xbe];
 
 /// Encodes a field of Protocol Buffers with bytes or a message.
 pub(super) fn field(number: u8, content: &[u8]) -> Vec<u8> {
-    let (mut encoded, mut length) = (vec![number << 3 | 2], content.len());
-    while length >= 0x80 {
-        encoded.push(length as u8 | 0x80);
-        length >>= 7;
+    [&[number << 3 | 2], &*varint(content.len()), content].concat()
+}
+
+/// Encodes a field of Protocol Buffers with an integer.
+pub(super) fn integer_field(number: u8, value: usize) -> Vec<u8> {
+    [vec![number << 3], varint(value)].concat()
+}
+
+fn varint(mut value: usize) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    while value >= 0x80 {
+        encoded.push(value as u8 | 0x80);
+        value >>= 7;
     }
-    encoded.push(length as u8);
-    encoded.extend(content);
+    encoded.push(value as u8);
     encoded
 }
 

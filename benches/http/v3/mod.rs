@@ -1,6 +1,7 @@
 //! Rows about etcd's v3 API, by gRPC.
 
 mod grpc;
+mod paging;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -34,6 +35,14 @@ pub(crate) fn measure(options: &Options, scratch: &Path) -> Result<()> {
         let contestants = start("v3")?;
         contestants.that_store().try_for_each(|contestant| fill(contestant.address, KEYS))?;
         rows.iter().try_for_each(|row| show(row, options.rounds, &contestants, options))?;
+    }
+    for keys in paging::SIZES {
+        let row = paging::row(keys);
+        if options.wants(&row.name) {
+            let contestants = start(&format!("v3-paging-{keys}"))?;
+            contestants.that_store().try_for_each(|contestant| paging::fill(contestant.address, keys))?;
+            show(&row, options.rounds, &contestants, options)?;
+        }
     }
     let keys = options.keys;
     let memory = Row {

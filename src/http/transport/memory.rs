@@ -18,6 +18,8 @@
 //! - A request waits for the pools in the order of the table, so there is no deadlock.
 //! - A reservation is capped at the size of its pool. So every permitted request can be served, alone if
 //!   necessary.
+//! - Two kinds of v3 output can be huge and slow to read, so each has a *quota* within `responses`: 5/8 for bulk
+//!   responses, and 2/8 for the messages of streams. Ordinary responses therefore never wait for them.
 //! - A pool is *tight* while more than half of it is reserved. A client then cannot keep a large reservation
 //!   by idling or by reading slowly: a connection with a large head closes after its response, and a large
 //!   response is marked [`Urgent`].
@@ -95,7 +97,11 @@ pub(crate) struct Pool {
 
 /// Memory reserved from a [`Pool`]. Dropping the reservation returns the memory.
 #[derive(Debug, Default)]
-pub(crate) struct Reservation(Option<OwnedSemaphorePermit>);
+pub(crate) struct Reservation {
+    permit: Option<OwnedSemaphorePermit>,
+    /// The same amount from a quota within the pool, if the reservation is subject to one.
+    _quota: Option<OwnedSemaphorePermit>,
+}
 
 impl Pool {
     fn new(limits: &Limits, eighths: usize) -> Self {
@@ -109,14 +115,26 @@ impl Pool {
         Self::new(limits, 1)
     }
 
+    /// Creates a quota that limits one kind of reservation to `eighths` of this pool.
+    #[cfg(feature = "v3")]
+    fn quota(&self, eighths: u32) -> Self {
+        let permits = (self.permits / 8 * eighths).max(1);
+        Self { free: Arc::new(Semaphore::new(permits as usize)), permits }
+    }
+
+    #[cfg(feature = "v3")]
+    fn capacity_bytes(&self) -> usize {
+        (self.permits as usize).saturating_mul(PERMIT_BYTES)
+    }
+
     /// Enlarges `reservation` to `bytes`, without waiting.
     pub(crate) fn grow(&self, reservation: &mut Reservation, bytes: usize) -> Result<(), BuffersFull> {
-        let held = reservation.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+        let held = reservation.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let missing = self.permits_for(bytes).saturating_sub(u32::try_from(held).unwrap_or(u32::MAX));
         let more = Arc::clone(&self.free).try_acquire_many_owned(missing).map_err(|_| BuffersFull)?;
-        match &mut reservation.0 {
+        match &mut reservation.permit {
             Some(held) => held.merge(more),
-            None => reservation.0 = Some(more),
+            None => reservation.permit = Some(more),
         }
         Ok(())
     }
@@ -137,7 +155,7 @@ impl Pool {
     async fn reserve(self, bytes: usize, limit: Duration) -> Result<Reservation, BuffersFull> {
         let permits = self.permits_for(bytes);
         let permit = timeout(limit, self.free.acquire_many_owned(permits)).await.map_err(|_| BuffersFull)?;
-        Ok(Reservation(Some(permit.expect("the semaphore is never closed"))))
+        Ok(Reservation { permit: Some(permit.expect("the semaphore is never closed")), _quota: None })
     }
 
     fn permits_for(&self, bytes: usize) -> u32 {
@@ -155,6 +173,12 @@ pub(crate) struct MemoryBudget {
     bodies: Pool,
     commands: Pool,
     responses: Pool,
+    /// The quota of the responses that each need more than a sixteenth of `responses`.
+    #[cfg(feature = "v3")]
+    bulk_quota: Pool,
+    /// The quota of the large messages of streams.
+    #[cfg(feature = "v3")]
+    stream_quota: Pool,
     /// Maximum time for which a request waits for memory from one pool. A proxy treats a member as failed
     /// after 10 s without a response, so the waits for all three pools must add up to less than that.
     wait: Duration,
@@ -174,10 +198,15 @@ struct RequestReservations {
 
 impl MemoryBudget {
     pub(crate) fn new(limits: &Limits) -> Self {
+        let responses = Pool::new(limits, 3);
         Self {
             bodies: Pool::new(limits, 2),
             commands: Pool::new(limits, 2),
-            responses: Pool::new(limits, 3),
+            #[cfg(feature = "v3")]
+            bulk_quota: responses.quota(5),
+            #[cfg(feature = "v3")]
+            stream_quota: responses.quota(2),
+            responses,
             wait: limits.body_timeout / 10,
         }
     }
@@ -236,7 +265,7 @@ impl MemoryBudget {
         };
 
         let request = request.unwrap_or_default();
-        let holds_scarce_body = request.0.is_some() && self.bodies.is_tight();
+        let holds_scarce_body = request.permit.is_some() && self.bodies.is_tight();
         if holds_scarce_body || (bytes > STREAM_BYTES && self.responses.is_tight()) {
             response.extensions_mut().insert(Urgent);
         }
@@ -248,11 +277,31 @@ impl MemoryBudget {
     /// reservation in `prepaid`. Does nothing for a small response.
     #[cfg(feature = "v3")]
     pub(crate) async fn prepay(&self, prepaid: &Prepaid, bytes: usize) -> Result<(), BuffersFull> {
-        if bytes as u64 > SMALL_RESPONSE_BYTES_MAX {
-            let reservation = self.responses.clone().reserve(bytes, self.wait).await?;
-            *prepaid.0.lock() = Some(reservation);
+        if bytes as u64 <= SMALL_RESPONSE_BYTES_MAX {
+            return Ok(());
         }
+
+        // A bulk response first queues for its quota, where it is not in the way of ordinary responses.
+        let mut quota = Reservation::default();
+        if bytes > self.responses.capacity_bytes() / 16 {
+            quota = self.bulk_quota.clone().reserve(bytes, self.wait).await?;
+        }
+
+        let bytes = bytes.min(self.bulk_quota.capacity_bytes());
+        let reservation = self.responses.clone().reserve(bytes, self.wait).await?;
+        *prepaid.0.lock() = Some(Reservation { _quota: quota.permit, ..reservation });
         Ok(())
+    }
+
+    /// Reserves `bytes` for a message of a stream, without waiting. Unlike other reservations, this one fails
+    /// if it exceeds the whole quota, because the stream can send the message in pieces instead.
+    #[cfg(feature = "v3")]
+    pub(crate) fn reserve_for_stream(&self, bytes: usize) -> Result<Reservation, BuffersFull> {
+        if bytes > self.stream_quota.capacity_bytes() {
+            return Err(BuffersFull);
+        }
+        let quota = self.stream_quota.try_reserve(bytes)?;
+        Ok(Reservation { _quota: quota.permit, ..self.responses.try_reserve(bytes)? })
     }
 
     /// Grows `reservation` to `bytes` from the pool for request bodies, without waiting. This is for input
@@ -311,7 +360,7 @@ impl MeteredBody {
 
         // A request that already holds part of this pool must not wait for more, because two such requests
         // could block each other.
-        if reservation.0.is_some() {
+        if reservation.permit.is_some() {
             return Poll::Ready(pool.grow(reservation, bytes));
         }
         let waiting =
@@ -428,6 +477,22 @@ mod tests {
     #[test]
     fn a_request_is_refused_before_a_proxy_gives_up_on_its_member() {
         assert!(3 * MemoryBudget::new(&Limits::default()).wait < Duration::from_secs(10));
+    }
+
+    #[cfg(feature = "v3")]
+    #[tokio::test]
+    async fn bulk_responses_and_streams_leave_memory_for_ordinary_responses() {
+        let budget = MemoryBudget::new(&Limits::default());
+        let [unread, queued, ordinary] = <[Prepaid; 3]>::default();
+        budget.prepay(&unread, usize::MAX).await.unwrap();
+        let messages: Vec<_> = (0..100).filter_map(|_| budget.reserve_for_stream(1 << 20).ok()).collect();
+        assert_eq!(messages.len(), 24);
+
+        tokio::select! {
+            biased;
+            _ = budget.prepay(&queued, usize::MAX) => panic!("the ordinary response must come first"),
+            result = budget.prepay(&ordinary, 6 << 20) => result.unwrap(),
+        }
     }
 
     #[test]

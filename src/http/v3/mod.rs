@@ -35,6 +35,7 @@ use axum::http::request::Parts;
 use self::admin::{hash, members, snapshot, status};
 use self::call::{Call, IncomingCall, ResponseFuture};
 use self::concurrency::{election, lock};
+pub(super) use self::watch::SharedEvents;
 use self::wire::{Code, Encoding, Status};
 use super::context::ApiContext;
 use super::transport::busy_poll::Load;

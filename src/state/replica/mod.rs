@@ -90,7 +90,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use super::revisions::{
-    BATCH_BYTES_MAX, Cursor, HistoryError, KeyEvent, RevisionEvents, RevisionLog, Revisions,
+    BATCH_BYTES_MAX, BatchId, Cursor, EventBatch, HistoryError, KeyEvent, KeysAt, RevisionEvents,
+    RevisionLog, Revisions,
 };
 pub use apply::ApplyObserver;
 pub use background::{BackgroundJob, JobResult, SyncJob};

@@ -1,11 +1,12 @@
 //! Cursors: positions in the log of revisions.
 
 use std::future::poll_fn;
+use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use super::parked::Interest;
-use super::{HistoryError, KeyEvent, Revisions, RevisionsState};
+use super::{HistoryError, KeyEvent, RevisionEvents, Revisions, RevisionsState};
 use crate::state::tree::v3::{KeyRange, Revision};
 
 /// Reads the events for a range of keys from the v3 history. It returns revisions in order, and never repeats
@@ -23,12 +24,12 @@ pub struct Cursor {
 impl Cursor {
     /// Creates a cursor whose first revision is `from`. That may be in the future.
     pub fn new(revisions: &Arc<Revisions>, range: KeyRange, from: Revision) -> Self {
-        let interest = revisions.0.lock().parked.interest(range);
+        let interest = revisions.state.lock().parked.interest(range);
         Self { revisions: Arc::clone(revisions), interest, next: from, is_parked: false }
     }
 
     /// Reads the next batch of revisions, up to and including `until`. Returns the events for the cursor's
-    /// keys, each with its revision.
+    /// keys.
     ///
     /// The result may be empty even though more revisions follow, so keep reading until the cursor [is
     /// parked](Cursor::is_parked) at the end of the log. `waker` is then woken when there is more to read.
@@ -37,12 +38,8 @@ impl Cursor {
     ///
     /// [`HistoryError::Compacted`] if the log has dropped the next revision, or [`HistoryError::Closed`] if
     /// the store is closed.
-    pub fn read(
-        &mut self,
-        until: Revision,
-        waker: &Waker,
-    ) -> Result<Vec<(Revision, KeyEvent)>, HistoryError> {
-        let mut state = self.revisions.0.lock();
+    pub fn read(&mut self, until: Revision, waker: &Waker) -> Result<EventBatch, HistoryError> {
+        let mut state = self.revisions.state.lock();
         let RevisionsState { log, parked, is_closed } = &mut *state;
 
         // The revisions that were added while the cursor was parked do not affect its keys. Skip to the
@@ -56,7 +53,8 @@ impl Cursor {
             return Err(HistoryError::Closed);
         }
 
-        let batch = log.batch(self.next, until)?;
+        let epoch = log.epoch();
+        let mut batch = log.batch(self.next, until)?;
         self.next += batch.len() as Revision;
         if self.next > log.last() {
             parked.park(&self.interest, waker);
@@ -64,10 +62,8 @@ impl Cursor {
         }
         drop(state);
 
-        let events = batch.iter().flat_map(|revision| {
-            revision.events_in(&self.interest.range).map(|event| (revision.number, event.clone()))
-        });
-        Ok(events.collect())
+        batch.retain(|revision| revision.events_in(&self.interest.range, EventBatch::ALL).next().is_some());
+        Ok(EventBatch { revisions: batch, interest: Arc::clone(&self.interest), epoch })
     }
 
     /// Waits for the next events, and returns them as [`Cursor::read`] does. Cancelling the call loses
@@ -76,10 +72,10 @@ impl Cursor {
     /// # Errors
     ///
     /// Fails in the same cases as [`Cursor::read`].
-    pub async fn next(&mut self) -> Result<Vec<(Revision, KeyEvent)>, HistoryError> {
+    pub async fn next(&mut self) -> Result<EventBatch, HistoryError> {
         poll_fn(|context| {
             let events = self.read(Revision::MAX, context.waker())?;
-            if !events.is_empty() {
+            if !events.revisions.is_empty() {
                 return Poll::Ready(Ok(events));
             }
             if !self.is_parked {
@@ -109,6 +105,58 @@ impl Cursor {
 
 impl Drop for Cursor {
     fn drop(&mut self) {
-        self.revisions.0.lock().parked.remove(&self.interest);
+        self.revisions.state.lock().parked.remove(&self.interest);
+    }
+}
+
+/// The events that a cursor has read at once. They are shared with the log, so reading or cloning a batch
+/// takes the same time and memory however many events its revisions contain.
+#[derive(Clone, Debug)]
+pub struct EventBatch {
+    /// The revisions that change at least one of the cursor's keys.
+    revisions: Vec<RevisionEvents>,
+    interest: Arc<Interest>,
+    epoch: u64,
+}
+
+/// Identifies the content of an [`EventBatch`]: batches of one store with equal ids contain equal events.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub struct BatchId {
+    epoch: u64,
+    first: Option<Revision>,
+    last: Option<Revision>,
+    range: KeyRange,
+}
+
+impl EventBatch {
+    /// The positions of all events.
+    pub const ALL: Range<usize> = 0..usize::MAX;
+
+    /// Iterates over all events, each with its revision. The iterator may be held across an `await`.
+    pub fn events(&self) -> Box<dyn Iterator<Item = (Revision, &KeyEvent)> + Send + '_> {
+        Box::new(self.events_at(Self::ALL).map(|(revision, _, event)| (revision, event)))
+    }
+
+    /// Iterates over the events whose position within their revision is in `positions`. Each comes with its
+    /// revision and that position.
+    pub fn events_at(
+        &self,
+        positions: Range<usize>,
+    ) -> impl Iterator<Item = (Revision, usize, &KeyEvent)> + Send {
+        self.revisions.iter().flat_map(move |revision| {
+            let events = revision.events_in(&self.interest.range, positions.clone());
+            events.map(move |(position, event)| (revision.number, position, event))
+        })
+    }
+
+    /// Returns the revision of the first event, or `None` if the batch is empty.
+    pub fn first_revision(&self) -> Option<Revision> {
+        self.revisions.first().map(|revision| revision.number)
+    }
+
+    /// Returns the id of the batch's content.
+    pub fn id(&self) -> BatchId {
+        let last = self.revisions.last().map(|revision| revision.number);
+        BatchId { epoch: self.epoch, first: self.first_revision(), last, range: self.interest.range.clone() }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::model::event::Effect;
@@ -104,16 +105,34 @@ impl RevisionEvents {
         }
     }
 
-    /// Iterates over the events of the keys in `range`.
-    pub fn events_in(&self, range: &KeyRange) -> impl Iterator<Item = &KeyEvent> {
-        let mut events = self.events();
+    /// Returns the size of the files that the revision has written, and at least that of an empty event.
+    pub(super) fn written_bytes(&self) -> usize {
+        let files = self.events().iter().filter_map(|event| event.file.as_ref());
+        let bytes: usize = files.map(|file| EVENT_BYTES + file.key().len() + file.value().len()).sum();
+        bytes.max(EVENT_BYTES)
+    }
+
+    /// Iterates over the events of the keys in `range`, each with its position among all events of the
+    /// revision. Events outside `positions` are skipped.
+    pub(super) fn events_in<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        positions: Range<usize>,
+    ) -> impl Iterator<Item = (usize, &'a KeyEvent)> {
+        let events = self.events();
+        let mut end = positions.end.min(events.len());
+        let mut start = positions.start.min(end);
+
         // Use a binary search if possible. Otherwise every watch of a single key would scan all events of a
         // large deletion.
-        if matches!(self.events, Events::Sorted(_)) {
-            events = &events[events.partition_point(|event| *event.key() < *range.key)..];
-            events = &events[..events.partition_point(|event| range.contains(&event.key()))];
+        let is_sorted = matches!(self.events, Events::Sorted(_));
+        if is_sorted {
+            start += events[start..end].partition_point(|event| *event.key() < *range.key);
+            end = start + events[start..end].partition_point(|event| range.contains(&event.key()));
         }
-        events.iter().filter(|event| range.contains(&event.key()))
+        (start..end)
+            .zip(&events[start..end])
+            .filter(move |(_, event)| is_sorted || range.contains(&event.key()))
     }
 }
 

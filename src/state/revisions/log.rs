@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::HistoryError;
+use super::bookmarks::Bookmarks;
 use super::event::{self, RevisionEvents};
 use crate::base::model::event::{Effect, PREFETCHED};
 use crate::base::node::Node;
@@ -16,6 +17,10 @@ const BATCH_REVISIONS_MAX: usize = 1_000;
 /// still returned whole. The limit exists because gRPC clients refuse messages over 4 MiB by default.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
 
+/// The values that one revision deletes or overwrites count for at most one in this many bytes of the log's
+/// limit. See [`RevisionLog::weight_of`].
+const REMOVED_SHARE: usize = 16;
+
 /// The last revisions, oldest first and without a gap.
 ///
 /// The newest revision is kept even if it exceeds the limits, because clients start to watch at the revision
@@ -24,7 +29,12 @@ pub const BATCH_BYTES_MAX: usize = 1 << 20;
 pub struct RevisionLog {
     limits: HistoryLimits,
     revisions: VecDeque<RevisionEvents>,
-    bytes: usize,
+    /// The total weight of `revisions`, which is what `limits.bytes` applies to.
+    weight: usize,
+    /// Rises whenever the content is replaced, after which a number may stand for a different revision.
+    epoch: u64,
+    /// These refer to revisions by number, so they are discarded whenever the content is replaced.
+    pub(super) bookmarks: Bookmarks,
 }
 
 impl RevisionLog {
@@ -56,21 +66,56 @@ impl RevisionLog {
     /// different revisions.
     pub(super) fn push(&mut self, revision: RevisionEvents) {
         if revision.number != self.last() + 1 {
-            self.revisions = VecDeque::new();
-            self.bytes = 0;
+            self.replace(Self { limits: self.limits, ..Self::default() });
         }
-        self.bytes += revision.bytes;
+        self.weight += self.weight_of(&revision);
         self.revisions.push_back(revision);
 
         while self.revisions.len() > 1
-            && (self.revisions.len() > self.limits.revisions || self.bytes > self.limits.bytes)
+            && (self.revisions.len() > self.limits.revisions || self.weight > self.limits.bytes)
             && let Some(oldest) = self.revisions.pop_front()
         {
-            self.bytes -= oldest.bytes;
+            self.weight -= self.weight_of(&oldest);
             if oldest.number % PREFETCHED as Revision == 0 {
                 self.prefetch_oldest();
             }
         }
+    }
+
+    /// Returns how many bytes `revision` counts toward the log's limit.
+    ///
+    /// One deletion can remove more than the whole limit. If it counted in full, it would push all earlier
+    /// revisions out, and be dropped itself at the next write, before even the fastest watch has read them.
+    /// So only new values always count in full. Memory is still bounded, because everything else in the log
+    /// was in the tree just before the log's first revision.
+    pub(super) fn weight_of(&self, revision: &RevisionEvents) -> usize {
+        let removed_bytes_max = self.limits.bytes / REMOVED_SHARE;
+        if revision.bytes <= removed_bytes_max {
+            return revision.bytes;
+        }
+        revision.bytes.min(revision.written_bytes() + removed_bytes_max)
+    }
+
+    pub(super) fn weight(&self) -> usize {
+        self.weight
+    }
+
+    pub(super) fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    /// Replaces the content with that of `log`, and returns the old content.
+    pub(super) fn replace(&mut self, log: Self) -> Self {
+        let epoch = self.epoch + 1;
+        std::mem::replace(self, Self { epoch, ..log })
+    }
+
+    /// Returns the revision with this `number`.
+    pub(super) fn get(&self, number: Revision) -> Result<&RevisionEvents, HistoryError> {
+        if number < self.first() {
+            return Err(HistoryError::Compacted { floor: self.first() });
+        }
+        self.from(number).next().ok_or(HistoryError::Future)
     }
 
     /// Loads the nodes that will be dropped next into the processor's cache. Loading them together is

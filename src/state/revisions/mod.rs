@@ -2,7 +2,8 @@
 //!
 //! A *revision* is v3's change counter: each command that changes v3 keys raises it by one, and produces one
 //! event per changed key. [`RevisionLog`] keeps the events of the recent revisions in memory, and each watch
-//! is a [`Cursor`] in that log. Start reading at [`Revisions::record`] and [`Cursor::read`].
+//! is a [`Cursor`] in that log. Start reading at [`Revisions::record`] and [`Cursor::read`]. Reads of earlier
+//! revisions begin at [`KeysAt`].
 //!
 //! ```text
 //!                                   ┌──────────── Revisions, one lock ────────────┐
@@ -27,25 +28,28 @@
 //! - **The log may be behind the tree.** A command is first applied to the tree, then added to the log, and
 //!   only then answered. The locks of the tree and the log are never held together.
 
+mod bookmarks;
 mod cursor;
 mod event;
 mod image;
+mod index;
+mod keys_at;
 mod log;
 mod parked;
 
-use std::collections::BTreeMap;
 use std::task::Waker;
 
 use parking_lot::Mutex;
 
-pub use cursor::Cursor;
+pub use cursor::{BatchId, Cursor, EventBatch};
 pub use event::{KeyEvent, RevisionEvents};
 pub(crate) use image::{decode_revisions, revision_items};
+pub use keys_at::KeysAt;
 pub use log::{BATCH_BYTES_MAX, RevisionLog};
 
 use crate::base::model::event::Effect;
-use crate::base::node::Node;
-use crate::state::tree::v3::{KeyRange, Revision};
+use crate::state::tree::v3::Revision;
+use index::KeyIndex;
 use parked::ParkedCursors;
 
 /// Reason why revisions cannot be read.
@@ -64,7 +68,11 @@ pub enum HistoryError {
 
 /// The log of revisions with its cursors, shared between threads.
 #[derive(Debug, Default)]
-pub struct Revisions(Mutex<RevisionsState>);
+pub struct Revisions {
+    state: Mutex<RevisionsState>,
+    /// Used only by reads of earlier revisions, which lock it before `state`.
+    index: Mutex<KeyIndex>,
+}
 
 #[derive(Debug, Default)]
 struct RevisionsState {
@@ -80,7 +88,7 @@ impl Revisions {
         let mut wakers = Vec::new();
         let mut recorded = 0;
         for revision in event::revisions(effects) {
-            let RevisionsState { log, parked, .. } = &mut *self.0.lock();
+            let RevisionsState { log, parked, .. } = &mut *self.state.lock();
             parked.unpark_matching(&revision, &mut wakers);
             // An earlier command of the same batch may have enabled v3, which creates a revision without
             // events. Add that revision first.
@@ -90,7 +98,7 @@ impl Revisions {
         }
 
         if recorded != revision {
-            self.0.lock().log.advance_to(revision);
+            self.state.lock().log.advance_to(revision);
         }
         wakers.into_iter().for_each(Waker::wake);
     }
@@ -98,8 +106,8 @@ impl Revisions {
     /// Replaces the log, after the tree was replaced. Cursors continue in the new log, if it reaches back far
     /// enough.
     pub fn replace(&self, log: RevisionLog) {
-        let mut state = self.0.lock();
-        let replaced = std::mem::replace(&mut state.log, log);
+        let mut state = self.state.lock();
+        let replaced = state.log.replace(log);
         let wakers = state.parked.unpark_all(replaced.last() + 1);
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
@@ -107,7 +115,7 @@ impl Revisions {
 
     /// Closes the log, so that all existing and future cursors fail with [`HistoryError::Closed`].
     pub fn close(&self) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.is_closed = true;
         let next = state.log.last() + 1;
         let wakers = state.parked.unpark_all(next);
@@ -117,42 +125,16 @@ impl Revisions {
 
     /// Oldest revision in the log.
     pub fn first(&self) -> Revision {
-        self.0.lock().log.first()
+        self.state.lock().log.first()
     }
 
     /// Newest revision in the log.
     pub fn last(&self) -> Revision {
-        self.0.lock().log.last()
+        self.state.lock().log.last()
     }
 
     /// Returns all revisions, oldest first, for a snapshot. This copies one pointer for each.
     pub fn to_vec(&self) -> Vec<RevisionEvents> {
-        self.0.lock().log.from(0).cloned().collect()
-    }
-
-    /// Returns what is needed to roll the keys in `range` back from the revision `until` to the revision
-    /// `at`. The result maps each key that changed in between to its file at `at`, or to `None` if it did not
-    /// exist then. The log must have reached `until`.
-    ///
-    /// # Errors
-    ///
-    /// [`HistoryError::Compacted`] if the log lacks one of these revisions.
-    pub fn undo(
-        &self,
-        range: &KeyRange,
-        at: Revision,
-        until: Revision,
-    ) -> Result<BTreeMap<Vec<u8>, Option<Node>>, HistoryError> {
-        let mut files = BTreeMap::new();
-        let mut next = at + 1;
-        while next <= until {
-            let batch = self.0.lock().log.batch(next, until)?;
-            next = batch.last().ok_or(HistoryError::Future)?.number + 1;
-            for event in batch.iter().flat_map(|revision| revision.events_in(range)) {
-                // Only a key's first event after `at` tells what the key contained at `at`.
-                files.entry(event.key().into_owned()).or_insert_with(|| event.previous.clone());
-            }
-        }
-        Ok(files)
+        self.state.lock().log.from(0).cloned().collect()
     }
 }

@@ -1,10 +1,9 @@
 //! Access to earlier revisions in etcd's v3 API, for reads of the past and for watches.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::base::node::Node;
-use crate::state::replica::{Cursor, HistoryError, Revisions};
+use crate::state::replica::{Cursor, HistoryError, KeysAt, Revisions};
 use crate::state::tree::v3::{self, KeyRange, Revision};
 use crate::store::Store;
 
@@ -32,16 +31,11 @@ impl Store {
         Cursor::new(self.revisions(), range, from)
     }
 
-    /// Iterates over the keys in `range` as they were at the revision `at`, in key order. `root` must be the
-    /// root directory of a view of this store.
+    /// Returns the keys as they were at the revision `at`. `root` must be the root directory of a view of this
+    /// store.
     ///
     /// Fails if `at` is older than [`Store::revision_floor`], or newer than the revision of `root`.
-    pub(crate) fn range_at<'a>(
-        &self,
-        root: &'a Node,
-        range: &'a KeyRange,
-        at: Revision,
-    ) -> Result<impl Iterator<Item = Node> + use<'a>, HistoryError> {
+    pub(crate) fn keys_at<'a>(&'a self, root: &'a Node, at: Revision) -> Result<KeysAt<'a>, HistoryError> {
         let current = v3::revision(root);
         let floor = self.revision_floor();
         if at > current {
@@ -58,31 +52,6 @@ impl Store {
         while at < current && self.revisions().last() < current {
             std::thread::yield_now();
         }
-        Ok(merge(v3::range(root, range), self.revisions().undo(range, at, current)?))
+        Ok(KeysAt::new(self.revisions(), root, at))
     }
-}
-
-/// Rolls the current `files` back to an earlier revision. `earlier` maps each key that has changed since then
-/// to its old file, or to `None` if it did not exist. Both inputs and the result are sorted by key.
-fn merge<'a>(
-    files: impl Iterator<Item = &'a Node>,
-    earlier: BTreeMap<Vec<u8>, Option<Node>>,
-) -> impl Iterator<Item = Node> {
-    let mut files = files.peekable();
-    let mut earlier = earlier.into_iter().peekable();
-    let key = |file: &'a Node| v3::key_of(file.key()).unwrap_or_default();
-    std::iter::from_fn(move || {
-        while let Some((changed, _)) = earlier.peek() {
-            if let Some(unchanged) = files.next_if(|file| *key(file) < **changed) {
-                return Some(unchanged.clone());
-            }
-
-            // Skip the current version of the changed key, and yield its old version if there was one.
-            files.next_if(|file| *key(file) == **changed);
-            if let Some((_, Some(old_file))) = earlier.next() {
-                return Some(old_file);
-            }
-        }
-        files.next().cloned()
-    })
 }

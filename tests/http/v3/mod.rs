@@ -19,6 +19,7 @@ mod http2;
 mod kv;
 #[cfg(all(feature = "testing", feature = "connect"))]
 mod lagging_rights;
+mod large_responses;
 mod lease;
 mod lock;
 mod options;

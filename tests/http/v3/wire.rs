@@ -280,7 +280,7 @@ fn pages_of_other_sites_cannot_call() {
 }
 
 #[test]
-fn large_events_take_turns_at_the_buffers() {
+fn events_larger_than_the_buffers_reach_all_watchers() {
     let (store, _running, address) = serve_with(|limits| limits.buffer_bytes = 1 << 20);
     let [grpc, json] = Client::both(address);
     let streams = [&grpc, &grpc, &json, &json].map(|client| {

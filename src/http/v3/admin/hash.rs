@@ -3,13 +3,15 @@
 //! etcd's checksum also covers the history since the last compaction. Spinney's covers only the keys as they
 //! were at one revision, because each member decides by itself how much history it keeps.
 
+use std::ops::ControlFlow;
+
 use super::require_root;
-use crate::base::node::Node;
 use crate::http::v3::Call;
 use crate::http::v3::header::header;
 use crate::http::v3::kv::run_or_offload;
 use crate::http::v3::wire::Status;
 use crate::http::v3::wire::messages::{Empty, HashKvRequest, HashKvResponse, HashResponse};
+use crate::state::replica::{HistoryError, KeysAt};
 use crate::state::tree::v3::{self, KeyRange, Stamp};
 
 /// Returns the checksum of the current keys.
@@ -37,18 +39,17 @@ pub(in crate::http::v3) async fn hash_kv(
 
     // Reading all values can take seconds, so it always happens on another thread.
     let hash = run_or_offload(&call, true, move |context| {
-        let all_keys = KeyRange::prefix([]);
-        Ok(checksum(context.store().range_at(&view.root, &all_keys, hash_revision)?))
+        Ok(checksum(&context.store().keys_at(&view.root, hash_revision)?)?)
     });
     Ok(HashKvResponse { header, hash: hash.await?, compact_revision, hash_revision })
 }
 
-/// Computes the CRC-32 of everything that a `Range` would return for `files`.
+/// Computes the CRC-32 of everything that a `Range` would return for `keys`.
 ///
 /// Members of different versions are compared during an upgrade, so the result must never change.
-fn checksum(files: impl Iterator<Item = Node>) -> u32 {
+fn checksum(keys: &KeysAt<'_>) -> Result<u32, HistoryError> {
     let mut hasher = crc32fast::Hasher::new();
-    for file in files {
+    let _ = keys.visit(&KeyRange::prefix([]), |file| {
         // Include the lengths. Otherwise `ab` = `c` would have the same checksum as `a` = `bc`.
         let key = v3::key_of(file.key()).unwrap_or_default();
         for bytes in [&key[..], file.value()] {
@@ -60,6 +61,7 @@ fn checksum(files: impl Iterator<Item = Node>) -> u32 {
         for number in [create_revision, mod_revision, version, lease] {
             hasher.update(&number.to_le_bytes());
         }
-    }
-    hasher.finalize()
+        ControlFlow::Continue(())
+    })?;
+    Ok(hasher.finalize())
 }

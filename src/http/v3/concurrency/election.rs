@@ -92,7 +92,7 @@ pub(in crate::http::v3) async fn observe(
             };
             call.requester().renew(&mut rights).await;
             rights.check_range(Access::Read, &range)?;
-            for (revision, event) in events {
+            for (revision, event) in events.events() {
                 // If there were no candidates, the first key to be created becomes the leader.
                 let leader_key = leader.get_or_insert_with(|| event.key().into_owned().into());
                 if *leader_key == *event.key() {

@@ -11,14 +11,17 @@
 //! The tree's [`Reply`] refers to views and nodes without copying them, so memory can be reserved before the
 //! response is built. Work that visits many keys runs on a separate thread.
 
+mod cancellation;
 mod request;
 mod response;
 mod selection;
 
 use std::sync::Arc;
 
+use self::cancellation::CancelOnDrop;
 use self::response::ResponseDraft;
 pub(super) use self::response::key_value;
+use self::selection::ReadScope;
 use super::Call;
 use super::header::header;
 use super::wire::messages::*;
@@ -100,6 +103,10 @@ pub(super) async fn run(
     };
     let writes = request::may_write(&request);
 
+    // If this future is dropped, the reads on another thread stop as well.
+    let cancel_on_drop = CancelOnDrop::default();
+    let scope = ReadScope { writes, cancellation: cancel_on_drop.cancellation() };
+
     // A transaction that may write goes through the log. A read-only one is evaluated on a view.
     let draft = if writes {
         let mut is_long = false;
@@ -109,14 +116,15 @@ pub(super) async fn run(
             Ok(Action::Txn(txn))
         })
         .await?;
-        run_or_offload(call, is_long, move |context| ResponseDraft::new(context, &request, reply)).await
+        run_or_offload(call, is_long, move |context| ResponseDraft::new(context, &request, reply, scope))
+            .await
     } else {
         let local = if request::is_serializable(&request) { call.store().v3_view() } else { None };
         let root = if let Some(view) = local { view.root } else { latest_root(call).await? };
         call.requester().renew_in(Registry::in_view(&root), rights).await;
         let (txn, is_long) = admit(rights)?;
         run_or_offload(call, is_long, move |context| {
-            ResponseDraft::new(context, &request, v3::evaluate(&root, &txn)?)
+            ResponseDraft::new(context, &request, v3::evaluate(&root, &txn)?, scope)
         })
         .await
     };

@@ -187,7 +187,7 @@ pub(super) fn is_serializable(request: &TxnRequest) -> bool {
 
 /// Subtracts the number of keys that `request` may visit from the budget `left`, and returns the remainder.
 /// Stops counting and returns `None` as soon as the budget is exceeded. A read at a past revision always
-/// exceeds it, because such a read can scan the whole history.
+/// exceeds it, because such a read may first have to index the history.
 pub(super) fn keys_left(request: &TxnRequest, store: &Store, mut left: usize) -> Option<usize> {
     let visit = |left: usize, key: &[u8], end: &[u8]| match end {
         [] => Some(1),

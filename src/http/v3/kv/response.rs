@@ -3,13 +3,14 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::selection::{Selection, select};
+use super::selection::{ReadScope, Selection, select};
 use crate::base::model::event::PREFETCHED;
 use crate::base::node::Node;
 use crate::http::context::ApiContext;
 use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Status};
-use crate::state::tree::v3::{self, KeyRange, OpResult, Reply, Revision, Stamp};
+use crate::state::replica::KeysAt;
+use crate::state::tree::v3::{self, OpResult, Reply, Revision, Stamp};
 
 /// Values up to this size are copied into the response. Larger ones are shared with the tree, which does not
 /// pay off for small values because sharing also costs an allocation.
@@ -23,8 +24,8 @@ pub(super) struct ResponseDraft {
 }
 
 /// Collects the nodes that a transaction's operations return, and adds up the size of the response.
-#[derive(Default)]
 struct NodeLists {
+    scope: ReadScope,
     /// One list for each range and each deletion, in the order of the operations.
     lists: Vec<(Vec<Node>, KeyDetail)>,
     /// Approximate memory of the complete response.
@@ -44,8 +45,13 @@ enum KeyDetail {
 impl ResponseDraft {
     /// Selects the keys that `request` reads, from the views of the tree in `reply`. In the response's
     /// header, only the revision is set.
-    pub(super) fn new(context: &ApiContext, request: &TxnRequest, reply: Reply) -> Result<Self, Status> {
-        let mut lists = NodeLists::default();
+    pub(super) fn new(
+        context: &ApiContext,
+        request: &TxnRequest,
+        reply: Reply,
+        scope: ReadScope,
+    ) -> Result<Self, Status> {
+        let mut lists = NodeLists { scope, lists: Vec::new(), bytes: 0, revision: 0 };
         let response = lists.txn(context, request, reply.succeeded, reply.results)?;
         Ok(Self { response: TxnResponse { header: inner_header(reply.revision), ..response }, lists })
     }
@@ -124,13 +130,13 @@ impl NodeLists {
             return Err(Status::new(Code::ResourceExhausted, message));
         }
 
-        let range = KeyRange::new(&*request.key, &*request.range_end);
         let revision = v3::revision(root);
-        let Selection { files, count, more } = if (1..revision).contains(&request.revision) {
-            select(context.store().range_at(root, &range, request.revision)?, request)
+        let keys = if (1..revision).contains(&request.revision) {
+            context.store().keys_at(root, request.revision)?
         } else {
-            select(v3::range(root, &range), request)
+            KeysAt::new(context.store().revisions(), root, revision)
         };
+        let Selection { files, count, more } = select(&keys, request, &self.scope)?;
         self.push(files, if request.keys_only { KeyDetail::Keys } else { KeyDetail::All });
         Ok(RangeResponse { header: self.header(revision), kvs: Vec::new(), more, count })
     }

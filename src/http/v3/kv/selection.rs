@@ -1,11 +1,22 @@
 //! Applies the options of a `Range` request to the keys in its range: filters them, sorts them, and cuts them
 //! off at the limit.
 
-use std::borrow::Borrow;
 use std::cmp::Ordering;
+use std::ops::ControlFlow;
 
+use super::cancellation::Cancellation;
 use crate::base::node::Node;
+use crate::http::v3::wire::Status;
 use crate::http::v3::wire::messages::{RangeRequest, SortOrder, SortTarget};
+use crate::state::replica::KeysAt;
+use crate::state::tree::v3::KeyRange;
+
+/// The circumstances in which the ranges of a transaction are read.
+pub(super) struct ReadScope {
+    /// Whether the transaction may write, so that its views may show only a part of a revision.
+    pub(super) writes: bool,
+    pub(super) cancellation: Cancellation,
+}
 
 /// The result of a `Range` request after filtering, sorting and limiting. Each file is the tree node of one
 /// key.
@@ -17,38 +28,55 @@ pub(super) struct Selection {
     pub(super) more: bool,
 }
 
-/// Applies the options of `request` to `files`, which are in the order of their keys.
-pub(super) fn select<N: Borrow<Node>>(
-    mut files: impl Iterator<Item = N>,
+/// Reads the range of `request` from `keys`, and applies the request's options.
+pub(super) fn select(
+    keys: &KeysAt<'_>,
     request: &RangeRequest,
-) -> Selection {
+    scope: &ReadScope,
+) -> Result<Selection, Status> {
+    let range = KeyRange::new(&*request.key, &*request.range_end);
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
     let candidates_max = candidates_max(request, limit);
 
-    // Collect only as many files as the sort needs, but count all of them.
+    // Collect only as many files as the sort needs.
     let mut candidates = Vec::new();
-    let mut count = 0;
+    let mut visited = 0;
     let is_filtered = is_filtered(request);
-    while candidates.len() < candidates_max
-        && let Some(file) = files.next()
-    {
-        count += 1;
-        if !is_filtered || passes_filters(file.borrow(), request) {
-            candidates.push(file);
+    let walk = keys.visit(&range, |file| {
+        if candidates.len() == candidates_max || scope.cancellation.is_cancelled() {
+            return ControlFlow::Break(());
         }
-    }
-    count += files.count() as i64;
+        visited += 1;
+        if !is_filtered || passes_filters(file, request) {
+            candidates.push(file.clone());
+        }
+        ControlFlow::Continue(())
+    })?;
+    scope.cancellation.check()?;
+
+    // The response also counts the keys that the walk has not reached.
+    let count = if walk.is_continue() {
+        visited
+    } else if scope.writes || is_filtered {
+        keys.count(&range)?
+    } else {
+        keys.count_for_page(&range, &candidates[..limit.min(candidates.len())])?
+    };
 
     // The sort is stable, so equal files stay in the order of their keys.
     match (request.sort_target, request.sort_order) {
         (SortTarget::Key, SortOrder::Descend) => candidates.reverse(),
         (SortTarget::Key, _) | (_, SortOrder::Unknown) => {}
-        (target, SortOrder::Descend) => candidates.sort_by(|a, b| compare(b.borrow(), a.borrow(), target)),
-        (target, _) => candidates.sort_by(|a, b| compare(a.borrow(), b.borrow(), target)),
+        (target, SortOrder::Descend) => candidates.sort_by(|a, b| compare(b, a, target)),
+        (target, _) => candidates.sort_by(|a, b| compare(a, b, target)),
     }
 
-    let files = candidates.iter().take(limit).map(|file| file.borrow().clone()).collect();
-    Selection { files, count, more: candidates.len() > limit }
+    let more = candidates.len() > limit;
+    if more {
+        candidates.truncate(limit);
+        candidates.shrink_to_fit();
+    }
+    Ok(Selection { files: candidates, count: count as i64, more })
 }
 
 /// Returns how many matching keys have to be collected before sorting. Where the first `limit` keys suffice,
@@ -84,5 +112,30 @@ fn compare(a: &Node, b: &Node, target: SortTarget) -> Ordering {
         SortTarget::Create => a.stamp().create_revision.cmp(&b.stamp().create_revision),
         SortTarget::Mod => a.stamp().mod_revision.cmp(&b.stamp().mod_revision),
         SortTarget::Value => a.value().cmp(b.value()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::v3::kv::cancellation::CancelOnDrop;
+    use crate::store::Store;
+
+    #[test]
+    fn a_read_stops_once_its_call_has_ended() {
+        let store = Store::in_memory();
+        store.enable_v3().unwrap();
+        store.set("/a", "1").unwrap();
+        store.delete("/a").unwrap();
+        let root = store.v3_view().unwrap().root;
+        let keys = store.keys_at(&root, 2).unwrap();
+        let request = RangeRequest { key: "/a".into(), ..RangeRequest::default() };
+
+        let call = CancelOnDrop::default();
+        let scope = ReadScope { writes: false, cancellation: call.cancellation() };
+        assert_eq!(select(&keys, &request, &scope).unwrap().count, 1);
+
+        drop(call);
+        assert!(select(&keys, &request, &scope).is_err());
     }
 }

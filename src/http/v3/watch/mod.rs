@@ -12,8 +12,10 @@
 //! This file does the I/O. Start reading at [`WatchSession`], which contains the logic and uses no socket or
 //! clock. It reads events only when the client is ready for them, so a slow client needs no queue and delays
 //! nobody else. If a watch falls so far behind that the history has dropped its next event, it is canceled
-//! with etcd's "compacted" error.
+//! with etcd's "compacted" error. `delivery.rs` explains how large responses are shared between streams.
 
+mod delivery;
+mod events;
 mod ready;
 mod session;
 #[cfg(test)]
@@ -27,6 +29,7 @@ use std::time::Duration;
 
 use tokio::time::{self, MissedTickBehavior};
 
+pub(crate) use self::delivery::SharedEvents;
 use self::session::{Admitted, WatchSession};
 use super::Call;
 use super::header::header;
@@ -84,8 +87,8 @@ pub(super) async fn watch(
         // The session sets only the revision in each header, so fill in the other fields here.
         let header = header(&call.context, 0);
         for mut response in batch {
-            response.header = ResponseHeader { revision: response.header.revision, ..header };
-            responses.send(&response).await;
+            response.fields.header = ResponseHeader { revision: response.fields.header.revision, ..header };
+            call.context.shared_events.send(&responses, response).await?;
         }
     }
 }

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use super::events::QueuedResponse;
 use super::ready::ReadyWatches;
 use super::watcher::{Watcher, WatcherOptions, response};
 use crate::http::context::WatchPermit;
@@ -64,7 +65,7 @@ pub(super) struct WatchSession {
     /// read everything, and is waiting for a new event.
     ready: Arc<ReadyWatches>,
     barrier: Option<Barrier>,
-    responses: Vec<WatchResponse>,
+    responses: Vec<QueuedResponse>,
 }
 
 impl WatchSession {
@@ -107,7 +108,7 @@ impl WatchSession {
                         cancel_reason,
                         ..response(NO_WATCH, now)
                     };
-                    self.responses.push(refusal);
+                    self.queue(refusal);
                 }
             }
             WatchRequest::Cancel(request) => self.cancel(response(request.watch_id, now)),
@@ -141,7 +142,7 @@ impl WatchSession {
     pub(super) fn poll_responses(
         &mut self,
         context: &Context<'_>,
-    ) -> Poll<Result<Vec<WatchResponse>, Status>> {
+    ) -> Poll<Result<Vec<QueuedResponse>, Status>> {
         for _ in 0..READS_PER_POLL_MAX {
             // When a round ends, its watches have reached the pending progress report, if there is one.
             if self.round.is_empty() {
@@ -172,12 +173,14 @@ impl WatchSession {
     /// Cancels the watches whose ranges `check` refuses, and removes their events from `unsent`.
     pub(super) fn cancel_forbidden(
         &mut self,
-        unsent: &mut Vec<WatchResponse>,
+        unsent: &mut Vec<QueuedResponse>,
         check: impl Fn(&KeyRange) -> Result<(), Status>,
     ) {
         let refusal_of = |watcher: &Watcher| Some((watcher.id, check(watcher.cursor.range()).err()?));
         let refusals: BTreeMap<_, _> = self.watchers.values().filter_map(refusal_of).collect();
-        unsent.retain(|response| response.events.is_empty() || !refusals.contains_key(&response.watch_id));
+        unsent.retain(|response| {
+            response.events.is_none() || !refusals.contains_key(&response.fields.watch_id)
+        });
 
         for (id, status) in refusals {
             self.cancel(WatchResponse { cancel_reason: as_go_error(status), ..response(id, 0) });
@@ -213,13 +216,13 @@ impl WatchSession {
 
         let id =
             self.free_id(request.watch_id).ok_or("mvcc: duplicate watch ID provided on the WatchStream")?;
-        self.responses.push(WatchResponse { created: true, ..response(id, now) });
+        self.queue(WatchResponse { created: true, ..response(id, now) });
 
         // If the start revision is no longer available, the watch is canceled right after it was confirmed.
         let start = if request.start_revision == 0 { now + 1 } else { request.start_revision };
         let floor = admitted.compacted.max(self.revisions.first());
         if request.start_revision != 0 && start < floor {
-            self.responses.push(WatchResponse { canceled: true, compact_revision: floor, ..response(id, 0) });
+            self.queue(WatchResponse { canceled: true, compact_revision: floor, ..response(id, 0) });
             return Ok(());
         }
 
@@ -233,6 +236,11 @@ impl WatchSession {
         self.key_bytes += key_bytes;
         self.round.insert(id);
         Ok(())
+    }
+
+    /// Queues a response without events.
+    fn queue(&mut self, response: WatchResponse) {
+        self.responses.push(response.into());
     }
 
     /// Picks the id of a new watch: `chosen`, or the next free id if `chosen` is 0. Returns `None` if the
@@ -251,7 +259,7 @@ impl WatchSession {
     fn cancel(&mut self, last: WatchResponse) {
         if let Some(watcher) = self.watchers.remove(&last.watch_id) {
             self.key_bytes -= watcher.key_bytes;
-            self.responses.push(WatchResponse { canceled: true, ..last });
+            self.queue(WatchResponse { canceled: true, ..last });
         }
     }
 
@@ -284,11 +292,11 @@ impl WatchSession {
         if let Some(ids) = notified {
             for id in ids {
                 if self.watchers.get(&id).is_some_and(has_begun) {
-                    self.responses.push(response(id, revision));
+                    self.queue(response(id, revision));
                 }
             }
         } else if self.watchers.values().all(has_begun) {
-            self.responses.push(response(NO_WATCH, revision));
+            self.queue(response(NO_WATCH, revision));
         }
     }
 }

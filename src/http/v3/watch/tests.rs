@@ -3,6 +3,7 @@
 //! the tree's content at successive revisions, independently of the effects that the tree reports.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
@@ -15,7 +16,7 @@ use crate::http::v3::wire::messages::{
     Empty, Event, EventType, FilterType, KeyValue, WatchCancelRequest, WatchCreateRequest, WatchRequest,
     WatchResponse,
 };
-use crate::state::replica::{BATCH_BYTES_MAX, RevisionLog, Revisions};
+use crate::state::replica::{BATCH_BYTES_MAX, KeysAt, RevisionLog, Revisions};
 use crate::state::tree::v3::{self, Action, KeyRange, Op, Revision, Txn};
 use crate::state::tree::{Command, Delete, Effect, Operation, Put, PutMode, Transaction, Tree, Value};
 use crate::state::watch::HistoryLimits;
@@ -54,7 +55,7 @@ impl Random {
     /// Returns a random value. Occasionally it is so large that two such values do not fit into one batch of
     /// events.
     fn value(&mut self) -> Value {
-        let length = if self.one_in(25) { BATCH_BYTES_MAX / 2 } else { 1 };
+        let length = if self.one_in(8) { BATCH_BYTES_MAX / 2 } else { 1 };
         Value::new(vec![self.below(256) as u8; length])
     }
 
@@ -163,7 +164,7 @@ impl Model {
             6..12 => self.apply(Random::library_write),
             12..20 => self.revisions.record(&std::mem::take(&mut self.unrecorded), self.tree.revision()),
             20 => self.install_snapshot(),
-            21 => self.check_undo(),
+            21 | 29..33 if self.revisions.last() == self.tree.revision() => self.check_pages(),
             22 if self.random.one_in(4) => {
                 let revision = self.tree.revision() - self.random.below(5) as Revision;
                 self.apply(|_| Command::V3(Box::new(Action::Compact { revision }.into())));
@@ -203,18 +204,31 @@ impl Model {
         self.watches.values_mut().for_each(|watch| watch.idle_at = None);
     }
 
-    fn check_undo(&mut self) {
-        let range = self.random.range();
+    /// Pages through a range at a random revision, and checks the keys and the count of each page. Some
+    /// listings are abandoned, so that later ones find their bookmarks.
+    fn check_pages(&mut self) {
+        let mut range = self.random.range();
         let first = self.revisions.first();
         let last = self.revisions.last();
         let at = first + self.random.below((last - first + 1) as usize) as Revision;
-        let mut keys = self.views[last as usize].clone();
-        for (key, file) in self.revisions.undo(&range, at, last).unwrap() {
-            keys.remove(&key);
-            keys.extend(file.map(|file| (key, key_value(&file))));
+        let keys = KeysAt::new(&self.revisions, self.tree.root(), at);
+
+        for _ in 0..1 + self.random.below(5) {
+            let limit = 1 + self.random.below(4);
+            let mut page = Vec::new();
+            let walk = keys.visit(&range, |file| {
+                page.push(file.clone());
+                if page.len() == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            });
+
+            let expected = self.views[at as usize].values().filter(|kv| range.contains(&kv.key));
+            assert!(page.iter().map(key_value).eq(expected.clone().take(limit).cloned()));
+            assert_eq!(keys.count_for_page(&range, &page), Ok(expected.count()));
+            if walk.unwrap().is_continue() {
+                return;
+            }
+            range.key = [&key_value(&page[limit - 1]).key[..], b"\0"].concat();
         }
-        let in_range = |(key, _): &(&Vec<u8>, _)| range.contains(key);
-        assert!(keys.iter().filter(in_range).eq(self.views[at as usize].iter().filter(in_range)));
     }
 
     fn give_input(&mut self) {
@@ -260,7 +274,7 @@ impl Model {
         if self.task.0.swap(false, Ordering::Relaxed) {
             let waker = Waker::from(Arc::clone(&self.task));
             if let Poll::Ready(responses) = self.session.poll_responses(&Context::from_waker(&waker)) {
-                responses.unwrap().into_iter().for_each(|response| self.receive(response));
+                responses.unwrap().into_iter().for_each(|response| self.receive(response.into_message()));
                 waker.wake();
             }
         }
@@ -447,7 +461,7 @@ fn answer(session: &mut WatchSession, request: WatchRequest) -> WatchResponse {
     let Poll::Ready(responses) = session.poll_responses(&Context::from_waker(Waker::noop())) else {
         panic!("a request is answered at once");
     };
-    responses.unwrap().remove(0)
+    responses.unwrap().remove(0).into_message()
 }
 
 #[test]

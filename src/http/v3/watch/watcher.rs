@@ -2,12 +2,10 @@
 
 use std::task::Waker;
 
+use super::events::{EventFilter, QueuedResponse, ResponseEvents};
 use super::session::Admitted;
-use crate::http::v3::kv::key_value;
-use crate::http::v3::wire::messages::{
-    Event, EventType, FilterType, KeyValue, ResponseHeader, WatchCreateRequest, WatchResponse,
-};
-use crate::state::replica::{BATCH_BYTES_MAX, Cursor, HistoryError, KeyEvent};
+use crate::http::v3::wire::messages::{FilterType, ResponseHeader, WatchCreateRequest, WatchResponse};
+use crate::state::replica::{BATCH_BYTES_MAX, Cursor, EventBatch, HistoryError};
 use crate::state::tree::v3::Revision;
 
 pub(super) struct Watcher {
@@ -53,50 +51,52 @@ impl Watcher {
     pub(super) fn read(
         &mut self,
         until: Revision,
-        responses: &mut Vec<WatchResponse>,
+        responses: &mut Vec<QueuedResponse>,
     ) -> Result<(), HistoryError> {
-        let events = self.cursor.read(until, &self.waker)?;
-        let WatcherOptions { puts, deletions, fragment, .. } = self.options;
+        let batch = self.cursor.read(until, &self.waker)?;
+        let Some(first_revision) = batch.first_revision() else { return Ok(()) };
+        let filter = self.filter(first_revision);
+        let fields = response(self.id, self.cursor.position());
 
-        let mut next = response(self.id, self.cursor.position());
+        // A batch exceeds the batch size only if it is a single revision, so a fragment is always a range of
+        // positions within that revision.
+        let mut rest = EventBatch::ALL;
         let mut bytes = 0;
-        for (revision, event) in &events {
-            let is_wanted = if event.file.is_some() { puts } else { deletions };
-            if !is_wanted {
+        for (_, position, event) in batch.events_at(EventBatch::ALL) {
+            if !filter.accepts(event) {
                 continue;
             }
-            if fragment && bytes > 0 && bytes + event.bytes() > BATCH_BYTES_MAX {
-                let events = std::mem::take(&mut next.events);
-                responses.push(WatchResponse { events, fragment: true, ..next.clone() });
+            if self.options.fragment && bytes > 0 && bytes + event.bytes() > BATCH_BYTES_MAX {
+                let events =
+                    ResponseEvents { batch: batch.clone(), filter, positions: rest.start..position, bytes };
+                let fields = WatchResponse { fragment: true, ..fields.clone() };
+                responses.push(QueuedResponse { fields, events: Some(events) });
+                rest.start = position;
                 bytes = 0;
             }
             bytes += event.bytes();
-            next.events.push(self.event(*revision, event));
+
+            // Without fragments, it is enough to know that the response is large.
+            if !self.options.fragment && bytes > BATCH_BYTES_MAX {
+                break;
+            }
         }
 
-        if !next.events.is_empty() {
+        if bytes > 0 {
             self.had_events = true;
-            responses.push(next);
+            let events = ResponseEvents { batch, filter, positions: rest, bytes };
+            responses.push(QueuedResponse { fields, events: Some(events) });
         }
         Ok(())
     }
 
-    fn event(&self, revision: Revision, event: &KeyEvent) -> Event {
-        // Omit the previous value if it belongs to a revision that was compacted before the watch was
-        // created.
-        let shows_previous = self.options.prev_kv && revision > self.admitted.compacted;
-        let prev_kv = if shows_previous { event.previous.as_ref().map(key_value) } else { None };
-        match &event.file {
-            Some(file) => Event { kind: EventType::Put, kv: key_value(file), prev_kv },
-            None => {
-                let kv = KeyValue {
-                    key: event.key().into_owned().into(),
-                    mod_revision: revision,
-                    ..KeyValue::default()
-                };
-                Event { kind: EventType::Delete, kv, prev_kv }
-            }
-        }
+    /// Returns the filter for a batch that begins at `first_revision`.
+    fn filter(&self, first_revision: Revision) -> EventFilter {
+        // Omit a previous value if it belongs to a revision that was compacted before the watch was created.
+        // Compactions before the batch are ignored, so that watches of different ages can share its encoding.
+        let previous_from = first_revision.max(self.admitted.compacted + 1);
+        let WatcherOptions { puts, deletions, prev_kv, .. } = self.options;
+        EventFilter { puts, deletions, previous_from: prev_kv.then_some(previous_from) }
     }
 }
 

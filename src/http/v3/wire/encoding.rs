@@ -67,10 +67,8 @@ impl Encoding {
         out.extend_from_slice(&[0; PREFIX_BYTES]);
         let start = out.len();
         protobuf::encode(message, out);
-        // If the length does not fit into 32 bits, send the maximum. The client rejects that and ends the
-        // call.
-        let length = u32::try_from(out.len() - start).unwrap_or(u32::MAX);
-        (&mut out[start - 4..]).put_u32(length);
+        let prefix = grpc_prefix(out.len() - start);
+        out[start - PREFIX_BYTES..start].copy_from_slice(&prefix);
     }
 
     /// Wraps `body`, which contains encoded messages, in a 200 response with the matching `Content-Type`.
@@ -94,6 +92,14 @@ impl Encoding {
         let body = format!(r#"{{"error":{message},"message":{message},"code":{code}}}"#);
         response::json(status.code.http_status(), body)
     }
+}
+
+/// Returns the prefix of a gRPC message that is `length` bytes long.
+pub(super) fn grpc_prefix(length: usize) -> [u8; PREFIX_BYTES] {
+    let mut prefix = [0; PREFIX_BYTES];
+    // If the length does not fit into 32 bits, send the maximum. The client rejects that and ends the call.
+    (&mut prefix[1..]).put_u32(u32::try_from(length).unwrap_or(u32::MAX));
+    prefix
 }
 
 /// Returns the HTTP trailers that end a gRPC call. They report `error`, or success if it is `None`.

@@ -45,7 +45,8 @@ pub(crate) fn decode(message: &mut dyn Message, input: &[u8]) -> Result<(), Malf
     }
 }
 
-fn write_value(value: Value<'_>, out: &mut Vec<u8>) {
+/// Appends the value of one field to `out`.
+pub(super) fn write_value(value: Value<'_>, out: &mut Vec<u8>) {
     // Writing to a vector cannot fail.
     match value {
         Value::Absent => {}

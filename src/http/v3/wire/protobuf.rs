@@ -42,7 +42,14 @@ pub(crate) fn decode(message: &mut dyn Message, input: Bytes) -> Result<(), Malf
     read_message(message, input, 1, &mut 0)
 }
 
-fn write_field(tag: u32, value: Value<'_>, out: &mut Vec<u8>) {
+/// Appends what precedes the content of a field with `length` bytes: its tag and that length.
+pub(super) fn write_delimiter(tag: u32, length: usize, out: &mut Vec<u8>) {
+    write_number(u64::from(tag) << 3 | DELIMITED, out);
+    write_number(length as u64, out);
+}
+
+/// Appends one field to `out`.
+pub(super) fn write_field(tag: u32, value: Value<'_>, out: &mut Vec<u8>) {
     let mut write = |kind: u64, number: u64, bytes: &[u8]| {
         write_number(u64::from(tag) << 3 | kind, out);
         write_number(number, out);
@@ -66,7 +73,7 @@ fn write_field(tag: u32, value: Value<'_>, out: &mut Vec<u8>) {
         Value::Message(message) => {
             // The length precedes a nested message, but is known only after encoding it. Reserve one byte,
             // which is enough for most lengths.
-            write(DELIMITED, 0, &[]);
+            write_delimiter(tag, 0, out);
             let start = out.len();
             encode(message, out);
             let end = out.len();

@@ -7,14 +7,17 @@
 //! Polling the response body polls the handler, and whatever the handler has written is sent as one frame. A
 //! stream therefore needs no task or queue of its own. A slow client pauses its handler, and the handler is
 //! dropped when the client disconnects.
+//!
+//! With HTTP/1, each frame becomes one chunk. Some clients of etcd parse each chunk as one JSON message, so a
+//! frame never contains two of them, and one is split only if there is no memory to hold it.
 
-use std::convert::Infallible;
+use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::io;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::HeaderMap;
@@ -23,18 +26,15 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 use parking_lot::Mutex;
 
 use super::encoding::{Encoding, MessageSplitter, error_line, trailers};
+use super::pieces::{Envelope, LINE_END, LINE_START, PieceEncoder};
 use super::schema::{Malformed, Message, estimated_bytes};
 use super::status::{Code, Status};
 use crate::http::transport::http2::PIECE_BYTES;
-use crate::http::transport::memory::{Holding, MemoryBudget, Reservation, SMALL_BYTES_MAX};
+use crate::http::transport::memory::{Holding, MemoryBudget, SMALL_BYTES_MAX};
 
 /// Once this many response bytes are buffered, the handler waits until they are sent. Buffering more would
 /// not save any system calls.
 const UNSENT_BYTES_MAX: usize = PIECE_BYTES / 4;
-
-/// How often a stream retries reserving memory for a large response. It does not wait in the memory pool's
-/// queue, because the stream of a stalled client is not polled and would block everyone behind it.
-const RESERVE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The stream of messages that a client sends. Each must be small enough to need no memory reservation,
 /// because a stream could hold a reservation indefinitely.
@@ -102,43 +102,124 @@ pub(crate) struct Responses<M> {
     message: PhantomData<M>,
 }
 
-/// Encoded messages that will be sent as the next frame of the HTTP response body.
+/// The output that will be sent as the next frames of the HTTP response body.
 #[derive(Default)]
 struct Unsent {
+    /// Frames to which nothing can be appended.
+    frames: VecDeque<Bytes>,
+    /// The frame that follows them, in which small gRPC messages are collected.
     bytes: Vec<u8>,
-    /// The memory reserved for a large message in `bytes`, if there is one.
-    reservation: Option<Reservation>,
+    /// Whether the handler has produced only some pieces of a message so far.
+    is_within_message: bool,
+}
+
+impl Unsent {
+    fn is_empty(&self) -> bool {
+        self.frames.is_empty() && self.bytes.is_empty()
+    }
+
+    /// Appends a frame that is not merged with what precedes or follows it.
+    fn push_frame(&mut self, frame: Bytes) {
+        for frame in [std::mem::take(&mut self.bytes).into(), frame] {
+            if !frame.is_empty() {
+                self.frames.push_back(frame);
+            }
+        }
+    }
+
+    fn pop_frame(&mut self) -> Option<Bytes> {
+        if self.is_empty() {
+            return None;
+        }
+        Some(self.frames.pop_front().unwrap_or_else(|| std::mem::take(&mut self.bytes).into()))
+    }
 }
 
 impl<M: Message> Responses<M> {
-    /// Buffers `message` for sending. Waits first if the buffer is full because the client reads slowly, or
-    /// if no memory is available for a large message.
-    pub(crate) async fn send(&self, message: &M) {
-        // Returning `Pending` without a waker is safe here. The response body, which polls this future, goes
-        // on to return the full buffer as a frame, and is then polled again.
-        let is_full = || self.unsent.lock().bytes.len() >= UNSENT_BYTES_MAX;
-        poll_fn(|_| if is_full() { Poll::Pending } else { Poll::Ready(()) }).await;
-
-        let bytes = estimated_bytes(message);
-        let reservation = if bytes > PIECE_BYTES { Some(self.reserve(2 * bytes).await) } else { None };
-
-        let (open, close) = if self.encoding == Encoding::Json { ("{\"result\":", "}\n") } else { ("", "") };
-        let mut unsent = self.unsent.lock();
-        unsent.reservation = reservation;
-        unsent.bytes.reserve(bytes + 16);
-        unsent.bytes.extend_from_slice(open.as_bytes());
-        self.encoding.encode(message, &mut unsent.bytes);
-        unsent.bytes.extend_from_slice(close.as_bytes());
+    pub(crate) fn encoding(&self) -> Encoding {
+        self.encoding
     }
 
-    /// Reserves `bytes` of memory for a response, retrying until enough is free.
-    async fn reserve(&self, bytes: usize) -> Reservation {
-        loop {
-            if let Ok(reservation) = self.memory.reserve_response(bytes) {
-                return reservation;
-            }
-            tokio::time::sleep(RESERVE_INTERVAL).await;
+    pub(crate) fn memory(&self) -> &MemoryBudget {
+        &self.memory
+    }
+
+    /// Sends `message`, waiting if the client reads slowly. A large message is sent in several steps, so a
+    /// handler that drops this future must not send anything else.
+    pub(crate) async fn send(&self, message: &M) {
+        self.wait_for_space().await;
+        let bytes = estimated_bytes(message);
+        if bytes > PIECE_BYTES {
+            return Box::pin(self.send_large(message)).await;
         }
+
+        let mut unsent = self.unsent.lock();
+        if self.encoding == Encoding::Grpc {
+            unsent.bytes.reserve(bytes + 16);
+            self.encoding.encode(message, &mut unsent.bytes);
+        } else {
+            // Leave room for base64 and for the names of the fields.
+            let mut line = Vec::with_capacity(bytes + bytes / 3 + 256);
+            line.extend_from_slice(LINE_START);
+            self.encoding.encode(message, &mut line);
+            line.extend_from_slice(LINE_END);
+            unsent.push_frame(line.into());
+        }
+    }
+
+    async fn send_large(&self, message: &M) {
+        let length = PieceEncoder::of_message(self.encoding, message).measure().await;
+        let envelope = Envelope::of_message(self.encoding, length);
+        let encoder = PieceEncoder::of_message(self.encoding, message);
+
+        // Only JSON gains anything from being sent as a single frame.
+        if self.encoding == Encoding::Json
+            && let Ok(reservation) = self.memory.reserve_for_stream(envelope.bytes() + length)
+        {
+            let data = encoder.join(&envelope, length).await;
+            self.send_buffer(&[], Bytes::from_owner(Holding { data, _held: reservation })).await;
+        } else {
+            self.send_pieces(envelope, encoder).await;
+        }
+    }
+
+    /// Sends an encoded message that consists of `head` and `buffer`, without copying the buffer.
+    pub(crate) async fn send_buffer(&self, head: &[u8], buffer: Bytes) {
+        self.wait_for_space().await;
+        let mut unsent = self.unsent.lock();
+        unsent.bytes.extend_from_slice(head);
+        unsent.push_frame(buffer);
+    }
+
+    /// Sends a message whose pieces are encoded only when the client is ready for them.
+    pub(crate) async fn send_pieces(&self, envelope: Envelope, mut encoder: PieceEncoder<'_>) {
+        let mut piece = envelope.head;
+        let mut has_more = true;
+        while has_more {
+            self.wait_for_space().await;
+            piece.reserve_exact(PIECE_BYTES + PIECE_BYTES / 4);
+            has_more = encoder.write_piece(&mut piece);
+            if !has_more {
+                piece.extend_from_slice(&envelope.tail);
+                piece.shrink_to_fit();
+            }
+
+            let mut unsent = self.unsent.lock();
+            unsent.is_within_message = has_more;
+            unsent.push_frame(std::mem::take(&mut piece).into());
+        }
+    }
+
+    /// Waits until the connection has taken the earlier output, unless there is only a little of it.
+    pub(crate) async fn wait_for_space(&self) {
+        // Returning `Pending` without a waker is safe here. The response body, which polls this future, goes
+        // on to return a frame, and is then polled again.
+        poll_fn(|_| {
+            let unsent = self.unsent.lock();
+            let has_space = unsent.frames.is_empty() && unsent.bytes.len() < UNSENT_BYTES_MAX;
+            if has_space { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
     }
 }
 
@@ -146,7 +227,7 @@ impl<M: Message> Responses<M> {
 pub(crate) fn response_body(encoding: Encoding, message: &dyn Message, capacity: usize) -> Body {
     let mut bytes = Vec::with_capacity(capacity);
     encoding.encode(message, &mut bytes);
-    let unsent = Arc::new(Mutex::new(Unsent { bytes, reservation: None }));
+    let unsent = Arc::new(Mutex::new(Unsent { bytes, ..Unsent::default() }));
     let trailers = if encoding == Encoding::Grpc { Some(trailers(None)) } else { None };
     Body::new(ResponseBody { encoding, handler: None, unsent, trailers })
 }
@@ -166,7 +247,7 @@ pub(crate) async fn stream_body<M, F: Future<Output = Result<(), Status>> + Send
     let responses = Responses { encoding, unsent: Arc::clone(&unsent), memory, message: PhantomData };
     let mut handler: Handler = Box::pin(handler(responses));
 
-    let can_begin = || encoding == Encoding::Grpc || !unsent.lock().bytes.is_empty();
+    let can_begin = || encoding == Encoding::Grpc || !unsent.lock().is_empty();
     tokio::select! {
         biased;
         result = &mut handler => match result {
@@ -193,27 +274,29 @@ struct ResponseBody {
 
 impl HttpBody for ResponseBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = io::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
         if let Some(handler) = &mut self.handler
             && let Poll::Ready(result) = handler.as_mut().poll(context)
         {
             self.handler = None;
+            if self.unsent.lock().is_within_message {
+                // The client would mistake an error for the rest of the message, so abort the response.
+                return Poll::Ready(Some(Err(io::ErrorKind::ConnectionAborted.into())));
+            }
             match (self.encoding, result.err()) {
                 (Encoding::Grpc, error) => self.trailers = Some(trailers(error.as_ref())),
-                (Encoding::Json, Some(error)) => self.unsent.lock().bytes.extend(error_line(&error).bytes()),
+                (Encoding::Json, Some(error)) => self.unsent.lock().push_frame(error_line(&error).into()),
                 (Encoding::Json, None) => {}
             }
         }
 
         // Send the buffered messages first, and the trailers once the handler has finished.
-        let Unsent { bytes, reservation } = std::mem::take(&mut *self.unsent.lock());
-        if !bytes.is_empty() {
-            let data = Bytes::from_owner(Holding { data: bytes.into(), _held: reservation });
+        if let Some(data) = self.unsent.lock().pop_frame() {
             return Poll::Ready(Some(Ok(Frame::data(data))));
         }
         if self.handler.is_some() {
@@ -223,10 +306,11 @@ impl HttpBody for ResponseBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        if self.handler.is_some() {
+        let unsent = self.unsent.lock();
+        if self.handler.is_some() || !unsent.frames.is_empty() {
             SizeHint::new()
         } else {
-            SizeHint::with_exact(self.unsent.lock().bytes.len() as u64)
+            SizeHint::with_exact(unsent.bytes.len() as u64)
         }
     }
 }

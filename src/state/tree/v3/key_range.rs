@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::model::codec;
 
 /// Keys from `key` up to `end`, in byte order.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeyRange {
     /// First key of the range.
     #[serde(with = "codec::bytes")]

@@ -1,0 +1,139 @@
+//! Encodes and sends the responses of watches, without letting memory grow with the number of watchers.
+//!
+//! ```text
+//!   the events are …            they are encoded                 a slow client holds
+//!   small                       by each stream                   the response
+//!   large                       once, for all equal watches      a share of one reserved buffer
+//!   too large for the buffers   by each stream, as it is read    one piece
+//! ```
+//! No stream ever waits for memory or for another stream, so a slow client delays only itself.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+
+use super::events::{QueuedResponse, ResponseEvents, ResponseEventsId};
+use crate::http::transport::memory::{Holding, MemoryBudget, SMALL_BYTES_MAX};
+use crate::http::v3::wire::messages::WatchResponse;
+use crate::http::v3::wire::{Encoding, Envelope, PieceEncoder, Responses, Status};
+
+/// The tag and the JSON name of the field `events` of a [`WatchResponse`].
+const EVENTS_TAG: u32 = 11;
+const EVENTS_NAME: &str = "events";
+
+/// The large lists of events that the watch streams of a server are sending, or have sent last.
+#[derive(Default)]
+pub(crate) struct SharedEvents(Mutex<HashMap<(ResponseEventsId, Envelope), SharedEntry>>);
+
+/// Filled on behalf of the first stream that needs it. Each stream holds a clone while it sends the events.
+type SharedEntry = Arc<OnceCell<EncodedEvents>>;
+
+#[derive(Clone)]
+struct EncodedEvents {
+    /// The size of the list, without any envelope.
+    length: usize,
+    /// The list within the shared envelope, or `None` if no memory could be reserved for it.
+    buffer: Option<Bytes>,
+}
+
+impl SharedEvents {
+    /// Sends `response` to the client of `responses`.
+    pub(super) async fn send(
+        &self,
+        responses: &Responses<WatchResponse>,
+        response: QueuedResponse,
+    ) -> Result<(), Status> {
+        match response {
+            QueuedResponse { fields, events: Some(events) } if events.bytes > SMALL_BYTES_MAX => {
+                // Box this future, so that it does not enlarge that of every idle stream.
+                Box::pin(self.send_large(responses, fields, events)).await?;
+            }
+            small => responses.send(&small.into_message()).await,
+        }
+        Ok(())
+    }
+
+    async fn send_large(
+        &self,
+        responses: &Responses<WatchResponse>,
+        fields: WatchResponse,
+        events: ResponseEvents,
+    ) -> Result<(), Status> {
+        // A JSON message should be a single HTTP chunk, so its envelope has to be in the shared buffer. With
+        // gRPC only the list is shared, which also works for watches with different ids.
+        let encoding = responses.encoding();
+        let shared_envelope = match encoding {
+            Encoding::Json => Envelope::of_json_list(&fields, EVENTS_NAME),
+            Encoding::Grpc => Envelope::default(),
+        };
+
+        responses.wait_for_space().await;
+        let entry = self.entry(events.id(), shared_envelope.clone());
+        let EncodedEvents { length, buffer } = if let Some(encoded) = entry.get() {
+            encoded.clone()
+        } else {
+            // Encode in a task of its own. This stream is polled only while its client reads, so it could
+            // otherwise stall the streams that wait for the same entry.
+            let entry = Arc::clone(&entry);
+            let work = encode(events.clone(), encoding, shared_envelope.clone(), responses.memory().clone());
+            let task = tokio::spawn(async move { entry.get_or_init(|| work).await.clone() });
+            task.await.or(Err(Status::STOPPED))?
+        };
+
+        let envelope = match encoding {
+            Encoding::Grpc => Envelope::of_grpc_list(&fields, length),
+            Encoding::Json if buffer.is_some() => Envelope::default(),
+            Encoding::Json => shared_envelope,
+        };
+        if let Some(data) = buffer {
+            responses.send_buffer(&envelope.head, Bytes::from_owner(Holding { data, _held: entry })).await;
+        } else {
+            responses.send_pieces(envelope, encoder(&events, encoding)).await;
+        }
+        Ok(())
+    }
+
+    /// Returns the entry for a list of events. Before a new one is created, the entries that no stream uses
+    /// any longer are removed, which releases their memory.
+    fn entry(&self, events: ResponseEventsId, envelope: Envelope) -> SharedEntry {
+        let key = (events, envelope);
+        let mut entries = self.0.lock();
+        if let Some(entry) = entries.get(&key) {
+            return Arc::clone(entry);
+        }
+        entries.retain(|_, entry| Arc::strong_count(entry) > 1);
+        Arc::clone(entries.entry(key).or_default())
+    }
+}
+
+/// Measures `events`, and encodes them into one buffer if there is memory for it.
+async fn encode(
+    events: ResponseEvents,
+    encoding: Encoding,
+    envelope: Envelope,
+    memory: MemoryBudget,
+) -> EncodedEvents {
+    let mut rest = encoder(&events, encoding);
+    let mut first_piece = Vec::new();
+    rest.write_piece(&mut first_piece);
+    let length = first_piece.len() + rest.measure().await;
+
+    let Ok(reservation) = memory.reserve_for_stream(envelope.bytes() + length) else {
+        return EncodedEvents { length, buffer: None };
+    };
+
+    // Most lists fit into one piece, and then need no second pass.
+    let data = if length == first_piece.len() {
+        [envelope.head, first_piece, envelope.tail].concat().into()
+    } else {
+        encoder(&events, encoding).join(&envelope, length).await
+    };
+    EncodedEvents { length, buffer: Some(Bytes::from_owner(Holding { data, _held: reservation })) }
+}
+
+fn encoder(events: &ResponseEvents, encoding: Encoding) -> PieceEncoder<'_> {
+    PieceEncoder::of_list(encoding, EVENTS_TAG, events.messages())
+}
