@@ -315,7 +315,8 @@ impl GuardedWriter {
 
 /// Result of a write that a panic has interrupted.
 fn interrupted_by_panic() -> Answer {
-    let cause = Arc::new(Error::InvalidRequest { reason: "code of the program panicked during the write" });
+    let cause =
+        Arc::new(Error::InvalidRequest { reason: "the application's code panicked during the write" });
     Err(Error::Unavailable { may_have_applied: true, cause })
 }
 

@@ -60,7 +60,7 @@ pub(super) fn check(view: &View, lock: &Key) -> Result<(), Error> {
     let reason = match view.get(lock) {
         Ok(directory) if directory.is_dir() => match directory.descendants().find(is_other) {
             Some(node) => {
-                format!("{} is in its directory: use a key below which there is nothing else", node.key())
+                format!("{} is in its directory: give the lock a directory of its own", node.key())
             }
             None => return Ok(()),
         },

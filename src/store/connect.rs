@@ -304,7 +304,7 @@ impl Connector {
         let prefixes = match &self.prefixes {
             None => Prefixes::all(),
             Some(texts) if texts.iter().any(|text| text.ends_with("/*")) => {
-                return Err(invalid("mirror", "takes a key, not the pattern of a role: leave out `/*`"));
+                return Err(invalid("mirror", "takes a key, not a wildcard pattern: leave out `/*`"));
             }
             Some(texts) => {
                 let keys = texts.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>()?;

@@ -44,7 +44,7 @@ pub(super) fn why_unsuitable_for_member(error: &Error) -> Option<&'static str> {
         Error::InvalidCertificate(
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
         ) => Some(
-            "it is not made for clients and servers; a member needs extendedKeyUsage=serverAuth,clientAuth",
+            "it is not valid for both client and server authentication; a member needs extendedKeyUsage=serverAuth,clientAuth",
         ),
         Error::InvalidCertificate(CertificateError::NotValidForName) => {
             Some("it names no host; a member needs subjectAltName=DNS:HOST or subjectAltName=IP:ADDRESS")

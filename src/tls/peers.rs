@@ -279,7 +279,7 @@ pub(crate) fn failure(error: &io::Error) -> Option<String> {
                 why_unsuitable_for_member(error).map_or_else(|| verifier::explain(error), str::to_owned);
             format!("the member's certificate is not valid here: {why}")
         }
-        Error::NoCertificatesPresented => "the member has shown no certificate".to_owned(),
+        Error::NoCertificatesPresented => "the member presented no certificate".to_owned(),
         Error::AlertReceived(alert) => match alert {
             AlertDescription::CertificateRequired => "the member requires a certificate".to_owned(),
             // All members support the same TLS versions and ciphers. So this alert means that one member uses
@@ -294,7 +294,7 @@ pub(crate) fn failure(error: &io::Error) -> Option<String> {
                     AlertDescription::UnknownCA => "the member does not trust its CA",
                     AlertDescription::BadCertificate => "it lacks the host in this member's address",
                     AlertDescription::CertificateExpired => "it has expired, or is not valid yet",
-                    _ => "it is not made for clients and servers",
+                    _ => "it is not valid for both client and server authentication",
                 };
                 format!("the member does not accept this member's certificate: {why} ({alert:?})")
             }

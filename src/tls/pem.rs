@@ -57,7 +57,7 @@ pub(crate) fn private_key(path: &Path) -> io::Result<PrivateKeyDer<'static>> {
             "OPENSSH PRIVATE KEY" => {
                 return Err(unusable(
                     path,
-                    "its private key is one of OpenSSH's; make one with `openssl genpkey`",
+                    "its private key is in OpenSSH's format; make one with `openssl genpkey`",
                 ));
             }
             _ => continue,

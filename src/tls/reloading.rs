@@ -173,7 +173,7 @@ impl<C> Reloading<C> {
         let outcome = match self.used_for {
             UsedFor::Clients => "the previous certificate stays in use",
             #[cfg(feature = "cluster")]
-            UsedFor::Members => "the certificate from before stays in use for members",
+            UsedFor::Members => "the previous certificate stays in use for members",
         };
         self.report(&format!("{error}; {outcome}"));
     }

@@ -78,13 +78,13 @@ pub(crate) fn explain(error: &Error) -> String {
     let what = if is_ca_certificate(error) {
         "it is a CA's own certificate, which is not among the trusted ones"
     } else if is_old_version(error) {
-        "it is of version 1, which has no names of hosts"
+        "it is of version 1, which cannot contain host names"
     } else {
         return message(error);
     };
     format!(
         "{what}; `openssl req -x509 -newkey rsa:2048 -nodes -keyout new.key -out new.pem -subj /CN=HOST -addext \
-         subjectAltName=DNS:HOST -addext basicConstraints=CA:FALSE` makes a good one"
+         subjectAltName=DNS:HOST -addext basicConstraints=CA:FALSE` creates a valid one"
     )
 }
 

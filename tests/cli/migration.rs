@@ -235,7 +235,10 @@ fn the_way_back_warns_that_etcd_keeps_its_history() {
     let old = with_services();
     old.raise_index(50);
     let (code, out, err) = import(&etcd, &["--one-by-one"], "/", &good(&old, &["export", "--all", "/"]));
-    assert!(code == 0 && err.starts_with("warning: the history of this server was not ended"), "{out}{err}");
+    assert!(
+        code == 0 && err.starts_with("warning: the history of this server could not be cleared"),
+        "{out}{err}"
+    );
     assert!(index_of(&etcd) >= index_of(&old));
 }
 

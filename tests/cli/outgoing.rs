@@ -189,9 +189,15 @@ fn a_redirection_takes_passwords_only_to_endpoints_and_members() {
     assert!(member.requests.try_recv().is_ok());
 
     let said = run(&first.url, "user add anna:hunter2");
-    assert!(said.contains("gets no password; add it to --endpoints") && !said.contains("hunter2"), "{said}");
+    assert!(
+        said.contains("the password was not sent; add it to --endpoints") && !said.contains("hunter2"),
+        "{said}"
+    );
     assert!(target.requests.try_iter().all(|request| !request.contains("hunter2")));
     let strict = FixedServer::start("401 Unauthorized".to_owned(), &[]);
     let said = run(&FixedServer::redirecting(&strict).url, "-u root:pw get /a");
-    assert!(said.contains(&format!("redirects to {}, which is no endpoint or member", strict.url)), "{said}");
+    assert!(
+        said.contains(&format!("redirects to {}, which is neither an endpoint nor a member", strict.url)),
+        "{said}"
+    );
 }

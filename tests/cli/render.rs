@@ -170,7 +170,7 @@ fn an_error_names_the_line_and_no_value_and_keeps_the_file() {
         ("{{ get('/app') }}", 1, "in:2: /app is a directory"),
         ("{{ list('/app/port') }}", 1, "in:2: not a directory: /app/port"),
         ("{{ get('/bytes') }}", 1, "in:2: the value of /bytes is not UTF-8"),
-        ("{{ get('/nul') | shell }}", 1, "in:2: a word of a shell cannot contain NUL"),
+        ("{{ get('/nul') | shell }}", 1, "in:2: a shell argument cannot contain NUL"),
         ("{{ secret | int }}", 1, "in:2: "),
         ("{{ secret | float }}", 1, "in:2: "),
         ("{{ secret + 1 }}", 1, "in:2: "),

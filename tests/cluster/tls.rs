@@ -200,10 +200,14 @@ fn a_certificate_for_clients_only_is_none_of_a_member() {
         tls(&authority, "second")
     };
     for (tls, told, problem) in [
-        (signed(vec![], vec![ClientAuth]), "not made for clients and servers", "extendedKeyUsage="),
+        (
+            signed(vec![], vec![ClientAuth]),
+            "not valid for both client and server authentication",
+            "extendedKeyUsage=",
+        ),
         (
             signed(vec![second.host()], vec![ClientAuth]),
-            "not made for clients and servers",
+            "not valid for both client and server authentication",
             "extendedKeyUsage=",
         ),
         (signed(vec![], vec![]), "it lacks the host", "subjectAltName="),

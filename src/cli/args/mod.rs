@@ -78,19 +78,20 @@ pub(crate) struct Global {
     /// Output format: simple, extended or json
     #[arg(long, short, value_name = "FORMAT", default_value = "simple")]
     pub(crate) output: String,
-    /// Show the secrets of settings on a terminal: in tree, history, diff, revert and import
+    /// Show secret settings, which tree, history, diff, revert and import otherwise hide on a terminal
     #[arg(long)]
     pub(crate) reveal: bool,
     /// User and password; prompts for the password if none is given
     #[arg(long, short, value_name = "USER[:PASSWORD]", env = "ETCDCTL_USERNAME", hide_env_values = true)]
     pub(crate) username: Option<String>,
-    /// Note for the edit that set, rm, edit, revert, import and the like make: see `spinney history`
+    /// Note to record with the edit (set, rm, edit, revert, import and others); `spinney history` shows it
     #[arg(long, short, value_name = "TEXT")]
     pub(crate) message: Option<String>,
-    /// Take an edit of settings back, and fail, if the guards of their replicas refuse it
+    /// Undo the edit and fail if the guard of a running replica refuses the new settings
     #[arg(long, env = "SPINNEY_VERIFY", value_parser = values::switch)]
     pub(crate) verify: bool,
-    /// Timeout for the first bytes of a response, and for replicas to report on an edit of their settings
+    /// How long to wait for a response to begin, and for replicas to report whether they accept edited
+    /// settings
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = values::duration)]
     pub(crate) timeout: Duration,
     /// Timeout for the whole command, except watches

@@ -51,10 +51,11 @@ pub(crate) struct ServerTls {
     /// Private key of that certificate, in PEM
     #[arg(long, env = "ETCD_KEY_FILE", value_name = "FILE", value_parser = values::path())]
     pub(crate) key_file: Option<PathBuf>,
-    /// Require client certificates, signed by a CA in --trusted-ca-file. Their common names are users
+    /// Require client certificates signed by a CA in --trusted-ca-file. A certificate's common name is used
+    /// as the user name
     #[arg(long, env = "ETCD_CLIENT_CERT_AUTH", value_parser = values::switch)]
     pub(crate) client_cert_auth: bool,
-    /// CAs that sign client certificates, in PEM. Clients need a certificate, also without
+    /// CAs that sign client certificates, in PEM. If set, clients need a certificate even without
     /// --client-cert-auth
     #[arg(long, env = "ETCD_TRUSTED_CA_FILE", value_name = "FILE", value_parser = values::path())]
     pub(crate) trusted_ca_file: Option<PathBuf>,
@@ -64,19 +65,20 @@ pub(crate) struct ServerTls {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Cluster")]
 pub(crate) struct MemberTls {
-    /// Certificate of this member for https:// URLs of members, in PEM
+    /// Certificate that this member presents to other members at https:// URLs, in PEM
     #[arg(long, env = "ETCD_PEER_CERT_FILE", value_name = "FILE", value_parser = values::path())]
     pub(crate) peer_cert_file: Option<PathBuf>,
     /// Private key of that certificate, in PEM
     #[arg(long, env = "ETCD_PEER_KEY_FILE", value_name = "FILE", value_parser = values::path())]
     pub(crate) peer_key_file: Option<PathBuf>,
-    /// Require certificates of members that connect, signed by a CA in --peer-trusted-ca-file
+    /// Require connecting members to present a certificate signed by a CA in --peer-trusted-ca-file
     #[arg(long, env = "ETCD_PEER_CLIENT_CERT_AUTH", value_parser = values::switch)]
     pub(crate) peer_client_cert_auth: bool,
     /// CAs that sign the certificates of members, in PEM; implies --peer-client-cert-auth
     #[arg(long, env = "ETCD_PEER_TRUSTED_CA_FILE", value_name = "FILE", value_parser = values::path())]
     pub(crate) peer_trusted_ca_file: Option<PathBuf>,
-    /// Encrypt connections between members without certificates. Only --peer-secret-file keeps others out
+    /// Encrypt connections between members without certificates. This does not authenticate them: use
+    /// --peer-secret-file for that
     #[arg(long, env = "ETCD_PEER_AUTO_TLS", value_parser = values::switch)]
     pub(crate) peer_auto_tls: bool,
 }
@@ -114,7 +116,7 @@ pub(crate) struct Serve {
         help_heading = "Member"
     )]
     pub(crate) config_file: Option<PathBuf>,
-    /// When a write is acknowledged: on disk, or in the page cache (process)
+    /// Where a write must be stored before it is acknowledged: on disk, or in the page cache (process)
     #[arg(long, env = "ETCD_DURABILITY", value_enum, default_value_t = Durability::Disk, help_heading = "Member")]
     pub(crate) durability: Durability,
 
@@ -136,7 +138,8 @@ pub(crate) struct Serve {
     /// Origins whose web pages may use the API, separated by commas, or * for all
     #[arg(long, env = "ETCD_CORS", value_name = "ORIGINS", default_value = "*", help_heading = "Clients")]
     pub(crate) cors: String,
-    /// Host names and addresses that requests without TLS may name, separated by commas, or * for all
+    /// Host names and addresses by which clients without TLS may reach the server, separated by commas, or *
+    /// for all
     #[arg(
         long,
         env = "ETCD_HOST_WHITELIST",
@@ -148,8 +151,8 @@ pub(crate) struct Serve {
     /// Serve the web page at /ui/. It is on by default: --ui=false turns it off
     #[arg(long, env = "ETCD_UI", value_parser = values::switch, default_value = "true", help_heading = "Clients")]
     pub(crate) ui: bool,
-    /// Serve etcd's v3 API. This cannot be undone, and locks versions before 0.3 out. A new store or cluster has it
-    /// unless --enable-v3=false is set
+    /// Serve etcd's v3 API. This cannot be undone, and versions before 0.3 can no longer open the data or
+    /// join. It is on for a new store or cluster unless --enable-v3=false is set
     #[arg(
         long,
         env = "ETCD_ENABLE_V3",
@@ -173,8 +176,8 @@ pub(crate) struct Serve {
     /// Initial members of a new cluster, or members of the cluster to join: NAME=URL, separated by commas
     #[arg(long, env = "ETCD_INITIAL_CLUSTER", value_name = "MEMBERS", help_heading = "Cluster")]
     pub(crate) initial_cluster: Option<String>,
-    /// Form a new cluster, or join an existing one. auto: join if one of the members has a cluster, and form one when
-    /// all are new
+    /// Form a new cluster, or join an existing one. auto joins if any listed member already belongs to a
+    /// cluster, and forms one if all are new
     #[arg(
         long,
         env = "ETCD_INITIAL_CLUSTER_STATE",
@@ -193,19 +196,21 @@ pub(crate) struct Serve {
         help_heading = "Cluster"
     )]
     pub(crate) initial_cluster_token: String,
-    /// Make a new cluster of this member alone, after the majority is lost: see `spinney help recover`.
-    /// Refused while other members answer. If the flag stays, later starts ignore it
+    /// Turn this member into a new cluster of one after the majority is lost: see `spinney help recover`.
+    /// Refused while other members respond. If the flag is left set, later starts ignore it
     #[arg(long, env = "ETCD_FORCE_NEW_CLUSTER", value_parser = values::switch, help_heading = "Cluster")]
     pub(crate) force_new_cluster: bool,
-    /// Keep this many voters among the live members, an odd number and the same on all. The others stand by, and take
-    /// the vote of one that stops or fails. So members with new names and addresses can replace each other
+    /// Number of voting members to maintain; must be odd and the same on all members. The others are
+    /// standbys, which take over when a voter stops or fails. This lets members with new names and addresses
+    /// replace old ones
     #[arg(long, env = "ETCD_VOTERS", value_name = "N", value_parser = values::number::<usize>, help_heading = "Cluster")]
     pub(crate) voters: Option<usize>,
-    /// With --voters, remove a member that has been absent for this long. It joins anew if it returns [default: 24h]
+    /// With --voters, remove a member that has been absent for this long. If it returns, it joins as a new
+    /// member [default: 24h]
     #[arg(long, env = "ETCD_FORGET_AFTER", value_name = "DURATION", value_parser = values::duration, help_heading = "Cluster")]
     pub(crate) forget_after: Option<Duration>,
-    /// At SIGTERM or SIGINT, remove this member from the cluster, unless it is the last voter. For a data directory
-    /// that does not outlive the server
+    /// On SIGTERM or SIGINT, remove this member from the cluster, unless it is the last voter. Use this if
+    /// the data directory is discarded when the server stops
     #[arg(long, env = "ETCD_LEAVE_ON_STOP", value_parser = values::switch, help_heading = "Cluster")]
     pub(crate) leave_on_stop: bool,
     /// File with a secret of at least 16 bytes, the same on all members. Members without it are rejected
@@ -217,7 +222,8 @@ pub(crate) struct Serve {
         help_heading = "Cluster"
     )]
     pub(crate) peer_secret_file: Option<PathBuf>,
-    /// File with the secret that --peer-secret-file replaces. It counts, too, until all members are restarted
+    /// File with the old secret that --peer-secret-file replaces. Both are accepted, so that members can be
+    /// restarted one at a time
     #[arg(
         long,
         env = "ETCD_PREVIOUS_PEER_SECRET_FILE",
@@ -228,8 +234,8 @@ pub(crate) struct Serve {
     pub(crate) previous_peer_secret_file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) peer_tls: MemberTls,
-    /// Listen for members beyond loopback without a secret or certificates: every host that reaches the port can change all
-    /// data
+    /// Allow listening for members on a non-loopback address without a secret or certificates. Any host that
+    /// reaches the port can then change all data
     #[arg(long, env = "ETCD_ALLOW_INSECURE_PEERS", value_parser = values::switch, help_heading = "Cluster")]
     pub(crate) allow_insecure_peers: bool,
     /// Interval between heartbeats of the leader, in milliseconds [default: 50]
@@ -270,10 +276,10 @@ pub(crate) struct StoreLimits {
     /// Number of changes kept for watches that start in the past [default: 1000, and 100000 revisions for v3]
     #[arg(long, env = "ETCD_HISTORY", value_name = "CHANGES")]
     pub(crate) history: Option<usize>,
-    /// Maximum memory for these changes
+    /// Maximum memory for the history of changes
     #[arg(long, env = "ETCD_HISTORY_BYTES", value_name = "SIZE", value_parser = values::size, default_value = "64M")]
     pub(crate) history_bytes: u64,
-    /// Number of edits that `history`, `diff` and `revert` reach back over, within half of --history-bytes
+    /// Number of edits kept for `history`, `diff` and `revert`. They use at most half of --history-bytes
     #[arg(long, env = "ETCD_EDITS", value_name = "EDITS", default_value_t = 10_000)]
     pub(crate) edits: usize,
     /// Maximum memory for all large requests and responses together; beyond it, they wait or get status 503
@@ -292,7 +298,7 @@ pub(crate) struct ClientFlags {
     /// Maximum size of a v3 write. Also raises the default of --transaction-bytes
     #[arg(long, env = "ETCD_MAX_REQUEST_BYTES", value_name = "BYTES")]
     pub(crate) max_request_bytes: Option<String>,
-    /// Default of --tree-bytes
+    /// Used as --tree-bytes if that flag is not set
     #[arg(long, env = "ETCD_QUOTA_BACKEND_BYTES", value_name = "BYTES")]
     pub(crate) quota_backend_bytes: Option<String>,
     /// Maximum number of gRPC calls per connection [default and maximum: 4096]

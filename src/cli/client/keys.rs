@@ -96,7 +96,7 @@ impl Node {
 
     fn parse_at(json: &str, level: usize) -> serde_json::Result<Self> {
         if level > KEY_PARTS_MAX {
-            return Err(serde_json::Error::custom("deeper than keys can be"));
+            return Err(serde_json::Error::custom("the directories are nested deeper than a key allows"));
         }
 
         let raw: RawNode<'_> = serde_json::from_str(json)?;

@@ -204,7 +204,7 @@ impl Transport {
                 || self.trusted.borrow().iter().any(|known| origin.is_same_server(known));
             let withheld = || {
                 unusable(format!(
-                    "{endpoint} redirects to {}, which is no endpoint or member, and gets no password; add it to \
+                    "{endpoint} redirects to {}, which is neither an endpoint nor a member, so the password was not sent; add it to \
                      --endpoints if it belongs to the cluster",
                     without_password(origin.text)
                 ))

@@ -84,7 +84,7 @@ pub(super) fn differences(before: &[ServerStatus], now: &[ServerStatus]) -> Vec<
             .filter(in_same_cluster)
             .find(|other| other.member == *member && other.started != server.started);
         if let Some(other) = duplicate {
-            lines.push(format!("two servers are member {member}: {} and {url}", other.url));
+            lines.push(format!("two servers claim to be member {member}: {} and {url}", other.url));
         } else if let Some(other) = now.iter().find(in_same_cluster)
             && other.leader != server.leader
         {
@@ -177,7 +177,7 @@ mod tests {
             ]
         );
         now[1] = server("b", "c1", "1");
-        assert_eq!(differences(&before[..2], &now[..2]), ["two servers are member 1: a and b"]);
+        assert_eq!(differences(&before[..2], &now[..2]), ["two servers claim to be member 1: a and b"]);
         // If one member has only just applied more entries, the others do not count as lagging.
         let mut ahead = before.clone();
         ahead[0].applied = 120;

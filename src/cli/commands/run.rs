@@ -14,11 +14,13 @@ use crate::store::{Store, parse};
 
 pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<Ending, Failure> {
     let [dir] = &run.env[..] else {
-        return Err(Failure::plain("--env takes one directory; nest a second `run`"));
+        return Err(Failure::plain("--env takes one directory; for another directory, nest a second `run`"));
     };
     let dir = parse(dir)?;
     let Some(prefix) = run.prefix.clone().or_else(|| default_prefix(&dir)) else {
-        return Err(Failure::plain(format_args!("the name of {dir} is no prefix; set --prefix")));
+        return Err(Failure::plain(format_args!(
+            "the name of {dir} cannot be used as a prefix for variables; set --prefix"
+        )));
     };
 
     let store = context.mirror(&[&dir])?;

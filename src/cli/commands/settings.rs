@@ -90,7 +90,7 @@ fn show_keys(out: &mut impl io::Write, found: &Overview) -> io::Result<()> {
     }
     for some in &found.unreported {
         let name = replicas(&some.member, some.mirrors);
-        writeln!(out, "{name}: no keys are reported, so none counts as unknown")?;
+        writeln!(out, "{name}: no keys are reported, so unknown keys cannot be detected")?;
     }
     if found.is_truncated {
         writeln!(out, "further keys are left out: the list has reached its limit")?;

@@ -79,7 +79,7 @@ impl ClientOptions {
             && let Some(lifetime) = self.parse("auth-token", &flags.auth_token, expected, jwt_lifetime)
         {
             self.limits.v3_token_lifetime = lifetime;
-            let warning = "only the ttl of --auth-token is obeyed: the server issues and accepts its own tokens, which are no JWTs";
+            let warning = "only the ttl of --auth-token is obeyed: the server issues and accepts its own tokens, which are not JWTs";
             self.warnings.push(warning.to_owned());
         } else if let Some(seconds) = self.count("auth-token-ttl", &flags.auth_token_ttl) {
             self.limits.v3_token_lifetime = Duration::from_secs(seconds);

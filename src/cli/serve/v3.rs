@@ -54,7 +54,9 @@ async fn propose_if_due(store: &Store, serve: &Serve) {
     while !store.is_v3_enabled() {
         let Err(error) = store.submit_v3(Action::Enable, None).await else { return };
         if !is_requested && store.cluster().is_some_and(|cluster| cluster.has_member_below(VERSION_WITH_V3)) {
-            return log("note: the v3 API is not enabled by itself, because a member has an earlier version");
+            return log(
+                "note: the v3 API is not enabled automatically, because a member runs an earlier version",
+            );
         }
         if waited == CLIENTS_WAIT_MAX {
             log(&match error {

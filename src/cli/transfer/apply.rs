@@ -24,7 +24,7 @@ const RAISING_WRITES_MAX: u64 = 100_000;
 
 /// The warning to print if the server's history of changes could not be cleared after an import. Dummy writes
 /// could push the old changes out, but etcd takes a minute for 1,000 writes that carry a password.
-const HISTORY_STAYS: &str = "warning: the history of this server was not ended: restart clients that watch with an index of the source";
+const HISTORY_STAYS: &str = "warning: the history of this server could not be cleared: restart clients that watch with an index from the source";
 
 /// Options for applying changes.
 #[derive(Clone, Copy, Debug)]
@@ -256,7 +256,7 @@ fn explain(error: ApplyError, done: usize, all: usize) -> Failure {
             (format!("{}\n{hint}", failure.text().trim_end()), failure.code())
         }
         ApplyError::NoTransactions | ApplyError::FixedIndex => {
-            let text = "this server has no transactions; use --one-by-one to make each change by itself";
+            let text = "this server has no transactions; use --one-by-one to apply the changes separately";
             (text.to_owned(), exit::SERVER_ERROR)
         }
         ApplyError::NotEmpty { key } => {

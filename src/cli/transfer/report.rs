@@ -54,7 +54,7 @@ pub(crate) fn show_kept(out: &mut impl Write, plan: &ImportPlan, key: &str, prun
         let keys = list(&plan.expiring);
         writeln!(
             out,
-            "kept the TTL of {number} ({keys}): use `spinney set` for a key that shall not expire"
+            "kept the TTL of {number} ({keys}): use `spinney set` for a key that should not expire"
         )?;
     }
     if !plan.leased.is_empty() {

@@ -80,7 +80,9 @@ pub(crate) fn finish(
 /// Tells a user who has set `--verify` that it has no effect on an import into a data directory.
 pub(crate) fn warn_without_server(context: &CommandContext) {
     if context.global.verify {
-        print_to_stderr(&messages::not_verified("no replica follows a data directory without a server"));
+        print_to_stderr(&messages::not_verified(
+            "replicas cannot check an edit that is written directly to a data directory",
+        ));
     }
 }
 
@@ -120,7 +122,7 @@ fn check_edit(
         // The server uses its history to find out which directories an edit has changed. This command has
         // cleared the history, so the lack of verdicts proves nothing.
         lines.push(messages::not_verified(
-            "the history has ended; use `spinney settings DIR` to see the replicas",
+            "this command has cleared the history; use `spinney settings DIR` to see the replicas",
         ));
     }
 

@@ -50,7 +50,7 @@ pub(crate) fn read(directory: &Node, prefix: &str, allowed: &[String]) -> Result
         } else if !is_readable_name(&name, prefix, &path) {
             "programs cannot read that name as this key; rename the key".to_owned()
         } else if prefix.is_empty() && is_dangerous(&name) && !allowed.contains(&name) {
-            format!("that variable controls programs; use a prefix, or --allow {name}")
+            format!("that variable changes how programs run; use a prefix, or --allow {name}")
         } else if file.value().contains(&0) {
             "its value has a NUL byte; encode the value".to_owned()
         } else if bytes > VARIABLE_BYTES_MAX || total > TOTAL_BYTES_MAX {

@@ -125,7 +125,7 @@ impl NetConfig {
         let problem = if !(1..=ENCODED_BYTES_MAX).contains(&self.frame_bytes_max) {
             "frame_bytes_max must be from 1 to 64 MiB"
         } else if durations.contains(&Duration::ZERO) {
-            "timeouts and delays must be longer than nothing"
+            "timeouts and delays must be greater than zero"
         } else if self.silence_timeout < 2 * self.ping_interval {
             "silence_timeout must be at least two ping intervals"
         } else if self.reconnect_delay_max < self.reconnect_delay_min {

@@ -187,7 +187,10 @@ impl ClusterConfig {
             return refuse("listen", "is missing: set the address where peers reach this member");
         }
         if !self.peers.is_empty() && !self.join.is_empty() {
-            return refuse("join", "excludes setting `peers`: a member creates a cluster, or joins one");
+            return refuse(
+                "join",
+                "cannot be combined with setting `peers`: a member either creates a cluster or joins one",
+            );
         }
         if !self.peers.is_empty() && !self.peers.iter().any(|(name, _)| *name == self.name) {
             return refuse("peers", "must include this member, with the name in setting `member`");
@@ -214,9 +217,10 @@ impl ClusterConfig {
                     "is {count}, but must be an odd number from 1 to {VOTERS_MAX}: 3 voters tolerate one failure, and 5 two"
                 ),
             ),
-            (None, Some(_)) => {
-                refuse("forget_after", "needs setting `voters`: without it, no member is removed by itself")
-            }
+            (None, Some(_)) => refuse(
+                "forget_after",
+                "needs setting `voters`: without it, no member is removed automatically",
+            ),
             (_, Some(absence)) if absence < self.replace_after() => refuse(
                 "forget_after",
                 &format!(

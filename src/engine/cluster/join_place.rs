@@ -112,7 +112,7 @@ impl fmt::Display for Refused {
             ),
             Self::Full => write!(
                 f,
-                "the cluster has {MEMBERS_MAX} members, which is the maximum: remove those that have ended, with \
+                "the cluster has {MEMBERS_MAX} members, which is the maximum: remove those that are gone for good, with \
                  `spinney member remove`"
             ),
         }

@@ -12,7 +12,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 pub(super) fn write(text: &mut MetricsText) {
     for (line, name, help) in [
         ("VmRSS:", "process_resident_memory_bytes", "Memory of the process that is in use."),
-        ("VmSize:", "process_virtual_memory_bytes", "Addresses that the process has reserved."),
+        ("VmSize:", "process_virtual_memory_bytes", "Virtual memory that the process has reserved."),
     ] {
         if let Some(kilobytes) = read_number("/proc/self/status", line, 1) {
             text.gauge(name, help, kilobytes * 1024.0);

@@ -15,7 +15,7 @@ use crate::http::transport::connection::Client;
 use crate::state::watch::{Watch, WatchRequest};
 use crate::store::Store;
 
-pub(super) const WRONG_CREDENTIALS: &str = "the user does not exist, or has another password";
+pub(super) const WRONG_CREDENTIALS: &str = "the user does not exist, or the password is wrong";
 
 /// Credentials and rights of a mirror.
 pub(super) struct MirrorLogin {

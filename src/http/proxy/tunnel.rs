@@ -54,7 +54,7 @@ impl Tunnel {
         let (Some(protocol), Ok(member)) = (protocol, hyper::upgrade::on(accepted).await) else {
             return response::message(
                 StatusCode::BAD_GATEWAY,
-                "httpproxy: the upgrade of the member has failed",
+                "httpproxy: the connection to the member could not be upgraded",
             );
         };
 

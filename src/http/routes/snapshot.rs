@@ -51,7 +51,7 @@ async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse
     let first = match pieces.recv().await {
         Some(Ok(piece)) => piece,
         Some(Err(error)) => return Err(ApiError::bad_request(300, error.to_string())),
-        None => return Err(ApiError::bad_request(300, "the backup has ended before it began")),
+        None => return Err(ApiError::bad_request(300, "the backup stopped before any data was sent")),
     };
 
     // The backup has taken its view by now, which may be newer than the first check.

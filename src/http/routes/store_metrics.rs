@@ -34,7 +34,7 @@ pub(crate) async fn handle(context: &ApiContext) -> ApiResponse {
         text.gauge("spinney_log_bytes_max", help, context.store().log_bytes_max());
         text.gauge(
             "spinney_saved_index",
-            "Log position up to which the newest snapshot goes.",
+            "Last log position that the newest snapshot contains.",
             log.saved.get(),
         );
     }

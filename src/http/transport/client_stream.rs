@@ -389,11 +389,11 @@ fn error_response(output: &[u8], limits: &Limits, is_refused: bool) -> Option<Ve
             "503 Service Unavailable: other requests with large heads use all buffers; try again later\n".to_owned()
         }
         b"400" => "400 Bad Request".to_owned(),
-        b"414" => "414 URI Too Long: a path with its query takes up to 65534 bytes; send longer parameters as a form, in the body of the \
+        b"414" => "414 URI Too Long: a path with its query is limited to 65534 bytes; send longer parameters as a form, in the body of the \
                    request\n"
             .to_owned(),
         b"431" => format!(
-            "431 Request Header Fields Too Large: the head of a request takes up to {} bytes and {} headers\n",
+            "431 Request Header Fields Too Large: the head of a request is limited to {} bytes and {} headers\n",
             limits.head_bytes, limits.headers
         ),
         _ => return None,

@@ -230,7 +230,7 @@ fn explain_refusal(error: &Error) -> String {
     };
     format!(
         "{what}; `openssl req -x509 -CA ca.pem -CAkey ca.key -key client.key -subj /CN=USER -addext \
-         basicConstraints=CA:FALSE -days 365 -out client.pem` makes a good one"
+         basicConstraints=CA:FALSE -days 365 -out client.pem` creates a valid one"
     )
 }
 

@@ -174,7 +174,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
             return Err(ReadError::custom(MISSING));
         }
         if self.node().is_dir() {
-            return Err(ReadError::custom("a directory is there, but a value is needed"));
+            return Err(ReadError::custom("expected a value, but found a directory"));
         }
         if self.node().text().is_none() {
             return Err(ReadError::custom("the value is not UTF-8"));
@@ -434,7 +434,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         let error = match chosen[..] {
             [_] => return visitor.visit_enum(MapAccessDeserializer::new(self.access(chosen)?)),
             [(first, _), (second, _), ..] => {
-                format!("only one variant can be there, but `{first}` and `{second}` are")
+                format!("expected only one variant, but found `{first}` and `{second}`")
             }
             [] => "the directory is empty, but must contain a variant".to_owned(),
         };

@@ -211,7 +211,7 @@ impl Json {
             Self::List(_) => "a list",
             Self::Object(_) => "an object",
         };
-        Err(ReadError::custom(format_args!("{found} is there, but a value is needed")))
+        Err(ReadError::custom(format_args!("expected a value, but found {found}")))
     }
 }
 

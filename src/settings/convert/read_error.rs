@@ -13,7 +13,7 @@ use crate::base::model::key::Key;
 pub(crate) const MISSING: &str = "the key is missing, and has no default";
 
 /// The error message for a field that is stored under two names, such as its current name and an alias.
-const DUPLICATE: &str = "the field is there twice: delete the key with its former name";
+const DUPLICATE: &str = "the field is set twice: delete the key with its former name";
 
 pub(crate) type Result<T, E = ReadError> = std::result::Result<T, E>;
 

@@ -201,7 +201,7 @@ impl<'de> Deserializer<'de> for Scalar<'de> {
             return visitor.visit_unit();
         }
         // Do not quote the value, because a newer version of the program may store a secret at this key.
-        Err(ReadError::custom("a value is there, but an empty one is needed"))
+        Err(ReadError::custom("expected an empty value, but found a non-empty one"))
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -214,7 +214,7 @@ impl<'de> Deserializer<'de> for Scalar<'de> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
-        Err(ReadError::custom("a value is there, but a directory is needed"))
+        Err(ReadError::custom("expected a directory, but found a value"))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(self, name: &str, fields: Names, visitor: V) -> Result<V::Value> {

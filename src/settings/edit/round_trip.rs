@@ -27,7 +27,7 @@ const PINS_MAX: usize = 100;
 
 /// The error message for a value that would deserialize to something other than what was written.
 pub(crate) const READS_DIFFERENTLY: &str =
-    "the type would read another value here than the one that is written";
+    "this value would be read back differently from how it was written";
 
 /// A settings value before and after an edit, along with the sources that it was read from.
 pub(crate) struct SettingsEdit<'a> {

@@ -287,10 +287,7 @@ fn enums_are_a_value_or_a_directory_with_one_child() {
     assert_eq!(modes.into_values().collect::<Vec<_>>(), [Mode::Off, Mode::Rate(3), window]);
 
     let both = [("m/rate", "3"), ("m/window/size", "4")];
-    refused::<BTreeMap<String, Mode>>(
-        &both,
-        "/m: only one variant can be there, but `rate` and `window` are",
-    );
+    refused::<BTreeMap<String, Mode>>(&both, "/m: expected only one variant, but found `rate` and `window`");
     let empty = "/m: the directory is empty, but must contain a variant";
     refused::<BTreeMap<String, Mode>>(&[("m/", "")], empty);
 }
@@ -333,8 +330,8 @@ fn errors_name_key_and_reason() {
     refused::<App>(&[], "/port: the key is missing, and has no default");
     refused::<App>(&[("port", "x")], "/port: \"x\" is not a whole number from 0 to 65535");
     refused::<App>(&[("port", "")], "/port: the value is empty, not a whole number from 0 to 65535");
-    refused::<App>(&[("port/a", "1")], "/port: a directory is there, but a value is needed");
-    refused::<App>(&[port, ("limits", "1")], "/limits: a value is there, but a directory is needed");
+    refused::<App>(&[("port/a", "1")], "/port: expected a value, but found a directory");
+    refused::<App>(&[port, ("limits", "1")], "/limits: expected a directory, but found a value");
     refused::<App>(&[port, ("limits/a", "256")], "/limits/a: \"256\" is not a whole number from 0 to 255");
     refused::<App>(
         &[port, ("hosts", "a,b")],

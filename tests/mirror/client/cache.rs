@@ -107,7 +107,9 @@ fn a_file_that_is_no_cache_is_never_replaced() {
     let path = directory.path().join("notes");
     fs::write(&path, "the notes of a user").unwrap();
     let mirror = with_cache(&member, &path).connect().unwrap();
-    wait_until("a problem says so", || mirror.status().problems.iter().any(|text| text.contains("no cache")));
+    wait_until("a problem says so", || {
+        mirror.status().problems.iter().any(|text| text.contains("not a cache"))
+    });
     mirror.close();
     assert_eq!(fs::read_to_string(&path).unwrap(), "the notes of a user");
 }

@@ -95,14 +95,14 @@ pub(crate) struct Proxy {
     /// Serve the web page at /ui/. It is on by default: --ui=false turns it off
     #[arg(long, env = "ETCD_UI", value_parser = switch, default_value = "true")]
     pub(crate) ui: bool,
-    /// Interval between requests for the list of members, in milliseconds. 0: use only --endpoints, such as
-    /// other proxies
+    /// How often to refresh the list of members, in milliseconds. With 0, the proxy uses only --endpoints,
+    /// which may be other proxies
     #[arg(long, env = "ETCD_PROXY_REFRESH_INTERVAL", value_name = "MS", value_parser = number::<u64>, default_value_t = 30_000)]
     pub(crate) proxy_refresh_interval: u64,
-    /// Time without requests to a member that has failed, in milliseconds
+    /// How long to avoid a member after it has failed, in milliseconds
     #[arg(long, env = "ETCD_PROXY_FAILURE_WAIT", value_name = "MS", value_parser = number::<u64>, default_value_t = 5_000)]
     pub(crate) proxy_failure_wait: u64,
-    /// Timeout for a connection to a member, in milliseconds. The lookup of its name does not count
+    /// Timeout for connecting to a member, in milliseconds, not counting the DNS lookup
     #[arg(long, env = "ETCD_PROXY_DIAL_TIMEOUT", value_name = "MS", value_parser = number::<u64>, default_value_t = 1_000)]
     pub(crate) proxy_dial_timeout: u64,
 }

@@ -23,7 +23,7 @@ pub(crate) struct Backup {
     /// Rejected: the log is part of the data directory
     #[arg(long, value_name = "DIR", hide = true)]
     pub(crate) wal_dir: Option<PathBuf>,
-    /// Rejected, as --wal-dir
+    /// Rejected, like --wal-dir
     #[arg(long, value_name = "DIR", hide = true)]
     pub(crate) backup_wal_dir: Option<PathBuf>,
     /// Accepted and ignored: a backup always has the keys of etcd's v3 API

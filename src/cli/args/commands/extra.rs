@@ -33,13 +33,13 @@ pub(crate) struct Tree {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The server keeps the last 10,000 edits: see --edits of `spinney serve`. Keys with a TTL make no edits.\
+    after_help = "The server keeps the last 10,000 edits: see --edits of `spinney serve`. Changes to keys with a TTL do not count as edits.\
         \n\nExamples:\n  spinney history /app\n  spinney -o json history /app/port"
 )]
 pub(crate) struct History {
     /// Key or directory whose edits are listed
     pub(crate) key: OsString,
-    /// List single changes, with the recent ones of keys with a TTL
+    /// List individual changes instead of edits, including recent changes to keys with a TTL
     #[arg(long)]
     pub(crate) changes: bool,
 }
@@ -52,10 +52,10 @@ pub(crate) struct History {
 pub(crate) struct Diff {
     /// Key or directory to compare
     pub(crate) key: OsString,
-    /// The first state is that after the change with this index: see `spinney history`
+    /// Compare from the state after the change with this index: see `spinney history`
     #[arg(long, value_name = "INDEX", value_parser = number::<u64>)]
     pub(crate) from: u64,
-    /// Index of the second state [default: the current state]
+    /// Compare to the state after the change with this index [default: the current state]
     #[arg(long, value_name = "INDEX", value_parser = number::<u64>)]
     pub(crate) to: Option<u64>,
 }
@@ -89,7 +89,7 @@ pub(crate) struct Settings {
         not written but kept in a file. A missing key is created.\n\nExamples:\n  spinney edit /config"
 )]
 pub(crate) struct Edit {
-    /// Key of the value
+    /// Key to edit
     pub(crate) key: OsString,
 }
 
@@ -146,7 +146,7 @@ pub(crate) struct Export {
     /// from there
     #[arg(long)]
     pub(crate) all: bool,
-    /// Include the values of keys with a TTL, and nothing else that --all adds
+    /// Include keys with a TTL as plain values; use --all to keep their TTLs
     #[arg(long, hide = true)]
     pub(crate) with_ttl: bool,
     /// Read this data directory instead of a server; no server may have it open
@@ -174,7 +174,7 @@ pub(crate) struct Import {
     /// Format of the file [default: by the name of the file]
     #[arg(long, value_enum)]
     pub(crate) format: Option<TextFormat>,
-    /// Read this one of several documents in a YAML or .properties file; the first is 1
+    /// Which document to read if a YAML or .properties file contains several, counting from 1
     #[arg(long, value_name = "NUMBER", value_parser = document_number)]
     pub(crate) document: Option<NonZeroUsize>,
     /// In a .env file: read PREFIX__DB__URL as the key db/url, and omit other variables [default: as exported]
@@ -189,7 +189,8 @@ pub(crate) struct Import {
 
 #[derive(Args, Debug)]
 pub(crate) struct ImportMode {
-    /// Remove keys that are not in the file, except keys with a TTL; with a file of `export --all` also those
+    /// Remove keys that are not in the file. Keys with a TTL are kept, unless the file was written by `export
+    /// --all`
     #[arg(long)]
     pub(crate) prune: bool,
     /// Do not ask for confirmation
@@ -204,7 +205,8 @@ pub(crate) struct ImportMode {
     /// Accept a file that may be incomplete: it is empty, its last line has no line break, or it is a partial dump
     #[arg(long)]
     pub(crate) complete: bool,
-    /// Apply each change by itself, if no other client has changed its key: for servers without transactions
+    /// Apply the changes separately, for servers without transactions. Each is applied only if no other
+    /// client has changed its key
     #[arg(long, conflicts_with = "data_dir")]
     pub(crate) one_by_one: bool,
 }
@@ -213,7 +215,7 @@ pub(crate) struct ImportMode {
 #[command(after_help = "Examples:\n  source <(spinney completions bash)\n  spinney completions fish > \
         ~/.config/fish/completions/spinney.fish")]
 pub(crate) struct Completions {
-    /// Shell that reads the script
+    /// Shell to generate the script for
     #[arg(value_enum)]
     pub(crate) shell: clap_complete::Shell,
 }

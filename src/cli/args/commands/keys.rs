@@ -125,7 +125,7 @@ pub(crate) struct Rm {
     pub(crate) key: Option<OsString>,
     #[arg(hide = true)]
     rest: Vec<OsString>,
-    /// Accept an empty directory
+    /// Allow removing an empty directory
     #[arg(long)]
     pub(crate) dir: bool,
     /// Remove a directory with all keys below it

@@ -69,7 +69,7 @@ pub(crate) enum Command {
     Run(Run),
     /// Run a program while holding a lock
     Lock(Lock),
-    /// Keep a key while a program runs and a check passes
+    /// Keep a key registered while a program runs and its check passes
     Register(Register),
     /// Write a file from a template and the keys that it reads
     Render(Render),
@@ -83,7 +83,7 @@ pub(crate) enum Command {
     Diff(Diff),
     /// Restore a key or directory as it was after a change
     Revert(Revert),
-    /// Show which edit of their settings is active on each member
+    /// Show which edit of the settings is active on each member
     Settings(Settings),
     /// Export the keys below a directory to JSON, TOML, YAML, .env or .properties
     Export(Export),
@@ -94,7 +94,7 @@ pub(crate) enum Command {
     /// List, add, remove and update members, and transfer leadership
     #[command(subcommand)]
     Member(MemberCommand),
-    /// Name of `member transfer` in etcdctl
+    /// Same as `member transfer`, under etcdctl's name
     #[command(hide = true)]
     MoveLeader(Names),
     /// Manage users and their roles

@@ -16,7 +16,7 @@ pub(crate) struct Render {
     /// Keep the file up to date, and try again after failures
     #[arg(long)]
     pub(crate) watch: bool,
-    /// Shell command that must accept the new content; its path is in SPINNEY_FILE
+    /// Shell command that validates the new file before it is installed; SPINNEY_FILE holds its path
     #[arg(long, value_name = "COMMAND")]
     pub(crate) check: Option<OsString>,
     /// Shell command to run after the file was replaced

@@ -19,10 +19,11 @@ pub(crate) struct Run {
     /// Directory whose keys become variables: /app/db/url is APP__DB__URL
     #[arg(long, value_name = "DIR", required = true)]
     pub(crate) env: Vec<String>,
-    /// Start of the variables' names; '' for none [default: the directory's name]
+    /// Prefix of the variable names; '' for none [default: the directory's name]
     #[arg(long, value_name = "NAME", value_parser = prefix)]
     pub(crate) prefix: Option<String>,
-    /// Let a key set this variable, although it controls programs, as PATH does; may be repeated
+    /// Allow a key to set this variable even though it changes how programs run, as PATH does; may be
+    /// repeated
     #[arg(long, value_name = "VARIABLE")]
     pub(crate) allow: Vec<String>,
     /// Restart the command when the variables change, or send it a signal such as HUP
@@ -70,7 +71,7 @@ pub(crate) struct Lock {
 pub(crate) struct Register {
     /// Key to keep alive
     pub(crate) key: String,
-    /// Its value, such as an address
+    /// Value of the key, such as an address
     pub(crate) value: OsString,
     /// Seconds after which the key expires if this process crashes
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
@@ -118,10 +119,10 @@ impl Supervision {
 /// Flags of the commands that react once to changes that come together.
 #[derive(Args, Debug)]
 pub(crate) struct Quiet {
-    /// Time without further changes before reacting
+    /// Wait until nothing has changed for this long before reacting
     #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = duration)]
     quiet_for: Duration,
-    /// Maximum time between a change and the reaction
+    /// React at most this long after a change, even if more changes keep arriving
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
     max_wait: Duration,
 }

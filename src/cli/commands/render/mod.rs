@@ -49,7 +49,7 @@ pub(crate) fn run(context: &CommandContext, flags: &Render) -> Result<(), Failur
         return Ok(io::stdout().write_all(text.as_bytes())?);
     }
     if flags.file.canonicalize().is_ok_and(|file| flags.template.canonicalize().ok() == Some(file)) {
-        return Err(Failure::plain("the file would replace its template; name another one"));
+        return Err(Failure::plain("the file would replace its template; choose another output file"));
     }
 
     let mut debounce = flags.quiet.debounce();

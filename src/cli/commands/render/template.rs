@@ -130,7 +130,7 @@ fn text(node: &Node) -> Result<Value> {
 /// Quotes `text` as one word of a POSIX shell.
 fn shell(text: String) -> Result<String> {
     if text.contains('\0') {
-        return Err(invalid("a word of a shell cannot contain NUL".to_owned()));
+        return Err(invalid("a shell argument cannot contain NUL".to_owned()));
     }
     Ok(format!("'{}'", text.replace('\'', r"'\''")))
 }

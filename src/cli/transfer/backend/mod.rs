@@ -142,9 +142,9 @@ impl<'a> Backend<'a> {
                 return failure;
             }
             let hint = match error {
-                Error::Log(WalError::InUse { .. }) => "; a server that runs is asked with --endpoints",
+                Error::Log(WalError::InUse { .. }) => "; to reach a running server, use --endpoints",
                 Error::InvalidSetting { setting: "listen", .. } => {
-                    "; keys come into a cluster through a member that runs, with --endpoints"
+                    "; to import into a cluster, name a running member with --endpoints"
                 }
                 _ => "",
             };

@@ -58,7 +58,7 @@ fn references_note(assignments: &[Assignment]) -> Option<String> {
     }
     Some(format!(
         "{} a reference such as ${{NAME}} ({}), which is stored as text and not replaced; write the value itself, or \
-             use single quotes if the text is meant",
+             use single quotes if you mean the literal text",
         count(names.len(), "value has", "values have"),
         list(&names)
     ))

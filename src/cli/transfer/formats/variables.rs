@@ -92,7 +92,7 @@ impl Variables {
         let Some(key) = key.filter(stands_for_path) else {
             let variable = terminal::name(&variable);
             return Err(FormatError::new(format_args!(
-                "{variable} is no variable for this key; rename the key, or use --format yaml"
+                "{variable} would not be read back as this key; rename the key, or use --format yaml"
             )));
         };
 
@@ -233,11 +233,11 @@ mod tests {
     #[test]
     fn a_key_without_a_variable_of_its_own_is_rejected() {
         for (keys, reason) in [
-            (r#"{"a__b": 1}"#, "/a__b: APP__A__B is no variable for this key"),
-            (r#"{"a--b": 1}"#, "/a--b: APP__A__B is no variable"),
-            (r#"{"a_": {"b": 1}}"#, "/a_/b: APP__A___B is no variable"),
-            (r#"{"Ä": 1}"#, "is no variable"),
-            (r#"{"a b": 1}"#, "is no variable"),
+            (r#"{"a__b": 1}"#, "/a__b: APP__A__B would not be read back as this key"),
+            (r#"{"a--b": 1}"#, "/a--b: APP__A__B would not be read back"),
+            (r#"{"a_": {"b": 1}}"#, "/a_/b: APP__A___B would not be read back"),
+            (r#"{"Ä": 1}"#, "would not be read back"),
+            (r#"{"a b": 1}"#, "would not be read back"),
             (r#"{"a-b": 1, "a_b": 2}"#, "/a_b: has the same variable as a-b"),
             (r#"{"A": {"b": 1}, "a": {"c": 2}}"#, "/a: has the same variable as A"),
         ] {

@@ -61,7 +61,9 @@ impl Rejoin {
         }
 
         local.standing.is_forgotten = true;
-        local.status.update(|status| status.rejoining = Some("it looks for the other members".to_owned()));
+        local
+            .status
+            .update(|status| status.rejoining = Some("it is looking for the other members".to_owned()));
         true
     }
 

@@ -140,7 +140,7 @@ impl Cache {
         };
 
         if cache.header.user != own.user {
-            return Err("it is that of another user".to_owned());
+            return Err("it was written for another user".to_owned());
         }
         if cache.header.prefixes != own.prefixes {
             return Err("it has other prefixes".to_owned());
@@ -162,7 +162,7 @@ impl Cache {
             _ => {}
         }
         if !NAME.starts_with(&start) {
-            return Err(io::Error::other("the file is no cache: delete it, or choose another path"));
+            return Err(io::Error::other("the file is not a cache: delete it, or choose another path"));
         }
 
         // Write a temporary file and rename it, so that a crash cannot leave half a cache.

@@ -145,7 +145,11 @@ impl Connection {
                         error => error,
                     });
                 }
-                Some(_) => return Err(ConnectError::Permanent("it has not begun with a welcome".to_owned())),
+                Some(_) => {
+                    return Err(ConnectError::Permanent(
+                        "it did not start the session with a welcome message".to_owned(),
+                    ));
+                }
             }
         }
     }

@@ -65,7 +65,7 @@ impl MirrorEngine {
                 spawn("spinney-dial", move || engine.dial(attempt))
                     .map_err(|error| format!("cannot start a thread to connect: {error}"))
             } else {
-                Err("earlier attempts to connect still hang: check the name server".to_owned())
+                Err("earlier attempts to connect are still pending: check the name server".to_owned())
             };
             match started {
                 Ok(thread) => {

@@ -499,7 +499,7 @@ impl<T> Session<T> {
         let matches_request = self.requests.handle_answer(answer);
         self.send(now);
         if !matches_request {
-            return Err(ConnectError::Invalid("it has sent an answer that fits no request".to_owned()));
+            return Err(ConnectError::Invalid("it has sent an answer that matches no request".to_owned()));
         }
         Ok(())
     }

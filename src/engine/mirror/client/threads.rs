@@ -126,7 +126,8 @@ impl MirrorEngine {
                 had_none && inner.session.lineage().is_some()
             };
 
-            let misfit = || ConnectError::Invalid("it has sent a change that does not fit".to_owned());
+            let misfit =
+                || ConnectError::Invalid("it has sent a change that this mirror cannot apply".to_owned());
             let are_mirrored = changes.iter().all(|change| self.config.prefixes.matches(change));
             if !are_mirrored {
                 return Err(misfit());

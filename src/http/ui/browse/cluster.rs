@@ -127,6 +127,6 @@ fn remedy(kind: ProblemKind) -> &'static str {
         CertificateExpires | CertificateExpired | CertificateRefused => "Replace the certificate's file.",
         NoDescriptors => "Raise the limit of open files.",
         #[cfg(feature = "connect")]
-        CacheFailed => "Give the process a directory that it may write.",
+        CacheFailed => "Give the process a writable directory.",
     }
 }

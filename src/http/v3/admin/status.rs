@@ -49,7 +49,7 @@ pub(in crate::http::v3) async fn alarm(call: Call, request: AlarmRequest) -> Res
         // by itself once there is space, so the call succeeds, and reports that it has disarmed nothing.
         AlarmAction::Deactivate => require_root(&call).await?,
         AlarmAction::Activate => {
-            let message = "an alarm begins and ends with its cause: see `spinney cluster-health`";
+            let message = "alarms are raised and cleared automatically: see `spinney cluster-health`";
             return Err(Status::new(Code::Unimplemented, message));
         }
     }

@@ -88,7 +88,7 @@ impl fmt::Display for Error {
             Self::TooDeep => write!(f, "a key has more than {PARTS_MAX} parts"),
             Self::KeyNotFound => f.write_str("the key does not exist"),
             Self::LeaseNotFound => f.write_str("the lease does not exist"),
-            Self::LeaseExists => f.write_str("the id of the lease is in use"),
+            Self::LeaseExists => f.write_str("the id of the lease is already in use"),
             Self::Compacted => f.write_str("the revision is compacted"),
             Self::FutureRevision => f.write_str("the revision is greater than the current one"),
             Self::PastRead => f.write_str("a transaction that writes cannot read at an earlier revision"),

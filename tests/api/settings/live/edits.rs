@@ -139,7 +139,7 @@ fn an_update_replaces_the_key_of_a_renamed_field() {
     let error = store
         .set("/app/free/speed", 5)
         .and_then(|_| store.get("/app")?.deserialize::<BTreeMap<String, Limits>>());
-    let message = "cannot read /app/free/rate: the field is there twice: delete the key with its former name";
+    let message = "cannot read /app/free/rate: the field is set twice: delete the key with its former name";
     assert_eq!(error.err().unwrap().to_string(), message);
 }
 

@@ -104,7 +104,7 @@ fn a_value_that_would_be_read_as_another_variant_is_refused() {
     }
     let (_store, app) = started::<BTreeMap<String, Port>>(&[("web", "80")]);
     let refused = app.update(|app| drop(app.insert("web".to_owned(), Port::Name("80".to_owned())))).wait();
-    let reason = "the type would read another value here than the one that is written";
+    let reason = "this value would be read back differently from how it was written";
     assert_eq!(refused.unwrap_err().to_string(), format!("refused: /app/web: {reason}"));
 }
 
@@ -140,7 +140,10 @@ fn sets_untyped_values_and_changing_defaults_can_be_edited() {
     app.update(|app| app.any = json!({"a": null, "b": "2"})).wait().unwrap();
     for read_as_text_or_map in [json!(2), json!(true), json!(["a"])] {
         let refused = app.update(move |app| app.any["c"] = read_as_text_or_map.clone()).wait().unwrap_err();
-        assert!(refused.to_string().starts_with("refused: /app/any/c: the type would read"), "{refused}");
+        assert!(
+            refused.to_string().starts_with("refused: /app/any/c: this value would be read back"),
+            "{refused}"
+        );
     }
     assert_eq!(app.load().tags, HashSet::from([2, 4, 6, 8]));
     assert_eq!(app.load().any, json!({"b": "2"}));
