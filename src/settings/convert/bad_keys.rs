@@ -16,14 +16,16 @@ const REPLACEMENTS_MAX: usize = 32;
 
 /// The result of searching a directory for all the keys that cannot be deserialized.
 pub(crate) struct BadKeys {
-    /// The bad keys with their reasons, in the order in which the type reads them.
+    /// The keys that cannot be deserialized, each with its error, in the order in which the settings type
+    /// reads them.
     pub(crate) found: Vec<Refusal>,
     /// Errors that may be side effects of the search. To get past an unreadable key, the search replaces or
     /// deletes it in a scratch copy, and these errors are at, above or below such a key. For example,
     /// deleting a bad value leads to "the key is missing".
     pub(crate) doubtful: Vec<Refusal>,
-    /// The keys and directories that the search replaced to get past an error. They may have contained
-    /// further bad keys that were never examined.
+    /// serde stops at the first unreadable key, so the search for all such keys replaces each in a scratch
+    /// copy and tries again. This lists the replaced keys and directories, which may have contained further
+    /// unreadable keys that were never examined.
     replaced: Vec<Key>,
     /// A copy of the directory with all bad keys replaced, which deserializes successfully. It is `None` if
     /// the search gave up, in which case more bad keys may exist anywhere.

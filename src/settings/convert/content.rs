@@ -30,7 +30,7 @@ pub(crate) enum Content {
     TooDeep,
 }
 
-/// Content of a file.
+/// A single value of the settings, such as a number or string, in the form in which one key stores it.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Leaf {
     pub(crate) bytes: Vec<u8>,
@@ -42,7 +42,7 @@ pub(crate) struct Leaf {
 }
 
 impl Content {
-    /// Returns a value whose type is not known.
+    /// Wraps `bytes` as a single value without a Rust type, such as one that was read from the store.
     pub(crate) fn untyped(bytes: impl Into<Vec<u8>>) -> Self {
         Self::Value(Leaf { bytes: bytes.into(), kind: "", is_secret: false })
     }

@@ -409,8 +409,9 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
             return visitor.visit_map(self.access(children)?);
         }
 
-        // A struct that asks for a map uses `#[serde(flatten)]`. A flattened enum takes the first variant
-        // that it finds, so put the children from the source with the highest priority first.
+        // The target type is a struct, but serde reads it as a map, so it must use `#[serde(flatten)]`. A
+        // flattened enum takes the first key that names one of its variants. So sort the keys by the priority
+        // of their source, to let a variant in the store win over one in the settings file, for example.
         children.sort_by_key(|(_, child)| child.layer());
         visitor.visit_map(self.access_fields(children)?)
     }

@@ -62,8 +62,8 @@ pub(crate) enum Choice {
 /// The state that is shared by repeated attempts to deserialize one directory: how ambiguous values are
 /// interpreted, and which keys the target type has used.
 pub(crate) struct Hints<'de> {
-    /// The trees being read: the store merged with the file, the environment overrides, and the environment
-    /// defaults.
+    /// The three trees of settings that are being deserialized: the store's values merged with the settings
+    /// file, the environment variables that override them, and the variables that supply defaults.
     roots: [Option<&'de Node>; 3],
     /// Maps the memory address of each node's value and name back to the node. A serde error contains only
     /// the rejected string slice, so this is how its node is found. The map is built on first use.
@@ -81,8 +81,9 @@ pub(crate) struct Hints<'de> {
     pub(crate) unknown: RefCell<Vec<Key>>,
     /// The keys that the current deserialization attempt has read as a single value that is not a secret.
     pub(crate) plain: RefCell<Vec<Key>>,
-    /// The keys at which a secret was read. The flag is true if the secret's exact node is not known, because
-    /// it was somewhere inside content that serde had buffered, or embedded in a string.
+    /// The keys whose values were deserialized as a `Secret`. The flag is true if we only know that the
+    /// secret is somewhere within the key's content, as with a flattened type or a secret parsed out of a
+    /// string.
     pub(crate) secrets: RefCell<HashMap<Key, bool>>,
 }
 
@@ -315,8 +316,9 @@ impl<'de> Hints<'de> {
         nodes.get(&address).copied()
     }
 
-    /// Adds the key of the offending value to `error`. serde does not know the key of a value that it has
-    /// buffered, so the node is found by the string's memory address, or by the number that it was parsed as.
+    /// Adds the key of the rejected value to the deserialization `error`. In flattened and untagged types,
+    /// serde reports only the value, so its node is found by the string's memory address. A rejected number
+    /// is searched for in `steps`, which lists the texts that we have tried to present as other types.
     fn locate(&self, error: ReadError, steps: &[ChoicePoint]) -> ReadError {
         let node = match &error.clue {
             Some(ErrorClue::Address(address)) => self.node(*address),
@@ -345,8 +347,9 @@ fn choices_for_directory(directory: &Node, number: usize, refusals: &[Refusal]) 
     let choices = refusals.iter().find_map(|refusal| match *refusal {
         Refusal::Probe(refused, needed) if refused == number => match needed {
             Needed::List => Some(vec![Choice::Typed, Choice::Plain]),
-            // Skip a variant that expects a struct. The directory's children look like list items (`0`, `1`,
-            // ...), which cannot be the names of fields.
+            // This variant of an untagged enum expects a struct, so it cannot read the directory: the
+            // children are named like list items (`0`, `1`, ...) and not like fields. Go on to the next
+            // variant.
             Needed::Struct if !is_empty => None,
             Needed::Map | Needed::Struct => Some(vec![Choice::Plain, Choice::Typed]),
             Needed::Variant => Some(vec![Choice::Variant, Choice::Plain, Choice::Typed]),

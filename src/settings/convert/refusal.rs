@@ -9,21 +9,23 @@ use std::mem::{self, ManuallyDrop};
 use serde::de::Expected;
 
 thread_local! {
-    /// The values that were refused during the current deserialization attempt, in order. `None` between
-    /// attempts.
+    /// The values that the target type has rejected in the current deserialization attempt, in order. It is
+    /// `None` between attempts.
     ///
     /// `ManuallyDrop` avoids a destructor, so that the list stays usable while other thread-local values are
-    /// being destroyed. None is needed, because there is no list between attempts.
+    /// being destroyed. Nothing leaks, because each attempt removes its list when it ends.
     static REFUSALS: RefCell<ManuallyDrop<Option<Vec<Refusal>>>> = RefCell::default();
 }
 
-/// Replaces this thread's list of refusals, and returns the previous one.
+/// Replaces this thread's list of the values that were rejected during deserialization, and returns the
+/// previous list.
 fn replace_refusals(new: Option<Vec<Refusal>>) -> Option<Vec<Refusal>> {
     REFUSALS.with_borrow_mut(|refusals| mem::replace(&mut **refusals, new))
 }
 
-/// The list of the enclosing attempt, if any. Dropping this puts it back, even if a `Deserialize`
-/// implementation has panicked.
+/// Deserialization attempts can be nested, and each collects the values that were rejected in a thread-local
+/// list. This holds the outer attempt's list while an inner one runs, and restores it when dropped, even
+/// after a panic.
 struct OuterRefusals(Option<Vec<Refusal>>);
 
 impl Drop for OuterRefusals {

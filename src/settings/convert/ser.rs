@@ -109,7 +109,7 @@ impl std::error::Error for WriteError {}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ContentSerializer {
-    /// For ordinary Rust types. A unit is written as an empty value.
+    /// Serializes ordinary Rust types. A unit, such as `()`, becomes a key with an empty value.
     Typed,
     /// For dynamic types such as `serde_json::Value`, and for a parsed file. These serialize `null` as a
     /// unit, so a unit is treated as a missing key.

@@ -113,8 +113,8 @@ impl<'de> Source<'de> {
         let is_misspelt =
             |name: &str| !known.contains(&name) && known.iter().any(|field| is_variable_for(name, field));
 
-        // Start with the keys of the store and the file, because unlike variables they preserve a name's
-        // exact spelling.
+        // First list the children that exist in the store or the settings file, because their names are spelt
+        // exactly. The names of environment variables lose the case, and the difference between `-` and `_`.
         let mut children = Vec::new();
         if !self.is_variable {
             for content in self.node.children() {
@@ -129,8 +129,8 @@ impl<'de> Source<'de> {
             }
         }
 
-        // The remaining keys exist only as environment variables, so take their spelling from the target
-        // type.
+        // Add the children that only environment variables set. A name such as `LOG_LEVEL` does not show how
+        // the field is spelt, so use the matching field name of the target type, such as `log-level`.
         let is_in_content = |variable: &Node| {
             let mut names = self.node.children().map(Node::name);
             !self.is_variable
@@ -169,11 +169,12 @@ impl<'de> Source<'de> {
         }
     }
 
-    /// Returns the children that are candidates for an enum's variant: only those set by the source with the
-    /// highest priority that sets any.
+    /// An enum is stored as a directory whose only child is named after the variant. The environment, the
+    /// store and the settings file may each name a different one, so this returns only the children from the
+    /// source with the highest priority that sets any.
     ///
-    /// This lets a source either switch to another variant, or override fields of the variant that a lower
-    /// source has chosen.
+    /// A source can thus switch to another variant, or override fields of the variant that a lower source has
+    /// chosen.
     pub(crate) fn variants(self, known: &[&'static str]) -> Vec<(&'de str, Self)> {
         let mut children = self.children(known);
         let highest = children.iter().map(|(_, child)| child.layer()).min();

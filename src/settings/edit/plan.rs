@@ -25,11 +25,12 @@ pub(crate) struct EditPlan<'a> {
     pub(crate) read_with: &'a dyn Fn(&Content, Children) -> Option<Content>,
     /// The whole settings value before the edit, in serialized form.
     pub(crate) before: &'a Content,
-    /// The keys that must be stored explicitly, even if the edit did not change them, because their default
-    /// differs from the edited value.
+    /// The keys that must be written to the store even if the edit did not change them. If they were left
+    /// out, deserialization would fill in a default that differs from the edited settings.
     pub(crate) pinned: BTreeSet<Key>,
-    /// If true, a changed list is rewritten from scratch instead of item by item, unless it contains unknown
-    /// keys. Sets need this, because they serialize their items in a different order than the stored one.
+    /// If true, an edited list is rewritten from scratch instead of item by item, unless it contains stored
+    /// keys that the Rust type ignores. Types such as `HashSet` need this, because they serialize their items
+    /// in a different order than the stored one.
     pub(crate) rewrites_lists: bool,
 }
 
@@ -43,8 +44,9 @@ pub(crate) struct KeyContents<'a> {
     pub(crate) file: Option<&'a Content>,
     pub(crate) before: Option<&'a Content>,
     pub(crate) after: Option<&'a Content>,
-    /// True if values that came from a default must now be stored explicitly. For example, once the edit
-    /// creates a parent directory, the default for that whole directory no longer applies.
+    /// True if values at or below this key that came from a serde default must be written to the store, even
+    /// if the edit did not change them. For example, the default for a whole struct stops applying once the
+    /// edit stores one of its fields, so the other fields must be stored too.
     pub(crate) needs_defaults: bool,
 }
 
@@ -66,9 +68,10 @@ impl EditPlan<'_> {
             (Some(Content::Directory(before)), Some(Content::Directory(after))) => {
                 self.directory(key, place, before, after)
             }
-            // The edited value omits this key, but an earlier attempt showed that leaving it out of the store
-            // reads back wrongly. This happens if the type skips an empty collection when serializing, and
-            // has a non-empty default for it. So store an empty directory.
+            // The edited settings serialize without this key, but a trial has shown that they would
+            // deserialize differently if the store lacked it (`is_pinned`). This happens if the type skips an
+            // empty collection when serializing, and has a non-empty default for it. So store an empty
+            // directory.
             (_, None) if is_pinned => Ok(Some(Content::Directory(Children::new()))),
             _ if is_unchanged && has_layer => Ok(place.stored.cloned()),
             (None, Some(Content::Directory(after))) if place.stored.is_some() => {
@@ -96,8 +99,8 @@ impl EditPlan<'_> {
         let needs_defaults = place.needs_defaults || (stored.is_none() && !is_in_lower_layer);
 
         let mut children = stored.cloned().unwrap_or_default();
-        // Collect the stored names that the serialized value lacks. Each is either unknown to the type, or
-        // another name for one of its fields.
+        // Collect the names that exist in the stored directory, but not in the serialized settings. The Rust
+        // type either ignores such a name, or accepts it for one of its fields, for example as a serde alias.
         let mut others: Vec<_> = stored.into_iter().flat_map(Children::keys).collect();
         others.retain(|name| !before.contains_key(*name));
 
@@ -121,8 +124,9 @@ impl EditPlan<'_> {
                 self.content(&key, KeyContents { stored, variables, file, before, after, needs_defaults })?;
             if planned.as_ref() != stored {
                 children.remove(former.unwrap_or(name));
-                // If the field was stored under another name, write a new value under the current name. A
-                // directory keeps its old name, so that its hidden keys and TTLs survive.
+                // The field may have been stored under another name, such as a serde alias. Write a single
+                // value under the field's own name. Leave a directory under the stored name, because moving
+                // it would lose its hidden keys and TTLs.
                 if let Some(content) = planned {
                     let name = match content {
                         Content::Directory(_) => former.unwrap_or(name),
@@ -198,8 +202,8 @@ impl EditPlan<'_> {
         let is_whole = children.is_some() && !are_single_items(stored.iter().map(|(name, _)| *name), in_file);
         let positions = former_positions(before, after);
 
-        // If the list is about to be copied into the store from another source, make sure that no value gets
-        // lost.
+        // Editing a list that comes from the environment or the settings file copies it into the store. Fail
+        // if the copy would lose a value, such as a field with `skip_serializing`.
         if let (None, Some(variables)) = (place.stored, place.variables) {
             check_variables_are_kept(key, variables, before, &positions)?;
         } else if !is_whole && let Some(Content::List(items)) = place.file {
@@ -348,8 +352,9 @@ fn former_positions(before: &[Content], after: &[Content]) -> Vec<Option<usize>>
         }
     }
 
-    // Then pair up the remaining items within each gap between unchanged items. If every gap contains as many
-    // old items as new ones, they were modified in place, so pair them in order.
+    // Find the old list item that each modified item came from. The unchanged items divide both lists into
+    // gaps, and only items in the same gap are paired: in order if every gap has kept its length, and
+    // otherwise by similarity.
     let mut removed = with_gaps(unmatched);
     let added = with_gaps((0..after.len()).filter(|n| positions[*n].is_none()));
     let has_same_gaps = removed.iter().map(|item| item.gap).eq(added.iter().map(|item| item.gap));

@@ -115,7 +115,8 @@ impl SettingsEdit<'_> {
         };
         let Some(path) = path else { return Ok(()) };
 
-        // The value at `path` differs. Find the cause, so that the error tells the user what to change.
+        // After the planned write, the setting at `path` would not deserialize to its edited value. Find the
+        // cause, such as an environment variable, so that the error tells the user what to change.
         let key = content::below(self.dir, &path)?;
         if let Some(name) = self.environment.and_then(|environment| environment.variable_for_whole(&key)) {
             return Err(replaced_by_variable(&key, name));

@@ -254,8 +254,8 @@ impl Changes {
     /// the way.
     fn write(&mut self, key: &Key, content: &Content) -> Result<(), Error> {
         match (content, content.children()) {
-            // The value probably comes from an export with redacted secrets. Writing it would destroy the
-            // real secret.
+            // Refuse to store the placeholder `[secret]`. It probably comes from an export with redacted
+            // secrets, and would overwrite the real secret.
             (Content::Value(leaf), _) if leaf.bytes == REDACTED.as_bytes() => {
                 return Err(Error::Refused { key: key.clone(), reason: REDACTED_ERROR.to_owned() });
             }

@@ -31,7 +31,8 @@ fn check_below(in_file: &Content, before: &Node, after: &Node) -> Result<(), Ref
     if let Content::List(items) = in_file {
         let is_mixed = |list: &Node| are_single_items(list.children().map(Node::name), items.len());
         if !is_mixed(after) {
-            // The stored list replaces the file's list completely, including any lists nested in its items.
+            // The stored list replaces the settings file's list completely, including any lists nested in its
+            // items. So no item from the file can slip in, and there is nothing more to check.
             return Ok(());
         }
         if !is_mixed(before) {
@@ -43,8 +44,8 @@ fn check_below(in_file: &Content, before: &Node, after: &Node) -> Result<(), Ref
 
     let in_file = in_file.children().unwrap_or_default();
     for after in after.children() {
-        // Normalize the name, because one such as `50%` is always percent-encoded in the file's content, but
-        // need not be in the store.
+        // Look up the stored child in the parsed settings file. Normalize its name first, because a name such
+        // as `50%` is always percent-encoded in the parsed file, but may be unencoded in the store.
         let in_file = in_file.get(&*names::encode(&names::decode(after.name())));
         if let (Some(in_file), Some(before)) = (in_file, before.child(after.name())) {
             check_below(in_file, before, after)?;

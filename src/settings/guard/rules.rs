@@ -46,8 +46,9 @@ fn check_values<T>(reader: &Reader<T>, before: &Node, after: &Node, active: &Nod
     let bad_after = BadKeys::find(reader, after, active);
     for bad in bad_after.found {
         let content = content_at(after, &bad.key);
-        // Some errors, such as those from untagged enums, blame a whole directory. A change inside that
-        // directory may be part of a repair, so it does not count as writing a bad value.
+        // An edit is refused if it changes a key and leaves it unreadable. Directories are exempt: some
+        // errors, such as those from untagged enums, blame a whole directory, and a change inside it may be
+        // one step of a repair.
         let is_directory = matches!(content, Some(Content::Directory(_)));
         let writes_bad_value = !is_directory && content != content_at(before, &bad.key);
         if writes_bad_value || bad_before.is_known_good(&bad.key) {

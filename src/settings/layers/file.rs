@@ -15,7 +15,7 @@ use crate::settings::convert::names;
 use crate::settings::edit::plan::are_single_items;
 use crate::settings::live::directory;
 
-/// Function that turns the text of the file into content.
+/// A function that parses the text of a settings file into a tree of values, or returns an error message.
 pub(crate) type Parse = dyn Fn(&str) -> Result<Content, String> + Send + Sync;
 
 /// Describes where the settings file is and how to parse it.
@@ -39,7 +39,8 @@ pub(crate) struct FileLayer {
 }
 
 struct FileState {
-    /// Text of the last read, or the reason why it failed. `Ok(None)` if an optional file was missing.
+    /// The text of the settings file when it was last read, or the reason why reading failed. It is
+    /// `Ok(None)` if the file is optional and was missing.
     text: Result<Option<String>, String>,
     /// The parsed content that the settings currently use.
     content: Arc<Content>,

@@ -184,11 +184,12 @@ impl ReaderThread {
             self.wait_for_pause()?;
             let text = self.read()?;
 
-            // We may have read part of a write whose event has not arrived yet, so wait before reporting the
-            // text.
+            // We may have read the file in the middle of a write whose file system event has not arrived yet.
+            // So wait briefly for such an event before passing the text to the callback.
             if self.next_event(if text.is_ok() { PAUSE } else { ERROR_DELAY })? {
-                // The events may never pause, for example if a program keeps rewriting the same text. So also
-                // accept the text if a second read gives the same result.
+                // Another file system event has arrived, so the text that we read may be incomplete. But the
+                // events may never pause, for example if a program keeps rewriting the same text. So accept
+                // the text anyway if a second read gives the same result.
                 if text.is_ok() && self.read()? == text {
                     changed(text);
                 }

@@ -18,7 +18,7 @@ const REPORTED_BELOW: &str = "/_spinney/unknown";
 /// the settings file. The two cannot collide, because the variables' names always contain `__`.
 const FILE: &str = "file";
 
-/// A key that the file or an environment variable sets.
+/// A settings key that is set outside the store, by one process's settings file or environment.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LocalKey {
     pub(crate) key: Key,
@@ -27,8 +27,8 @@ pub(crate) struct LocalKey {
 }
 
 impl LocalKey {
-    /// Returns an entry for the file and for each variable that sets a value at or below `key`.
-    /// `dir` is the directory of the settings.
+    /// Lists where `key`, or a key below it, is set outside the store: one entry if the settings file sets
+    /// it, and one for each environment variable that does. `dir` is the settings directory.
     #[cfg_attr(not(feature = "settings-file"), allow(unused_variables))]
     pub(crate) fn find_all<T>(reader: &Reader<T>, dir: &Key, key: &Key) -> Vec<Self> {
         let mut found = Vec::new();

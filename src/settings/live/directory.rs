@@ -16,8 +16,9 @@ pub(crate) fn build(dir: &Key, entries: Vec<(Key, Option<Value>)>, index: Index)
     let mut effects = Vec::new();
     let mut apply = |command| tree.apply(Timestamp::default(), command, &mut effects).is_ok();
 
-    // Each write below consumes one index, and the last should get about `index`. So advance the scratch tree
-    // to `index` minus one for each entry and one for the directory itself.
+    // The directory is built by writing to a temporary tree, whose index grows by one with each write. The
+    // last node should get about `index`, so start that many writes earlier: one for each entry, and one for
+    // the directory itself.
     let to = Index::new(index.get().saturating_sub(entries.len() as u64 + 1));
     apply(Command::AdvanceIndex(AdvanceIndex { to, ..AdvanceIndex::default() }));
 

@@ -71,7 +71,7 @@ pub struct Current<T>(arc_swap::Guard<Arc<CheckedValue<T>>>);
 /// A stream that yields the newest value of the settings whenever it changes. Created by [`Live::updates`].
 pub struct Updates<T> {
     shared: Arc<Shared<T>>,
-    /// The version of the last value that was returned.
+    /// The version of the settings that this stream last yielded, or `None` if it has yielded nothing yet.
     seen: Option<ValueVersion>,
     /// The key under which this stream registers its waker in [`FollowProgress::wakers`].
     number: u64,
@@ -118,7 +118,7 @@ pub(crate) struct Shared<T> {
 
 /// Tracks which edits the settings have processed, and who is waiting for the next value.
 struct FollowProgress {
-    /// The newest version of the content that was read, whether it was accepted or refused.
+    /// The newest version of the settings that this process has read, whether it was valid or not.
     seen: ValueVersion,
     /// The last store index at which the directory is known to have contained the values that the program
     /// currently runs with.
@@ -325,7 +325,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
         }
 
         let node = self.node(view.root());
-        // Read without the lock, and retry if the settings file changed in the meantime.
+        // Deserializing and validating the settings runs the program's own code, so do it before locking
+        // `progress`. Start over if the settings file was reloaded in the meantime.
         let (mut progress, version, result, keys) = loop {
             let file_changes = self.file_changes.load(Ordering::Acquire);
             let version = ValueVersion { index: view.index(), file_changes };
@@ -338,7 +339,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
             }
         };
 
-        // Another thread may already have processed this version, or a newer one.
+        // Discard what we have read if another thread has already processed this version of the settings, or
+        // a newer one.
         if version <= progress.seen {
             return;
         }
@@ -451,12 +453,14 @@ impl<T: Send + Sync + 'static> Shared<T> {
             },
         };
 
-        // The new text was refused, so keep the active value and publish the reason.
+        // The changed settings file is unreadable or invalid. Keep running with the current values, and tell
+        // the other processes about the error.
         #[cfg(feature = "tracing")]
         log_problem(&problem);
         let mut progress = self.progress.lock();
-        // Give the error about the settings file the store index of the value in use. Other processes take an
-        // error with a later index to mean that an edit in the store was refused.
+        // An error in the settings file is published with a store index, like any other. Use the index at
+        // which the values in use were read, because a later one would tell other processes that this one
+        // refuses an edit in the store.
         progress.file_problem = Some(Problem { index: self.current.load().version.index, ..problem });
         let recorded = self.publish(&store, &progress);
         drop(progress);
@@ -494,7 +498,8 @@ impl<T> Shared<T> {
 }
 
 impl<T> Drop for Shared<T> {
-    /// Tells the other members that this one does not follow the settings any more.
+    /// Runs when the program drops its last handle to these settings. Tells the other members, so that they
+    /// stop waiting for this process to apply edits.
     fn drop(&mut self) {
         let Some(store) = self.store.upgrade_in_background() else { return };
         #[cfg(feature = "connect")]
@@ -527,9 +532,9 @@ impl<T: Send + Sync + 'static> DirectoryFollower<T> {
             return;
         }
 
-        // If no edit is being refused, the directory contained the values in use right up to this change. An
-        // event without a change means that the watch has missed some changes, so it does not tell us how
-        // long those values lasted.
+        // Update `active_until`, the last index at which the store held the settings that the program runs
+        // with. That is the index just before this event, unless the store already held newer, invalid
+        // settings, or the watch has missed changes (the event then carries no change).
         if progress.problem.is_none() && event.change().is_some() {
             progress.active_until = Index::new(event.index().get() - 1);
         }

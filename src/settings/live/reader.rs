@@ -28,7 +28,7 @@ pub enum Origin {
     /// The file of [`SettingsBuilder::file`](crate::SettingsBuilder::file).
     #[cfg(feature = "settings-file")]
     File(std::path::PathBuf),
-    /// The store, with the index of the change.
+    /// The value comes from the store, where it was last modified at this index.
     Store(Index),
     /// The environment variable with this name, which either overrides the store or supplies a default.
     Environment(String),
@@ -142,8 +142,8 @@ impl<T> Reader<T> {
         let (key, reason) = match catch_unwind(AssertUnwindSafe(read)) {
             Ok(Ok(reading)) => return Ok(reading),
             Ok(Err(Error::Unreadable { key, reason })) => {
-                // If the cause lies outside the store, name the variable or file, so that the user can find
-                // it.
+                // If an environment variable or the settings file caused the deserialization error, name it
+                // in the message, so that the user knows what to correct.
                 let source =
                     match (self.origin(node, content, &key), self.variable_that_requires(content, &key)) {
                         (Origin::Default, Some(name)) => format!(" (environment variable {name} needs it)"),

@@ -66,8 +66,9 @@ pub(crate) fn verdicts_with(
         let fleet = read_fleet(&dir);
         let mut timeline = Timeline::read(store, &dir, written.previous, store.index());
         if timeline.known_since >= written.index && key.is_within(&dir) {
-            // The store keeps no history, or has already dropped the edit. Insert a placeholder for it,
-            // because the reports still show who has applied it.
+            // The edit that the client asks about is not in the store's history, which is disabled or has
+            // dropped it. Insert a placeholder with its indexes, which are enough to tell which processes
+            // have applied it.
             let edit =
                 DirectoryEdit { previous: written.previous, index: written.index, changes: Vec::new() };
             timeline.edits.insert(0, edit);
@@ -147,7 +148,8 @@ impl ClientEdit {
         !is_complete || edit.changes.iter().any(|change| change.key().is_nested_with(dir))
     }
 
-    /// Returns the edits of `timeline` that these changes belong to.
+    /// Returns the edits in `timeline`, a directory's history, that overlap the range of indexes that the
+    /// client has written.
     fn edits_in<'a>(&self, timeline: &'a Timeline) -> &'a [DirectoryEdit] {
         let start = timeline.edits.partition_point(|edit| edit.index <= self.previous);
         let end = timeline.edits.partition_point(|edit| edit.previous < self.index);
@@ -213,9 +215,10 @@ fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, timeline: &Timeline) ->
     }
     verdict.refusals.sort_by_key(|objection| Reverse(objection.replicas));
 
-    // If no replica applied the content before this edit either, undoing the edit may not be enough, so
-    // suggest the last applied index. That content may also have been good, and merely replaced before anyone
-    // read it. So clients only offer this index beside the usual undo, and never revert to it automatically.
+    // If this edit is refused and no process applied the settings just before it either, undoing it may
+    // restore settings that are also invalid. So tell the client the index of the newest settings that were
+    // applied. Clients only suggest that index and never revert to it automatically, because the settings in
+    // between may have been valid, and merely replaced before anyone read them.
     let newest_active = fleet.applied_indexes().max().unwrap_or_default();
     if verdict.refusing > 0 && timeline.state_number(newest_active) < timeline.state_number(previous) {
         verdict.last_good = Some(newest_active);

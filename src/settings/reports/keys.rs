@@ -56,7 +56,8 @@ pub(crate) struct KeyReport {
     /// Patterns for the keys that the type reads as a [`Secret`](crate::settings::Secret), whether or not
     /// they currently exist.
     pub(crate) secrets: BTreeSet<Key>,
-    /// Whether some keys were left out because the report reached a limit.
+    /// True if the lists of keys that the settings type reads and ignores are incomplete, because building
+    /// them reached a limit.
     pub(crate) is_truncated: bool,
 }
 
@@ -151,7 +152,8 @@ struct KeyWalk<'a, T> {
     traces: usize,
 }
 
-/// The lists of a [`KeyReport`] whose size is tracked while it is built.
+/// Selects one of two size-limited lists in a [`KeyReport`]: the keys that the settings type reads
+/// (`Origins`), or the keys that it ignores (`Unknown`).
 #[derive(Clone, Copy)]
 enum KeyList {
     Origins,
@@ -180,8 +182,8 @@ impl<'a, T> KeyWalk<'a, T> {
         };
         walk.visit(Some(node.key()), node.key(), (reader.trace)(&[]), source);
 
-        // The walk cannot see into some types, such as tuples. Add the unknown keys that were found when the
-        // active value was deserialized.
+        // Asking the settings type about each key does not reveal ignored keys inside some types, such as
+        // tuples. So also list the keys that were ignored when the settings in use were really deserialized.
         for key in &active.unknown {
             walk.report.origins.remove(key);
             walk.add_unknown(key, None);
@@ -214,7 +216,8 @@ impl<'a, T> KeyWalk<'a, T> {
         let is_endless = source.is_none() && self.visitors.contains(&shape.visitor);
         let mut has_listed_child = false;
         if !is_secret && !is_endless {
-            // An `Option` that is `None` is listed as a single key, without its fields.
+            // If an optional struct is not set, list only its own key among the keys that the program reads.
+            // With a `parent` of `None`, its fields are searched for secrets but not listed.
             let parent = if shape.is_optional && source.is_none() { None } else { key };
             self.visitors.push(shape.visitor);
             has_listed_child = self.descend(parent, pattern, shape.kind, source);
@@ -237,7 +240,8 @@ impl<'a, T> KeyWalk<'a, T> {
         }
     }
 
-    /// Whether the current path holds a secret. `kind` is what the type expects there.
+    /// Returns true if the settings key that is being visited holds a secret. `kind` is what the Rust type
+    /// expects at that key, and `source` is the key's content, if any.
     fn is_secret(&self, kind: Kind, source: Option<Source<'_>>) -> bool {
         // Asking the type what it expects (`kind`) misses a `Secret` that is parsed out of a string, or that
         // lies in a flattened or untagged type. So also consult the keys at which secrets were found when the
@@ -253,8 +257,9 @@ impl<'a, T> KeyWalk<'a, T> {
         }
     }
 
-    /// Visits the children of the current path: first those that exist, and then those that the type would
-    /// accept. Returns whether any child qualifies to be listed in the report.
+    /// Visits the children of a settings key, to record which of them the Rust type reads, ignores or treats
+    /// as secret. Existing children come first, and then those that the type would accept. Returns true if
+    /// some child belongs in the list of keys that are read, because it is set or takes a default.
     fn descend(&mut self, key: Option<&Key>, pattern: &Key, kind: Kind, source: Option<Source<'a>>) -> bool {
         let known = match kind {
             Kind::Value => return false,
@@ -280,8 +285,9 @@ impl<'a, T> KeyWalk<'a, T> {
                 break;
             }
 
-            // Once the report is full, further entries of a collection matter only if they may contain
-            // secrets.
+            // Once the lists of read and ignored keys have reached their size limit, skip the remaining
+            // entries of a map or list. If the settings contain secrets, carry on, because every secret key
+            // must be found.
             let exists = source.is_some();
             let is_entry = exists && (is_collection || kind == Kind::Opaque);
             if is_entry && self.report.is_truncated && self.active.secrets.is_empty() {
@@ -292,7 +298,8 @@ impl<'a, T> KeyWalk<'a, T> {
             let Ok(pattern) = pattern.join(if is_collection { ANY } else { &node_name }) else { continue };
             let child = child_key(&node_name);
 
-            // Ask the type what it expects at this child.
+            // Run the settings type's `Deserialize` code to learn what it expects at this child key, such as
+            // a struct or a secret. Count the run, because their number is limited.
             self.traces += 1;
             self.path.push(name);
             let shape = (self.reader.trace)(&self.path);
@@ -303,7 +310,8 @@ impl<'a, T> KeyWalk<'a, T> {
             let is_denied =
                 is_struct && shape.kind == Kind::Opaque && !known.contains(&&*names::decode(name));
             if shape.kind != Kind::Ignored && !is_denied {
-                // A field takes its default only if it exists under neither its name nor an alias.
+                // serde lists a field's aliases like separate fields. Remember which fields are set under any
+                // name, so that their other names are not reported as missing keys that take a default.
                 if exists {
                     existing_fields.insert(shape.field);
                 }
@@ -340,8 +348,8 @@ impl<'a, T> KeyWalk<'a, T> {
         }
     }
 
-    /// Charges `key` against the size limit of `list`. If the key does not fit, marks the report as truncated
-    /// and returns `false`.
+    /// Adds the length of `key` to the size of `list`, the list of settings keys that are read or ignored.
+    /// Returns true if the list is still within its size limit. Otherwise, marks the report as truncated.
     fn reserve(&mut self, key: &Key, list: KeyList) -> bool {
         let bytes = match list {
             KeyList::Origins => &mut self.origin_bytes,

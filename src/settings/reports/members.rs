@@ -108,8 +108,9 @@ impl<T: Send + Sync + 'static> Live<T> {
 pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), Error> {
     let watch = store.watch(record::directory_of(&dir)).recursive().start()?;
 
-    // Replicas report only when `dir` changes, so wait for its last change up to `index`. Catch up before
-    // looking for that change, because this member may lag behind the one that made it.
+    // `index` may belong to an unrelated write, which no process would confirm, because processes publish
+    // their status only when `dir` changes. So wait for the last change of `dir` at or before `index`
+    // instead. Make a linearizable read first, because this member may not have received that change yet.
     let has_change = store.latest().await.is_ok_and(|view| view.index() >= index);
     let index = if has_change { last_change(&store, &dir, index) } else { index };
 
@@ -135,8 +136,8 @@ pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), 
     }
 }
 
-/// Returns the records of the reachable members that have not applied the edit `index` yet. Fails if one of
-/// them refuses it.
+/// Returns the published status of each reachable member that uses the settings in `dir`, but has not applied
+/// the edit at `index` yet. Fails if one of these members refuses the edit.
 fn records_behind(store: &Store, dir: &Key, index: Index) -> Result<Vec<StoredRecord>, Error> {
     let mut behind = Vec::new();
     for stored in record::read_all(store, dir) {
@@ -145,8 +146,9 @@ fn records_behind(store: &Store, dir: &Key, index: Index) -> Result<Vec<StoredRe
             continue;
         }
 
-        // Fail only if the member's error refers to this edit or a later one. An older error means that the
-        // member has yet to read this edit.
+        // This member has not applied the edit that we are waiting for. Fail if it has published an error
+        // about that edit or a later one. An older error means that it has yet to read the edit, so keep
+        // waiting.
         if let Some(problem) = &stored.record.problem
             && problem.index >= index
         {
@@ -219,7 +221,8 @@ pub(crate) fn clean_up_records(store: &Store, dir: &Key, is_good: bool) {
         if name_and_reachability(store, stored.member).is_some() {
             stored.end_if_abandoned(store);
         } else if is_good {
-            // The result can be ignored, because the next start retries a failed deletion.
+            // This status record belongs to a member that has left the cluster, so delete it. A failure can
+            // be ignored, because this cleanup runs again the next time that the settings are started.
             drop(store.remove(stored.node.key()).submit());
         }
     }

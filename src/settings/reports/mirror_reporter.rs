@@ -67,7 +67,8 @@ impl<'a> MirrorReporter<'a> {
             return;
         }
 
-        // A report without a state means that the mirror has stopped following the directory.
+        // Update the set of settings directories that this mirror uses. The directory is added back below
+        // unless `state` is `None`, which is how a mirror says that it has stopped using those settings.
         let was_known = self.directories.remove(&directory);
         let is_allowed = self.prefixes.contains(&directory)
             && directory.len() <= TEXT_BYTES_MAX
@@ -213,7 +214,8 @@ impl SummaryWriter {
             return;
         }
 
-        // Wake the thread only if the report changes when the next write is due.
+        // The background thread sleeps until it next has to write the mirrors' status to the store. Wake it
+        // only if this mirror's report changes that deadline.
         let was_due = table.tallies.get(&dir).map(|tally| tally.due);
         let tally = table.tallies.entry(dir).or_default();
         tally.report(now, connection, state);
@@ -222,7 +224,8 @@ impl SummaryWriter {
         }
 
         if table.thread.is_none() {
-            // If the thread cannot be spawned, the next report tries again.
+            // Start the thread that writes the mirrors' status to the store. If spawning fails, it is tried
+            // again when the next report from a mirror arrives.
             let writer = Arc::clone(self);
             table.thread = spawn("spinney-reports", move || writer.run()).ok();
         }
@@ -243,9 +246,9 @@ impl SummaryWriter {
         let mut table = self.table.lock();
         let mut pause_end = Duration::ZERO;
 
-        // This thread exits when no directory is left in the table. A directory without mirrors is removed
-        // only after the pause that follows each round of writes. Otherwise, a mirror that keeps connecting
-        // and disconnecting would start a new thread each time.
+        // This thread publishes the mirrors' status for each settings directory in `table`, and exits when
+        // the table is empty. A directory that no mirror uses is removed only after the pause between rounds
+        // of writes. Otherwise, a mirror that keeps reconnecting would start a new thread each time.
         let due = |tally: &Tally| if tally.is_done() { Duration::ZERO } else { tally.due };
         while let Some(due) = table.tallies.values().map(due).min() {
             let now = self.now();
@@ -280,7 +283,8 @@ impl SummaryWriter {
             submitted.push((dir, writes.submit(&self.store, dir, member)));
         }
 
-        // Wait only after everything is submitted, so that the summaries can share a commit.
+        // Wait for the writes only now that they are submitted for all directories, so that the store can
+        // commit them together.
         for (dir, writes) in submitted {
             let outcome = writes.wait();
             if let Some(tally) = self.table.lock().tallies.get_mut(dir) {

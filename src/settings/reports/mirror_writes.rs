@@ -20,13 +20,15 @@ use crate::base::model::key::Key;
 use crate::engine::Pending;
 use crate::store::{Store, block_on};
 
-/// The maximum number of directories for which a member summarizes its mirrors. It is low enough that every
-/// summary is renewed long before it expires. Reports about further directories are ignored. A directory that
-/// does not exist is accepted only while less than half of the limit is used.
+/// The maximum number of settings directories for which a member publishes its mirrors' status. Each status
+/// is stored with a TTL, and the limit ensures that all can be renewed in time. Reports about further
+/// directories are ignored. A directory that does not exist is accepted only while less than half of the
+/// limit is used.
 pub(crate) const DIRECTORIES_MAX: usize = 256;
 
-/// The writes that bring the store up to date with a [`Tally`] of mirror reports. They are performed without
-/// holding the tally's lock, so that incoming reports never wait for a commit.
+/// The writes with which a member publishes which settings its mirrors have applied or refused. They are
+/// prepared while the mirrors' reports (the [`Tally`]) are locked, and performed after unlocking, so that
+/// incoming reports never wait for a commit.
 pub(crate) struct MirrorWrites {
     timeline: Timeline,
     /// The index of the newest settings that a mirror has applied, or `None` if it is already saved. It goes
@@ -49,8 +51,8 @@ pub(crate) struct SubmittedWrites {
 /// summary of their reports, and the newest index that they have applied. It determines what has to be
 /// retried.
 pub(crate) struct WriteOutcome {
-    /// The index that is now permanently recorded as applied by a mirror. `None` if there was nothing to
-    /// record, or if the write failed.
+    /// The store index of the newest settings that a mirror has applied, now that it is saved in a permanent
+    /// key. It is `None` if there was nothing new to save, or if the write failed.
     marked: Option<Index>,
     /// False if no mirror used the settings any more, so that the member deleted its stored summary of their
     /// status.
@@ -197,7 +199,8 @@ pub(crate) fn delete_summary(store: &Store, dir: &Key, member: MemberId) -> Pend
     let key = Summary::key(dir, member);
     drop(store.remove(&key).submit());
     drop(store.remove(Counts::key(&key)).submit());
-    // Remove the parent directory too. This fails harmlessly if it still contains other records or summaries.
+    // Also remove the directory that contained the deleted status keys. This fails harmlessly if it is not
+    // empty.
     store.remove(record::directory_of(dir)).dir().submit()
 }
 

@@ -40,8 +40,8 @@ impl Outline {
     /// Whether the value at `key` must be masked: it is a secret, part of a secret, or a list stored as JSON
     /// whose items can contain a secret.
     pub(crate) fn is_secret(&self, key: &str) -> bool {
-        // A pattern that is longer than the key applies only if it continues with a wildcard, because the
-        // items of a list can be stored together in one value.
+        // A pattern for secrets below `key` masks `key` itself only if a wildcard comes next. For example,
+        // `/users/*/password` masks `/users`, because that key may hold the whole list as JSON.
         let depth = key::parts(key).count();
         let is_in_value = |pattern: &str| key::parts(pattern).nth(depth).is_none_or(|next| next == ANY);
         self.secrets.iter().any(|pattern| matches(pattern, key) && is_in_value(pattern))
@@ -65,8 +65,9 @@ fn secrets(node: &Node) -> BTreeSet<Key> {
     }
 }
 
-/// Whether `pattern` and `key` match name by name, up to the end of the shorter one. A name in the pattern
-/// may come from an environment variable, so it is compared by the looser rules for variable names.
+/// Returns true if `pattern` and `key` match segment by segment, up to the end of the shorter one. `*`
+/// matches any segment. Case is ignored and `-` equals `_`, because the pattern may be derived from the name
+/// of an environment variable.
 fn matches(pattern: &str, key: &str) -> bool {
     key::parts(pattern).zip(key::parts(key)).all(|(part, name)| part == ANY || is_variable_for(part, name))
 }

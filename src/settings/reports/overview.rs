@@ -67,8 +67,9 @@ impl Overview {
             overview.add_reports(&group.replicas, group.reports);
         }
 
-        // So far, a key is listed as unknown if any replica ignores it. Keep it only if all do, including the
-        // replicas that follow a directory above or below this one.
+        // `overview.unknown` should list only keys that no process reads, but so far contains every key that
+        // some process ignores. Remove those that another process may read, even as part of a settings
+        // directory above or below `dir`.
         for nested in Outline::read(&view, dir).directories {
             for group in groups(store, &nested) {
                 overview.remove_keys_known_to(&group, &nested);
@@ -168,14 +169,16 @@ struct ReportingReplicas {
 
 #[cfg(feature = "http")]
 impl ReportingReplicas {
-    /// Whether the reports show that these replicas do not read `key`. False if there are no reports.
+    /// Returns true if these processes do not read the setting `key`, according to the lists of read and
+    /// ignored keys that they have published. Returns false if they have published no lists.
     fn ignores(&self, key: &Key) -> bool {
         let is_ignored_in = |report: &KeyReport| {
             if key_and_ancestors(key).any(|key| report.unknown.contains_key(&key)) {
                 return true;
             }
-            // The report of an unreachable replica may predate the key, and then cannot list it as unknown.
-            // Go by the keys that the replica does read instead.
+            // An unreachable process may have published its list of ignored keys before `key` was created. So
+            // assume that it ignores `key`, unless it has said that it reads `key` or a key above or below
+            // it.
             !self.is_reachable && !report.origins.keys().any(|read| Outline::are_nested(read, key))
         };
         !self.reports.is_empty() && self.reports.iter().all(is_ignored_in)

@@ -73,7 +73,7 @@ pub(crate) const EXPIRY: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     format: u8,
-    /// The index of the store at which the active values were read.
+    /// The store index at which the member read the settings that it runs with.
     pub(crate) index: Index,
     pub(crate) problem: Option<Problem>,
     pub(crate) has_guard: bool,
@@ -101,8 +101,9 @@ impl Record {
         Self { format: FORMAT, index, problem, has_guard, values }
     }
 
-    /// Rebuilds the directory from the recorded values. A redacted value is looked up in the store's history,
-    /// or else in its current content. If neither contains it, the key is omitted.
+    /// Rebuilds the settings directory `dir` from the values that a member saved in this status record. The
+    /// record omits values that may be secret, so they are taken from the store's history, or else from its
+    /// current content. A key that is in neither is left out.
     pub(crate) fn node(mut self, store: &Store, dir: &Key) -> Node {
         let contents = [store.get_at(dir, self.index).ok().flatten(), store.get(dir).ok()];
         let value_of = |key: &Key| {
@@ -121,7 +122,8 @@ impl Record {
         directory::build(dir, self.values, self.index)
     }
 
-    /// Returns this record, marked to say that its member no longer follows the settings.
+    /// Returns this status record, marked to say that the program which wrote it has stopped using the
+    /// settings, so that nobody waits for it to apply edits.
     pub(crate) fn ended(self) -> Self {
         let format = if self.has_values() { FORMAT_ENDED } else { FORMAT_ENDED_WITHOUT_VALUES };
         Self { format, ..self }
@@ -183,8 +185,9 @@ impl Record {
 /// its reports apart.
 pub(crate) struct OwnRecordKey {
     directory: String,
-    /// The part of the key after the member's id: empty, `-1`, `-2` and so on. The id itself is not stored
-    /// here, because it changes if the member rejoins its cluster.
+    /// A member publishes the status of its settings at the key `DIRECTORY/MEMBER_ID` plus this suffix. The
+    /// suffix is empty, or `-1`, `-2` and so on if the program opens the same settings several times. The id
+    /// is not kept here, because it changes if the member rejoins its cluster.
     suffix: String,
     /// Distinguishes several `Live` values of one store that follow the same directory: 0 for the first, 1
     /// for the second, and so on.
@@ -246,7 +249,9 @@ impl StoredRecord {
         Some(Self { node: node.clone(), member, record })
     }
 
-    /// Whether the record's author still follows the settings, as far as the local member can tell.
+    /// Returns true if the `Live` settings value that wrote this status record is still running, and can be
+    /// expected to apply edits. For another member's record, this is assumed unless the record is marked as
+    /// ended.
     pub(crate) fn is_followed(&self, store: &Store) -> bool {
         !self.record.has_ended() && !self.is_abandoned(store)
     }
@@ -260,8 +265,8 @@ impl StoredRecord {
         is_local && !store.engine().settings_records().lock().contains(&format!("{directory}/{suffix}"))
     }
 
-    /// If an earlier process of this member left the record behind without marking it as ended, does so now,
-    /// so that other members stop waiting for it.
+    /// If this member wrote this status record but no longer maintains it, for example after a crash, marks
+    /// the record as ended. Other members then stop waiting for its author to apply edits of the settings.
     pub(crate) fn end_if_abandoned(self, store: &Store) {
         if !self.record.has_ended() && self.is_abandoned(store) {
             let put = store.put(self.node.key()).value(codec::encode(&self.record.ended()));
@@ -269,9 +274,9 @@ impl StoredRecord {
         }
     }
 
-    /// Sets a TTL on the record, unless it already has one, so that it disappears if its member has stopped
-    /// reporting. A member that still follows the settings rewrites its record after each change, which
-    /// clears the TTL.
+    /// Sets a TTL on this record of which settings a member has applied, unless it already has one, so that
+    /// it disappears if the member is gone. A member that still uses the settings rewrites its record after
+    /// each edit, which clears the TTL.
     pub(crate) async fn let_expire(&self, store: &Store, dir: &Key) -> Result<(), Error> {
         if self.node.deadline().is_some() {
             return Ok(());

@@ -31,7 +31,8 @@ const FORMAT: u8 = 2;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Summary {
     pub(crate) mirrors: u64,
-    /// The index of the oldest active value among the mirrors. All of them have applied the edits up to it.
+    /// The store index of the oldest settings that any of the mirrors runs with. All of them have applied the
+    /// edits up to this index.
     pub(crate) index: Index,
     /// Whether every one of the mirrors validates its own writes to the settings before they are stored.
     pub(crate) has_guard: bool,
@@ -47,7 +48,7 @@ pub(crate) struct Summary {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MirrorProblem {
     pub(crate) mirror: String,
-    /// The index of the value that the mirror keeps running with.
+    /// The store index of the earlier settings that the mirror keeps running with while it refuses the edit.
     pub(crate) active: Index,
     pub(crate) problem: Problem,
 }
@@ -67,8 +68,8 @@ impl Summary {
         u64::from_str_radix(name.strip_prefix(NAME_PREFIX)?, 16).ok().map(MemberId::new)
     }
 
-    /// Returns the member that wrote the summary in `node`, and the summary. Returns `None` if the node holds
-    /// something else.
+    /// Decodes `node` as a member's summary of which settings its mirrors have applied, and returns it with
+    /// that member's id. Returns `None` if the node holds something else.
     pub(crate) fn decode(node: &Node) -> Option<(MemberId, Self)> {
         let member = Self::member_of(node.name())?;
         let summary = codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()?;
@@ -93,8 +94,9 @@ impl Summary {
         self.problems.first().map(|first| self.with_mirror_names(first))
     }
 
-    /// Returns the problem of `first`, with its reason prefixed by the names of all listed mirrors that share
-    /// it, as in "mirrors web-1, web-2: too many workers".
+    /// Returns the error with which the mirror `first` refuses the settings. The message is prefixed with the
+    /// names of all mirrors in this summary that report the same error, as in "mirrors web-1, web-2: too many
+    /// workers".
     fn with_mirror_names(&self, first: &MirrorProblem) -> Problem {
         let Problem { key, index, reason } = first.problem.clone();
         let is_same = |other: &&MirrorProblem| other.problem.key == key && other.problem.reason == reason;

@@ -53,13 +53,14 @@ pub(crate) const KEYS_BYTES_MAX: usize = 64 << 10;
 /// their summary.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
-    /// Last report of each mirror, by the number of its connection.
+    /// Each mirror's latest report of which settings it has applied or refused, keyed by the number of its
+    /// connection.
     mirrors: BTreeMap<u64, TrackedMirror>,
     /// The distinct encoded lists of settings keys that the mirrors read and ignore. Mirrors that sent
     /// identical lists share a single allocation.
     keys: BTreeSet<Arc<[u8]>>,
-    /// The number of mirrors that have reported since [`Tally::step`] last summarized the reports. Once all
-    /// have, the next summary is due at once.
+    /// The number of mirrors that have sent the status of their settings since the last [`Tally::step`]. Once
+    /// all have, the member can write their combined status to the store without waiting any longer.
     fresh_reports: usize,
     /// The index of the newest settings that a mirror has applied, while it still has to be saved in the
     /// directory's mark, the permanent key that keeps processes from starting with older settings. It is kept
@@ -91,12 +92,13 @@ pub(crate) struct MirrorReport {
     pub(crate) index: Index,
     pub(crate) problem: Option<Problem>,
     pub(crate) has_guard: bool,
-    /// The encoded key reports, which list the keys that the mirror reads. A mirror leaves this empty if they
-    /// have not changed since its last report.
+    /// The encoded lists of the settings keys that the mirror reads and ignores. A mirror leaves this empty
+    /// if the lists have not changed since it last sent them.
     pub(crate) keys: Arc<[u8]>,
 }
 
-/// A mirror's latest report, and how up to date that report is.
+/// A mirror's latest report of which settings it has applied or refused, and since when it has owed a newer
+/// one.
 #[derive(Debug)]
 struct TrackedMirror {
     state: MirrorReport,
@@ -132,8 +134,9 @@ pub(crate) fn next_turns(tallies: &BTreeMap<Key, Tally>, now: Duration, count: u
 }
 
 impl Tally {
-    /// Records the report of the mirror on `connection`. A `state` of `None` means that the mirror has
-    /// disconnected, or no longer follows the settings.
+    /// Remembers which settings the mirror on `connection` has applied or refused, and schedules writing that
+    /// to the store. A `state` of `None` means that the mirror has disconnected, or no longer uses the
+    /// settings.
     pub(crate) fn report(&mut self, now: Duration, connection: u64, state: Option<MirrorReport>) {
         let joins_or_leaves = state.is_none() || !self.mirrors.contains_key(&connection);
         if state.is_some() && self.mirrors.is_empty() {
@@ -161,8 +164,9 @@ impl Tally {
             }
         }
 
-        // The summary is due at once if the set of mirrors has changed, or if all have reported. Otherwise,
-        // give the remaining mirrors a moment to report too.
+        // Schedule the write of the mirrors' combined status to the store. It is due at once if a mirror has
+        // joined or left, or if all have sent a new status. Otherwise, wait briefly for the others, so that
+        // one write covers them all.
         if joins_or_leaves || self.fresh_reports == self.mirrors.len() {
             self.due = Duration::ZERO;
         } else {
@@ -201,7 +205,8 @@ impl Tally {
         self.mirrors.values().map(|mirror| mirror.state.index).min()
     }
 
-    /// Whether no mirror follows the settings, and nothing is left to write.
+    /// Returns true if the member can stop tracking this settings directory: no mirror uses it any more, and
+    /// all writes about those mirrors have been made.
     pub(crate) fn is_done(&self) -> bool {
         self.mirrors.is_empty() && self.is_deleted && self.unmarked.is_none()
     }
@@ -293,8 +298,9 @@ impl Tally {
         Counts { groups: largest.collect(), others }
     }
 
-    /// Summarizes the mirrors, except those that have not reported on an edit for [`SILENCE_MAX`]. Returns
-    /// `None` if no mirror remains.
+    /// Combines the status of the mirrors' settings into the summary that the member publishes. A mirror is
+    /// left out if it has neither applied nor refused an edit within [`SILENCE_MAX`]. Returns `None` if no
+    /// mirror remains.
     fn summary(&self, now: Duration) -> Option<Summary> {
         let is_responsive =
             |mirror: &&TrackedMirror| mirror.behind_since.is_none_or(|since| now < since + SILENCE_MAX);

@@ -23,7 +23,8 @@ pub(crate) struct Verdict {
     pub(crate) refusing: u64,
     /// Number of replicas that have not reported on the edit, because they are slow or cannot be reached.
     pub(crate) silent: u64,
-    /// Whether all reports that can be expected have arrived, so that there is no point in waiting longer.
+    /// True if every process that can be expected to answer has applied or refused the edit, so that the
+    /// client need not wait any longer.
     pub(crate) is_final: bool,
     /// The reasons of the replicas that refuse, the most frequent first.
     pub(crate) refusals: Vec<Objection>,

@@ -14,8 +14,8 @@ fn dir() -> Key {
     Key::parse("/a").unwrap()
 }
 
-/// Writes `value`, replaces it by a typo, and asks for a copy of the state in between. Returns the index of
-/// that state.
+/// Sets a setting to `value`, overwrites it with a typo, and tries to save a fallback copy of the settings
+/// from before the typo. Returns the index at which `value` was written.
 fn save_copy_of(store: &Store, value: &str) -> Index {
     let kept = store.set("/a/b", value).unwrap().index();
     let typo = store.set("/a/b", "typo").unwrap().index();

@@ -6,7 +6,8 @@ use std::time::Duration;
 use crate::settings::reports::fleet::timeline::Timeline;
 use crate::settings::reports::tally::{KEYS_BYTES_MAX, MirrorReport, SummaryWrite, Tally};
 
-/// Reports `keys` for one mirror. The returned weak reference shows whether the tally keeps this allocation.
+/// Tells `tally` that the mirror on `connection` reads the settings keys encoded in `keys`. Returns a weak
+/// reference to the bytes that were passed in, so that a test can see whether `tally` retains them.
 fn report(tally: &mut Tally, connection: u64, keys: &[u8]) -> std::sync::Weak<[u8]> {
     let state = MirrorReport {
         name: "web".into(),
@@ -33,7 +34,7 @@ fn equal_reports_about_keys_are_kept_once_and_only_while_a_mirror_has_them() {
     let copies: Vec<_> =
         (0..10_000).map(|n| report(&mut tally, n, if n < 9_000 { b"old" } else { b"new" })).collect();
     let kept = || copies.iter().filter(|copy| copy.strong_count() > 0).count();
-    // An empty report means that the keys are unchanged.
+    // Each mirror now sends an empty list of keys, which means that its previous list still applies.
     for connection in 0..10_000 {
         report(&mut tally, connection, b"");
     }

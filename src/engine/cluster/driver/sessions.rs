@@ -44,9 +44,12 @@ impl LocalMember {
         profile
     }
 
-    /// Returns true if this message may be passed to Raft. It is dropped if the sender's data is unchecked or
-    /// conflicts with ours. Forwarded requests are also dropped while a conflict with another cluster is
-    /// unresolved.
+    /// Returns true if this message from a peer may be passed to Raft. On connecting, peers exchange
+    /// summaries of their Raft logs, to check that both continue the same cluster's history. The message is
+    /// dropped if its sender has not passed that check.
+    ///
+    /// Reads and writes that followers forward are also dropped while a server with a different history
+    /// claims to have a leader too, until it is clear which side must stop.
     pub(crate) fn lets_pass(&mut self, envelope: &Envelope) -> bool {
         // A server whose data conflicts with ours also claims to have a leader, and it is not yet clear which
         // side must stop. Until then we serve no requests, so drop the writes and reads that followers

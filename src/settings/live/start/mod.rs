@@ -72,9 +72,9 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
             // key for the newest applied index.
             if let Some(lost) = newer_recorded_index(&store, &own_record, first.snapshot.version.index) {
                 if has_leader {
-                    // This saves the applied index from the status record that is about to be overwritten. An
-                    // error can be ignored, because if the store accepts no writes, that record is not
-                    // overwritten either.
+                    // `lost` is the index of the settings that this member used before it restarted. Save it
+                    // in a permanent key, because the status record that holds it is about to be overwritten.
+                    // Ignore an error: if the store accepts no writes, the record is not overwritten either.
                     let _ = mark::raise(&store, &dir, lost).await;
                 } else {
                     drop(mark::submit(&store, &dir, lost));
@@ -166,8 +166,9 @@ async fn catch_up(store: &Store) -> Result<bool, Error> {
     }
 }
 
-/// Returns the earlier contents of `dir` that a mirror remembers from this process or its cache file, each
-/// with the status that the settings had then. The list is empty if the store is not a mirror.
+/// Returns the earlier settings in `dir` that a mirror remembers, in memory or in its cache file. Each entry
+/// pairs the mirror's status at the time (the index that it had applied, and any error) with the directory's
+/// content. The list is empty if the store is not a mirror.
 #[cfg_attr(not(feature = "connect"), expect(unused_variables, reason = "only a mirror has a cache"))]
 fn cached_states(store: &Store, dir: &Key) -> Vec<(Standing, Node)> {
     #[cfg(feature = "connect")]

@@ -51,8 +51,9 @@ async fn plan_with_old_member(
 
     let mut fleet = Fleet::default();
     for MemberState { mirrors, mut state, is_reachable, .. } in rows {
-        // The member prefixes a reason from mirrors with their names, as in "mirror web-7: too many workers".
-        // Remove the prefix, so that the reason compares equal to this mirror's own.
+        // We need to know whether other mirrors refuse the settings with the same error as this one. The
+        // member prefixes their errors with their names, as in "mirror web-7: too many workers", so remove
+        // that prefix before the errors are compared.
         if mirrors > 0
             && let Some(problem) = &mut state.problem
             && problem.reason.ends_with(&format!(": {}", own_problem.reason))
@@ -77,8 +78,8 @@ pub(in crate::settings) fn plan_without_member(store: &Store, question: &Fallbac
     let timeline = Timeline::read(store, &question.directory, Index::default(), question.problem.index);
     let mut plan = plan(question, Starter::Mirror, &Fleet::default(), &timeline);
 
-    // During an outage, the program should start as it last ran. So allow a cached state even if the
-    // directory did not exist then, and the program ran with its defaults.
+    // No member is reachable, so the program should start with the cached settings that it last ran with.
+    // Allow this even if the settings directory did not exist then, and the program ran with its defaults.
     for candidate in &mut plan.candidates {
         candidate.may_be_missing |= matches!(candidate.source, StateSource::Cache(_));
     }

@@ -15,8 +15,8 @@ use crate::settings::reports::fleet::{Fleet, Presence};
 /// a mirror, each step can cost a round trip.
 const UNDONE_EDITS_MAX: usize = 100;
 
-/// Only this many leading bytes are compared when deciding whether two replicas give the same reason for a
-/// refusal, because reports truncate long reasons.
+/// A starting process checks whether others refuse the settings with the same error message as it does. It
+/// compares only this many leading bytes, because long messages are truncated when they are published.
 const COMPARED_REASON_BYTES: usize = 1_000;
 
 /// The kind of process that is starting its settings. A store without a cluster counts as a member.
@@ -39,9 +39,10 @@ pub(in crate::settings) fn plan(
     let floor = floor(question, fleet, timeline);
     let candidates = match floor {
         Some(floor) => states_down_to(floor, question, fleet, timeline),
-        // No process is known to have applied these settings, so a mirror can go back to before the bad edit
-        // without falling behind another process. We can be sure of that only while the store has room for
-        // more marks, the permanent keys that record each directory's newest applied edit.
+        // The current settings are invalid, and no process is known to have used this directory. So a mirror
+        // can start with the values from before the bad edit without falling behind anyone. The store records
+        // such use for a limited number of directories, so trust this only below that limit
+        // (`are_marks_full`).
         None if starter == Starter::Mirror && !fleet.are_marks_full => {
             states_before_the_bad_key(question, timeline)
         }

@@ -25,8 +25,9 @@ use crate::store::Store;
 /// earlier values.
 const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The initial delay when polling for the reports of other replicas. It doubles each time, so that many
-/// starting mirrors do not flood their member.
+/// A starting process that cannot read the current settings polls to learn whether the others have applied
+/// them. This is the first delay between polls. It doubles each time, so that many starting mirrors do not
+/// flood their member.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 
 /// If a starting process finds no usable settings, but the directory was edited while it searched, it tries
@@ -41,8 +42,9 @@ pub(in crate::settings) struct StartSearch<'a, T> {
     pub(in crate::settings) reader: &'a Reader<T>,
     /// The earlier settings in a mirror's cache, as pairs of status and directory content. Empty on a member.
     pub(in crate::settings) cached: Vec<(Standing, Node)>,
-    /// Whether a leader has confirmed that the store's content is current. Without a leader, replicas cannot
-    /// write reports, so the search does not wait for any.
+    /// Whether a leader has confirmed that the local data is up to date. Without a leader, other processes
+    /// cannot publish which settings they have applied, so a starting process does not wait for them to do
+    /// so.
     pub(in crate::settings) has_leader: bool,
 }
 
@@ -104,7 +106,9 @@ impl<T> StartSearch<'_, T> {
             if self.has_leader {
                 return on_mirror::ask_for_plan(self.store, mirror, question).await;
             }
-            // Even without a leader, the member knows more than the mirror's cache does, so try it first.
+            // The cluster has no leader, but the mirror may still reach its member. Ask the member which
+            // earlier settings may be used, because it knows more than the mirror's cache, which is the last
+            // resort.
             if self.store.engine().reaches_edits()
                 && let Ok(plan) = on_mirror::ask_for_plan(self.store, mirror, question).await
             {

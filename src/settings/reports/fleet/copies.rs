@@ -96,8 +96,9 @@ pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -
         // The settings at `kept` are older than the store's history, so they cannot be reconstructed and
         // copied.
         0 => return Ok(()),
-        // The settings at `kept` are the oldest version that the history can reconstruct. The edit that
-        // produced them is no longer known, so date them from the last write that the nodes' indexes show.
+        // We need the index at which the settings being copied came into effect, but the edit that produced
+        // them is older than the known history. Use the directory's last write before that history, as
+        // inferred from the nodes' modification indexes.
         1 => timeline.last_earlier_write,
         _ => timeline.start_of_state(kept),
     };

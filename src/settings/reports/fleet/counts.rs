@@ -14,8 +14,8 @@ use crate::base::node::Node;
 use crate::settings::reports::summary::{MirrorProblem, Summary};
 use crate::store::View;
 
-/// The first byte of encoded counts, which identifies their format. Smaller numbers are taken by the other
-/// kinds of reports in the same directory.
+/// The first byte of the value in which a member stores how many of its mirrors have applied or refused the
+/// settings. It identifies the format. Other values in the same directory use the numbers 1 to 5.
 const FORMAT: u8 = 6;
 
 /// A member describes its mirrors' settings in two keys: a summary, and the number of mirrors with each
@@ -29,7 +29,8 @@ pub(in crate::settings) struct Counts {
     /// The groups of mirrors that report the same status of their settings, largest first. The smallest
     /// groups may be left out to save space.
     pub(in crate::settings) groups: Vec<ReplicaGroup>,
-    /// The number of mirrors whose groups were left out of `groups` to limit its size.
+    /// `groups` counts mirrors by the status of their settings, but drops the rarest statuses to save space.
+    /// This is the number of mirrors that were left out.
     pub(in crate::settings) others: u64,
 }
 

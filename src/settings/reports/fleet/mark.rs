@@ -32,8 +32,8 @@ const MARKS_MAX: usize = 4_096;
 /// same index.
 const TRIES_MAX: usize = 10;
 
-/// Returns the mark of `dir`, which is the index of the newest edit recorded as applied, or `None` if there
-/// is no mark.
+/// Returns the index of the newest edit of the settings in `dir` that some process is permanently recorded to
+/// have applied, or `None` if nothing is recorded.
 pub(crate) fn read(view: &View, dir: &Key) -> Option<Index> {
     view.get(key_of(dir)).ok()?.parse().map(Index::new)
 }
@@ -44,10 +44,11 @@ pub(crate) async fn raise(store: &Store, dir: &Key, applied: Index) -> Result<()
     for _ in 0..TRIES_MAX {
         let Some(write) = submit(store, dir, applied) else { return Ok(()) };
         match write.await {
-            // Another writer changed the recorded index first, so read it again and retry.
+            // Another writer has just updated the key that records the newest applied edit of these settings,
+            // so our conditional write failed. Read the key again and retry.
             Err(Error::CompareFailed { .. } | Error::KeyExists { .. }) => {}
-            // The key that records the applied index contains the directory's name, which makes it too long
-            // for the store. Retrying would not help, so do without it.
+            // The key that would record the newest applied edit includes the path of the settings directory,
+            // and exceeds the store's size limit. Retrying would not help, so leave the edit unrecorded.
             Err(Error::TooLarge { .. }) => return Ok(()),
             result => return result.map(drop),
         }
@@ -71,15 +72,17 @@ pub(crate) fn submit(store: &Store, dir: &Key, applied: Index) -> Option<Pending
         Ok(_) if read(&view, dir) >= Some(edit) => None,
         Ok(mark) => Some(put.if_index(mark.modified()).submit()),
         Err(_) => {
-            // The recorded index keeps processes from falling back to older settings. A directory that has
-            // never existed has none, so do not spend one of the limited entries on it.
+            // We are about to create the key that records the newest applied edit of `dir`, which keeps
+            // processes from starting with older settings. The store allows only `MARKS_MAX` such keys, so
+            // skip it if `dir` has never existed: there are no older settings in that case.
             let has_existed = view.get(dir).is_ok() || !timeline.edits.is_empty();
             if !has_existed {
                 return None;
             }
 
-            // Only `MARKS_MAX` directories can have their applied index recorded. At that limit, make room by
-            // evicting the entry of a deleted directory. Give up if there is none.
+            // The store keeps one key per settings directory to record its newest applied edit, up to
+            // `MARKS_MAX` keys. At that limit, make room by removing the key for a deleted directory, or give
+            // up if all those directories still exist.
             if are_full(&view) {
                 drop(store.remove(mark_of_deleted_directory(&view)?).submit());
             }

@@ -67,7 +67,8 @@ pub(crate) struct ReplicaGroup {
     pub(crate) has_guard: bool,
 }
 
-/// Whether the replicas behind a stored report are still running.
+/// A report of which settings a process has applied can stay in the store after the process stops. This says
+/// whether the processes that a report describes are still running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Presence {
     /// The replicas are running, and will report on each edit.
@@ -128,8 +129,8 @@ impl Fleet {
             }
         }
 
-        // Ignore reports that claim a future index. A member of version 0.3 stores whatever index a mirror
-        // reports, without validating it.
+        // Ignore processes that claim to have applied settings at an index that the store has not reached.
+        // Such claims can exist because a member of version 0.3 stores whatever index a mirror sends.
         fleet.groups.retain(|(_, group)| group.standing.active <= view.index());
         fleet
     }
@@ -148,16 +149,17 @@ impl Fleet {
         self.groups.extend(groups.into_iter().map(|group| (presence, group)));
 
         if others > 0 {
-            // The member's report gives no individual status for `others` of its mirrors. Assume that they
-            // run with the settings at `summary.index`, the oldest index among the mirrors that it
-            // summarizes.
+            // To save space, the member did not publish which settings some of its mirrors have applied.
+            // `others` is their number. Assume that they run with the oldest settings in the member's summary
+            // of its mirrors.
             let standing = Standing { active: summary.index, problem: None };
             let presence = if presence == Presence::Running { Presence::Unknown } else { presence };
             self.groups.push((presence, ReplicaGroup { count: others, standing, has_guard: false }));
         }
     }
 
-    /// Iterates over the indexes that replicas have applied, including replicas that have stopped since.
+    /// Iterates over the store indexes of the settings that processes are known to have applied, including
+    /// processes that have since stopped.
     pub(crate) fn applied_indexes(&self) -> impl Iterator<Item = Index> {
         self.groups.iter().map(|(_, group)| group.standing.active).chain(self.mark)
     }
@@ -167,7 +169,8 @@ impl Fleet {
         self.groups.iter().filter(|(presence, _)| wanted.contains(presence)).map(|(_, group)| group)
     }
 
-    /// Whether a running replica has not reported on the change `index` yet.
+    /// Returns true if some running process has not yet said whether it applies or refuses the edit of the
+    /// settings at `index`.
     pub(crate) fn awaits_report_on(&self, index: Index) -> bool {
         self.groups_that_are(&[Presence::Running]).any(|group| !group.standing.has_read(index))
     }

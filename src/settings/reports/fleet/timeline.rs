@@ -23,7 +23,8 @@ use crate::store::Store;
 /// The edits of one directory in a range of indexes.
 #[derive(Debug, Default)]
 pub(crate) struct Timeline {
-    /// All edits after this index are known. Earlier ones were dropped by the store, or were not asked for.
+    /// The timeline lists all edits of the directory after this store index. Earlier edits were not loaded,
+    /// or the store's history no longer contains them.
     pub(crate) known_since: Index,
     /// The index of the directory's last write before the edits that this timeline lists. It is inferred from
     /// the nodes' modification indexes. A deletion leaves no node behind, so the directory may still have
@@ -58,7 +59,8 @@ impl Timeline {
         // catch up.
         store.view_with_history(Index::new(u64::MAX));
 
-        // Writes wait while the log is locked, so take no more edits than are needed.
+        // Collect the directory's edits from the edit log, newest first. Holding the log's lock blocks writes
+        // to the store, so stop at the first edit at or before the index `from`.
         let filter = filter_for(dir);
         let log = store.engine().state().edits();
         let mut logged_since = log.oldest();
@@ -94,8 +96,8 @@ impl Timeline {
             known_since < change.index() && change.index() <= until && filter.matches(change)
         };
 
-        // Merge both sources by index. The edit log goes second and overwrites duplicates, because only it
-        // knows which edit a change belongs to.
+        // Merge the changes from the watch history and the edit log, ordered by index. If both contain a
+        // change, the edit log's entry wins, because only it says which transaction the change belongs to.
         let mut changes = BTreeMap::new();
         for effect in history.changes {
             if is_wanted(&effect.change) {
@@ -168,7 +170,8 @@ fn complete_since(history: &Recorded) -> Index {
         return Index::default();
     }
 
-    // Skip the oldest transaction, whose changes all carry the same timestamp.
+    // The history may have evicted the beginning of its oldest transaction, so return the index at which that
+    // transaction ends. Its changes are recognized by their common timestamp.
     let mut transactions = history.changes.chunk_by(|one, next| one.change.time == next.change.time);
     match transactions.next() {
         Some([.., last]) => last.change.index(),

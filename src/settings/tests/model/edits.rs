@@ -84,7 +84,8 @@ impl World<'_> {
         self.write(&edit);
     }
 
-    /// Offers several random edits to the guard of a replica, and writes the last one that it accepts.
+    /// Passes several random edits to the check with which `replica` validates writes (its guard), and writes
+    /// the last edit that is accepted.
     pub(super) fn edit_through_guard(&mut self, replica: usize) {
         let Some(process) = self.replicas[replica].process.clone() else { return };
         let mut edits: Vec<_> = (0..6).map(|_| self.any_edit()).collect();
@@ -172,8 +173,8 @@ impl World<'_> {
         }
     }
 
-    /// Asserts that the verdict on the edit `index` agrees with the reports that the model knows to be
-    /// stored.
+    /// Asserts that `verdict`, which counts the replicas that applied, refused or did not answer the edit at
+    /// `index`, agrees with the simulation's own record of what each replica has published.
     fn check_verdict(&self, verdict: &Verdict, index: Index) {
         let mut applied: Vec<&ReplicaGroup> = Vec::new();
         let mut refusing: Vec<&ReplicaGroup> = Vec::new();

@@ -22,9 +22,9 @@ pub(super) const HOST_OF_THE_FILE: &str = "localhost";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Version {
-    /// Reads `timeout` as a number.
+    /// The version of the simulated program that reads the setting `timeout` as a number.
     Old,
-    /// Reads `timeout` as a duration.
+    /// The version of the simulated program that reads the setting `timeout` as a duration.
     New,
     /// Like `Old`, but with a check that rejects a `pool` above 50.
     Strict,
@@ -50,7 +50,7 @@ pub(super) struct Active {
     pub(super) index: Index,
     pub(super) content: Node,
     pub(super) hosts: Vec<String>,
-    /// The record that a member would publish for these values if it refused no edit.
+    /// The status record that a member would publish if it ran with these settings and refused no edit.
     pub(super) record: Record,
 }
 
@@ -65,7 +65,8 @@ impl<Pool, Timeout> From<CheckedValue<App<Pool, Timeout>>> for Active {
 pub(super) trait Program {
     fn load(&self, content: &Node, index: Index) -> Result<Active, Problem>;
 
-    /// Returns the first earlier state in `plan` that this version can read, if any.
+    /// Tries the earlier settings that `plan` lists, and returns the first that this version of the program
+    /// can read, if any.
     fn go_back(&self, store: &Store, cached: Vec<(Standing, Node)>, plan: &FallbackPlan) -> Option<Active>;
 
     fn guard_accepts(&self, before: &Node, after: &Node, active: &Node) -> bool;

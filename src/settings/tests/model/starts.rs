@@ -27,9 +27,9 @@ impl World<'_> {
         let version = self.any_version();
         let Some(problem) = self.start(replica, version) else { return };
 
-        // The start has failed. If the same version runs elsewhere, that is allowed only if its state can no
-        // longer be loaded, or if a replica of any version reports the same problem and runs with a newer
-        // state.
+        // The replica failed to start. If another replica runs the same version of the program, it should
+        // have started with that replica's settings. The failure is correct only if those settings can no
+        // longer be loaded, or if some replica reports the same error and runs with newer ones.
         let floor = self.states_kept_for(replica, &problem).into_iter().max();
         for other in &self.replicas {
             let Some(twin) = other.process.as_ref().filter(|process| process.version == version) else {
@@ -80,13 +80,15 @@ impl World<'_> {
         let has_guard = self.random_below(3) > 0;
         self.replicas[replica].process = Some(Process { version, has_guard, active, problem });
         if self.replicas[replica].server.is_none() {
-            // A real member finishes starting only once its record is written, so deliver the report at once.
+            // A real member finishes starting only once it has written the status of its settings to the
+            // store, so the simulated one writes it at once.
             self.deliver_report(replica);
         }
         None
     }
 
-    /// Returns the request for earlier states that `replica` would make, and the contents of its cache.
+    /// Returns the request with which `replica` asks for earlier settings to start with, after the current
+    /// ones failed with `problem`. Also returns the settings in its cache.
     fn question(&self, replica: usize, problem: &Problem) -> (FallbackQuestion, Vec<(Standing, Node)>) {
         let cache = self.replicas[replica].cache.iter();
         let cached = cache.clone().map(Process::standing).collect();
@@ -105,8 +107,9 @@ impl World<'_> {
         let active = program.go_back(&self.store, cached, &plan);
 
         let floor = question.cached.iter().map(|cached| self.state_at(cached.active)).max().max(self.floor);
-        // Skip state 0, in which the directory did not exist yet, because a replica is not always allowed to
-        // use it.
+        // Find the newest earlier settings that the program can read and the history still contains. Skip
+        // entry 0 of `states`, from before the directory existed, because a replica is not always allowed to
+        // start with it.
         let newest_readable = (1..self.current_state())
             .rfind(|state| self.is_in_history(*state) && program.accepts(&self.states[*state].1));
 
@@ -138,8 +141,8 @@ impl World<'_> {
         let mut actual = directory::entries(&active.content);
         if !self.is_in_history(state) {
             self.reached.insert("a start takes a state that the history has lost");
-            // A record omits a value that an environment variable overrides, so leave `pool` out of the
-            // comparison.
+            // The settings may have been restored from a member's status record, which omits values that an
+            // environment variable overrides. `WithVariable` overrides `pool`, so do not compare that key.
             if self.versions.contains(&Version::WithVariable) {
                 expected.retain(|(key, _)| key.name() != "pool");
                 actual.retain(|(key, _)| key.name() != "pool");
@@ -148,18 +151,23 @@ impl World<'_> {
         assert!(actual == expected, "the directory never had the content {actual:?}");
     }
 
-    /// Returns the numbers of the states that replicas with the same `problem` still run with. The `starting`
-    /// replica may fall back to these states.
+    /// Finds the replicas that refuse the current settings with the same `problem` as the `starting` one.
+    /// Returns the earlier settings that they still run with, as positions in `states`. The starting replica
+    /// may fall back to these.
     fn states_kept_for(&self, starting: usize, problem: &Problem) -> Vec<usize> {
         let mut standings = Vec::from_iter(self.replicas[starting].cache.iter().map(Process::standing));
         for (number, replica) in self.replicas.iter().enumerate() {
-            // A stopped mirror still counts as running until its server writes a summary without it.
+            // Collect the stored status of the running replicas and of the starting one. Include stopped
+            // mirrors, because they appear to be running until their server next publishes its mirrors'
+            // status.
             if replica.process.is_some() || replica.server.is_some() || number == starting {
                 standings.extend(replica.committed.iter().map(|report| report.standing.clone()));
             }
         }
 
-        // If the history has lost all edits, a refusal counts as current unless a key was written after it.
+        // A replica's error counts only if it is about the directory's last change, so find that change's
+        // index. If the history has dropped it, use the keys' highest modification index, as the real code
+        // does.
         let content = self.content();
         let last_change = if self.is_in_history(self.current_state() - 1) {
             self.states[self.current_state()].0

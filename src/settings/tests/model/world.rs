@@ -34,14 +34,14 @@ pub(super) fn dir() -> Key {
 pub(super) struct World<'a> {
     random: Random,
     pub(super) programs: &'a Programs,
-    /// The versions that people deploy in this run.
+    /// The versions of the program that replicas can be started with in this run of the simulation.
     pub(super) versions: Vec<Version>,
     pub(super) store: Store,
     pub(super) has_edit_log: bool,
     /// Each state that the directory has had, with the index at which it began. The model refers to them by
     /// position.
     pub(super) states: Vec<(Index, Node)>,
-    /// The position in `states` of the newest state that a committed report has shown as applied.
+    /// The newest settings that any replica has published as applied, as a position in `states`.
     pub(super) floor: Option<usize>,
     pub(super) replicas: Vec<Replica>,
     servers: Vec<Server>,
@@ -61,10 +61,10 @@ pub(super) struct Replica {
     pub(super) cache: Option<Process>,
     /// The last report that the replica has sent. A mirror's server may so far hold it only in memory.
     delivered: Option<ReplicaGroup>,
-    /// The report that is in the store.
+    /// What the store currently says about which settings this replica has applied or refused.
     pub(super) committed: Option<ReplicaGroup>,
-    /// The number of the state that this mirror kept while refusing an edit, if its server was able to save a
-    /// copy of that state.
+    /// The earlier settings that this mirror kept running with while it refused an edit, as a position in
+    /// `World::states`. It is set only if the mirror's server was able to save a copy of them.
     pub(super) copied: Option<usize>,
 }
 
@@ -86,7 +86,8 @@ impl Process {
 #[derive(Default)]
 struct Server {
     tally: Tally,
-    /// The newest state that a mirror has reported to this server, even if that mirror has left since.
+    /// The newest settings that a mirror has told this server it applied, as a position in `World::states`.
+    /// It is kept even if that mirror disconnects.
     newest_applied: Option<usize>,
     now: Duration,
 }
@@ -105,7 +106,7 @@ impl<'a> World<'a> {
             }
         }
 
-        // A fleet consists of mirrors, of members, or of both.
+        // Choose how many of the simulated replicas are members: none, two or all. The rest are mirrors.
         let members = [0, 2, REPLICAS][random.between(0, 2) as usize];
         let replica = |n| Replica { server: (n >= members).then_some(n % SERVERS), ..Replica::default() };
         Self {
@@ -144,7 +145,8 @@ impl<'a> World<'a> {
         self.states.partition_point(|(began, _)| *began <= index) - 1
     }
 
-    /// Whether the earlier `state` can be restored, because the store still knows the edit that ended it.
+    /// Returns true if the store's history can still restore the earlier settings at position `state` in
+    /// `states`. That requires the edit which replaced them.
     pub(super) fn is_in_history(&self, state: usize) -> bool {
         !self.has_edit_log || self.store.engine().state().edits().oldest() < self.states[state + 1].0
     }
@@ -153,8 +155,8 @@ impl<'a> World<'a> {
         format!("{}/{}", record::directory_of(&dir()), MemberId::new(replica as u64))
     }
 
-    /// Reads the reports in the store. If a replica is `starting`, its record is attributed to its previous
-    /// process.
+    /// Reads from the store which settings each replica has applied or refused. The status of the `starting`
+    /// replica, if any, is treated as left over from before its restart.
     pub(super) fn fleet(&self, starting: Option<usize>) -> Fleet {
         let of_record = |stored: &StoredRecord| match stored.member.get() as usize {
             replica if starting == Some(replica) => Presence::Predecessor,
@@ -164,7 +166,8 @@ impl<'a> World<'a> {
         Fleet::from_view(&self.store.view(), &dir(), of_record, |_| Presence::Running)
     }
 
-    /// Lets a replica read the current content. It may have skipped any number of edits.
+    /// Makes `replica` read the current settings, and apply or refuse them. It may have skipped any number of
+    /// edits since its last read.
     pub(super) fn follow(&mut self, replica: usize) {
         let (began, content) = &self.states[self.current_state()];
         let Some(process) = &mut self.replicas[replica].process else { return };
@@ -182,7 +185,8 @@ impl<'a> World<'a> {
         self.note(text);
     }
 
-    /// Lets a member write its record, or a mirror write its cache and report to its server.
+    /// Publishes which settings `replica` has applied or refused. A member writes that to the store. A mirror
+    /// saves it in its cache and sends it to its server.
     pub(super) fn deliver_report(&mut self, replica: usize) {
         let Some(process) = self.replicas[replica].process.clone() else { return };
         let report =
@@ -213,9 +217,11 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Lets a server write what its mirrors have reported.
+    /// Makes the server with this `number` write to the store which settings its mirrors have applied or
+    /// refused.
     pub(super) fn write_summary(&mut self, number: usize) {
-        // Sometimes so much time has passed that mirrors which are behind count as silent.
+        // Occasionally advance the clock past the 30 seconds after which a server stops waiting for mirrors
+        // that have not responded to an edit.
         let seconds = if self.random_below(5) == 0 { 40 } else { 0 };
         let server = &mut self.servers[number];
         server.now += Duration::from_secs(seconds);
@@ -252,7 +258,8 @@ impl<'a> World<'a> {
         self.store.remove("/none").submit().wait().unwrap_err();
     }
 
-    /// Lets all replicas read the current content, and commits all reports.
+    /// Makes all replicas read the current settings, and writes to the store whether each has applied or
+    /// refused them.
     pub(super) fn settle(&mut self) {
         for replica in 0..REPLICAS {
             self.follow(replica);
@@ -311,8 +318,9 @@ impl<'a> World<'a> {
         self.last_mark = mark;
     }
 
-    /// Asserts that no permanent copy remains, and that nothing but TTL renewals is written. Call this once
-    /// all replicas have applied and reported the current content.
+    /// Asserts that every fallback copy of earlier settings is deleted or set to expire, and that idle
+    /// replicas write nothing but TTL renewals. Call this once all replicas have applied the current settings
+    /// and published that.
     pub(super) fn check_idle_fleet(&mut self) {
         let copies = self.store.list("/_spinney/copies/%2Fapp").unwrap_or_default();
         assert!(copies.iter().all(|copy| copy.deadline().is_some()), "a copy has outlasted the repair");
