@@ -16,7 +16,7 @@
 //! enabled with `spinney auth enable` or `/v2/auth/enable`.
 //!
 //! Statuses, headers and bodies match etcd 3.4 byte for byte, except for the differences listed in
-//! `docs/operations/migrating-from-etcd.md`. The most noticeable ones are:
+//! `docs/reference/etcd-v2.md`. The most noticeable ones are:
 //!
 //! - `stream=true` with an old `waitIndex` sends all events in the history, then new ones. etcd sends one
 //!   event.

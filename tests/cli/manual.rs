@@ -490,7 +490,7 @@ fn the_manual_names_all_commands_and_all_flags_of_the_server() {
         "operations/security.md",
         "operations/proxy.md",
         "reference/proxy.md",
-        "operations/migrating-from-etcd.md",
+        "reference/server.md",
     ]
     .map(page)
     .concat();
