@@ -423,7 +423,7 @@ mod manual {
     #[doc = include_str!("../docs/reference/http-api.md")]
     struct HttpApi;
     #[cfg(all(feature = "testing", feature = "v3"))]
-    #[doc = include_str!("../docs/reference/etcd-v3.md")]
+    #[doc = include_str!("../docs/guides/etcd-v3.md")]
     struct EtcdV3;
     #[doc = include_str!("../docs/guides/settings.md")]
     struct Settings;
