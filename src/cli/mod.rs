@@ -12,8 +12,7 @@
 //!                 └─► serve/ ─► http ─► a store, or members for `proxy`
 //! ```
 //!
-//! To add a command, declare its flags in `args/commands/`, implement it in `commands/`, and add an arm to
-//! `dispatch`.
+//! `commands/mod.rs` lists the steps for adding a command, and `serve/mod.rs` those for a flag of the server.
 //!
 //! Commands that also exist in etcdctl match it byte for byte in their requests, stdout, stderr and exit
 //! codes. The others, such as `serve`, `tree` and `lock`, are Spinney's own.

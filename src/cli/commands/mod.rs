@@ -15,6 +15,19 @@
 //! | operate a cluster | `member`, `health`, `user`, `role`, `auth` |
 //!
 //! Start reading at [`read::get`], which is a short and typical subcommand.
+//!
+//! # Adding a subcommand
+//!
+//! 1. Declare a struct with its flags in `src/cli/args/commands/`, and add a variant to `Command` there. The
+//!    doc comments become the help. A test requires a section `Examples:` in the struct's `after_help`.
+//! 2. Implement it in a new file in this folder. Its HTTP requests belong in `src/cli/client/`. The server
+//!    may be etcd or an older Spinney, which answer an unknown route with status 404.
+//! 3. In `src/cli/mod.rs`, call it from `dispatch`. Unless it imitates etcdctl, also list it in
+//!    `check_output_format`, because an unknown `--output` is otherwise not refused before the command runs.
+//! 4. If it connects to no server, list it in `is_client` in `src/cli/args/mod.rs`, and in the test
+//!    `every_command_has_help_with_an_example`.
+//! 5. Add a test to `tests/cli/`, and a line to `CHANGELOG.md`. Describe the subcommand in
+//!    `docs/reference/cli.md`: `tests/cli/manual.rs` fails until that page names it.
 
 pub(super) mod auth;
 pub(super) mod backup;

@@ -14,6 +14,24 @@
 //! members of its cluster. `etcd_flags.rs` and `config_file.rs` let the parser of the command line accept an
 //! existing configuration of etcd. `proxy.rs` is the command `spinney proxy`, which shares the listeners and
 //! the log.
+//!
+//! # Adding a flag
+//!
+//! 1. Add a field to `Serve` in `src/cli/args/serve.rs`, or to one of its groups, such as `StoreLimits`. The
+//!    doc comment becomes the help. Give `--some-flag` the variable `ETCD_SOME_FLAG`, even if etcd has no
+//!    such flag. Take the parser from `src/cli/args/values.rs`: a boolean needs `values::switch`.
+//!    `--config-file` accepts the new flag automatically. `spinney proxy` does not, because it declares its
+//!    own flags.
+//! 2. If `etcd_flags.rs` lists the flag as unsupported, remove it there. If a released version ignored it, an
+//!    invalid value must only cause a warning, so that the server still starts after an upgrade.
+//!    `client_options.rs` handles such flags.
+//! 3. Validate the value in `ServeConfig::from_flags`, which runs before any file or socket is created.
+//! 4. Pass the value on: to the HTTP server in [`run`], to the store in [`open`] or `store_limits.rs`, or to
+//!    the cluster in `peers.rs`. Choose a default that works beside older members, which lack the flag.
+//! 5. If messages of the library name the option, check that [`store_limits::with_flags`] translates it to
+//!    your flag, and add it to the test `settings_in_messages_have_flags`.
+//! 6. Add a test to `tests/cli/serving.rs`, and a line to `CHANGELOG.md`. Describe the flag in
+//!    `docs/reference/server.md`: `tests/cli/manual.rs` fails until the manual names it.
 
 mod client_options;
 mod config;

@@ -17,6 +17,37 @@
 //!   applied after newer writes.
 //! - *Log time* is the cluster's clock. Deadlines are sent in log time, so the mirror's wall clock does not
 //!   matter.
+//!
+//! # Adding a call of `Store` that asks the member
+//!
+//! A call that only combines existing reads and writes needs no new request. For any other call, follow
+//! `Store::get_latest` and its request `Ask::Node`:
+//!
+//! 1. In `protocol/frames.rs`, add a variant to `Ask`, and one to `Reply` if none fits. Put them last,
+//!    because the order of the variants defines the wire format.
+//! 2. In `client/calls.rs`, add a method that sends the request. Call it from `Store` if
+//!    `self.engine().mirror()` returns a mirror. That branch needs `#[cfg(feature = "connect")]`.
+//! 3. In `client/requests.rs`, list the request with its replies in `is_valid_reply`. Add a write to
+//!    `is_write` and `follows`, and a request that always needs a majority to `shows_progress`. The compiler
+//!    does not notice if you forget any of these.
+//! 4. On the member's side, in `src/http/mirror/`, check the user's rights in `rights.rs`. In `requests.rs`,
+//!    run the request in `prepare`, and count the size of a new reply in `limit_size`. A write must go
+//!    through `FencedWriter`, and be listed in that file's `is_write`, too.
+//! 5. Keep the request away from older members, as described below.
+//! 6. Test the call in `tests/mirror/client/calls.rs`, its bytes in `tests/mirror/client/golden.rs`, and its
+//!    rights in `tests/mirror/member/permissions.rs`.
+//! 7. Add the call to `docs/reference/mirrors.md` and `CHANGELOG.md`.
+//!
+//! ## Older members
+//!
+//! A member closes the connection if it receives a request that it does not know. `Requests::send` in
+//! `client/requests.rs` therefore lists the requests that version 1 of the protocol lacks, and fails them
+//! with `Error::NotUpgraded` if the member speaks that version. Add yours to the list.
+//!
+//! That is enough only while the version in `protocol::UPGRADE` is unreleased. After its release, a new
+//! request needs a new version. Offer it in `client/connection.rs` and accept it in `src/http/mirror/mod.rs`,
+//! beside the older ones, and describe it in `docs/design/mirrors.md`. The mirror must then remember the
+//! member's version, because `is_old_member` can tell only two versions apart.
 
 #[cfg(feature = "connect")]
 pub(crate) mod client;

@@ -29,7 +29,16 @@
 //!    checks neither. Run anything that blocks through `context.threads().run(..)`, because the handler shares
 //!    its thread with other connections.
 //! 3. Call the handler from a new arm of `dispatch` in [`router`](super::router).
-//! 4. Add the path to `docs/reference/http-api.md`, and a test to `tests/http/`.
+//! 4. Add a test to `tests/http/`. Three existing tests list their requests, and do not notice a missing one.
+//!    Add yours to `tests/http/permissions.rs` if it needs a permission, to `tests/http/v3/lagging_rights.rs`
+//!    if it is a write or a linearizable read, and to `tests/cli/resources.rs` if it handles large bodies.
+//! 5. Describe the route in `docs/reference/http-api.md`, and add a line to `CHANGELOG.md`.
+//!
+//! The example only reads this member's data, which may be stale. A write or a linearizable read has to check
+//! permissions differently, as `src/http/auth/access.rs` explains. For a response that waits for events, copy
+//! `src/http/ui/browse/changes.rs`, and add the path to `is_watch` in `src/http/proxy/mod.rs`.
+//!
+//! During an upgrade, older members answer the new path with status 404, so its clients have to handle that.
 
 pub(super) mod probes;
 pub(super) mod settings;

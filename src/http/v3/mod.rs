@@ -10,9 +10,20 @@
 //!                         └─► wire/
 //! ```
 //!
-//! A handler works with decoded messages and a [`Call`], so the same handler serves both encodings. To add a
-//! method, declare its messages in `wire/messages.rs`, write a handler that checks the client's rights, and
-//! add a row to [`METHODS`].
+//! A handler works with decoded messages and a [`Call`], so the same handler serves both encodings.
+//!
+//! # Adding a method
+//!
+//! 1. Declare its messages in `wire/messages.rs`, with the field names and tags of etcd's `.proto` files.
+//! 2. Write the handler. It must check the client's rights, at the moment that `src/http/auth/access.rs`
+//!    prescribes. Copy `lease::revoke` for a write, or `kv::range` for a read.
+//! 3. Add a row to [`METHODS`]. [`IncomingCall`] explains the choice between `unary`, `waiting`, `stream` and
+//!    `download`. If `refused.rs` lists the method, remove it there. If its gRPC package is new, add the
+//!    prefix to [`has_path`].
+//! 4. Add a test to `tests/http/v3/`. Also list a write or a linearizable read in `lagging_rights.rs` there.
+//! 5. List the method in `docs/reference/etcd-v3.md`, and add a line to `CHANGELOG.md`.
+//!
+//! If the method needs a new kind of command in the log, read "Compatibility" in `CONTRIBUTING.md` first.
 
 mod admin;
 mod auth;

@@ -1,8 +1,7 @@
 //! The calls that a mirror cannot answer from its own copy, and therefore sends to its member.
 //!
-//! Each method sends one kind of [`Ask`] and unpacks the [`Reply`], so that callers need to know neither. To
-//! add a call, add a variant of `Ask`, list the replies that it accepts in [`requests`](super::requests), and
-//! add a method here. The member's side is in `src/http/mirror/requests.rs`.
+//! Each method sends one kind of [`Ask`] and unpacks the [`Reply`], so that callers need to know neither.
+//! `src/engine/mirror/mod.rs` lists the steps for adding a call.
 
 use std::future::poll_fn;
 use std::sync::Arc;

@@ -284,6 +284,8 @@ impl MirrorEngine {
         self.inner.lock().session.lineage().cloned()
     }
 
+    /// Returns true if all members support `version` of the member-to-member protocol, or if no member has
+    /// reported a version yet. The protocol between a mirror and its member has separate version numbers.
     pub(crate) fn knows_version(&self, version: u16) -> bool {
         self.inner.lock().session.version().is_none_or(|known| known >= version)
     }
