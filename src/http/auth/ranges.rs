@@ -4,11 +4,13 @@
 //!   /app/port   that key                  /~/app/port   the key app/port
 //!   /app/*      the prefix /app/          /~/app/*      the prefix app/
 //!   /*          all keys                  /~/*          all keys that do not begin with a slash
+//!   /* except /~   the prefix /
 //! ```
 //!
 //! Unusual parts of a v3 key are escaped in the path of the file that stores it. Patterns are matched against
 //! the key itself, so a pattern that spells out the escaped path grants no access to that key.
 
+use super::record::SLASH_PREFIX;
 use crate::state::tree::v3::KeyRange;
 
 /// Start of the patterns for keys that do not begin with a slash.
@@ -25,6 +27,7 @@ pub(in crate::http) fn ranges_of(pattern: &str) -> Vec<KeyRange> {
     };
     match (pattern, pattern.strip_prefix(RELATIVE)) {
         ("*" | "/*", _) => vec![KeyRange::prefix([])],
+        (SLASH_PREFIX, _) => vec![KeyRange::prefix("/")],
         ("/~*", _) => [all_relative(), vec![range(pattern)]].concat(),
         (_, Some("*")) => all_relative(),
         (_, Some(key)) if !key.starts_with('/') => vec![range(key)],
@@ -38,6 +41,10 @@ pub(in crate::http) fn ranges_of(pattern: &str) -> Vec<KeyRange> {
 /// Returns the pattern that grants exactly the keys in `range`, or `None` if there is no such pattern. The
 /// range of all keys must be given as the empty prefix.
 pub(in crate::http) fn pattern_of(range: &KeyRange) -> Option<String> {
+    if *range == KeyRange::prefix("/") {
+        return Some(SLASH_PREFIX.to_owned());
+    }
+
     let key = str::from_utf8(&range.key).ok()?;
     let start = match key.as_bytes() {
         [] => "/",
@@ -53,6 +60,32 @@ pub(in crate::http) fn pattern_of(range: &KeyRange) -> Option<String> {
     }
 
     // Translating back rules out everything that means something else as a pattern: a range that is no
-    // prefix, a key that ends in `*` or begins with `/~/`, and the prefixes `/` and `/~`.
+    // prefix, a key that ends in `*` or begins with `/~/`, and the prefix `/~`.
     if ranges_of(&pattern) == std::slice::from_ref(range) { Some(pattern) } else { None }
+}
+
+/// Whether each key of `wanted` lies in one of the `granted` ranges. For example, the prefixes `a` and `b`
+/// together cover the range from `a` to `c`.
+pub(super) fn cover_together(mut granted: Vec<KeyRange>, wanted: &KeyRange) -> bool {
+    if granted.iter().any(|range| range.covers(wanted)) {
+        return true;
+    }
+
+    // Visit the ranges in order, and cut from the front of `rest` what each of them covers.
+    granted.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+    let mut rest = wanted.clone();
+    for mut range in granted {
+        // A single key ends where the next possible key begins.
+        if range.is_single() && !range.key.is_empty() {
+            range.end = range.key.clone();
+            range.end.push(0);
+        }
+        if range.covers(&rest) {
+            return true;
+        }
+        if range.contains(&rest.key) {
+            rest.key = range.end;
+        }
+    }
+    false
 }

@@ -16,6 +16,10 @@ pub(in crate::http) const ROOT: &str = "root";
 /// Name of the role for requests without credentials.
 pub(super) const GUEST: &str = "guest";
 
+/// The pattern for the v3 prefix `/`. Unlike `/*`, it leaves out the directory `/~`, which stores the keys
+/// without a first slash. It does not end in `*`, so members of earlier versions take it for a single key.
+pub(super) const SLASH_PREFIX: &str = "/* except /~";
+
 /// A list of names. As in etcd's JSON, an absent list is `null`, not an empty list.
 pub(in crate::http) type Names = Option<Vec<String>>;
 
@@ -167,6 +171,7 @@ impl Role {
         let Patterns { read, write: write_patterns } = &self.permissions.kv;
         let matches = |pattern: &String| match pattern.strip_suffix('*') {
             Some(prefix) => path.starts_with(prefix.as_bytes()),
+            None if pattern == SLASH_PREFIX => is_within_slash_prefix(path),
             None => !recursive && path == pattern.as_bytes(),
         };
         self.role == ROOT || names(if write { write_patterns } else { read }).iter().any(matches)
@@ -255,6 +260,13 @@ impl FromJson for Patterns {
             _ => Ok(()),
         })
     }
+}
+
+/// Whether [`SLASH_PREFIX`] matches `path`. It does not match the root, because the root contains `/~`.
+fn is_within_slash_prefix(path: &[u8]) -> bool {
+    let Some(below_root) = path.strip_prefix(b"/") else { return false };
+    let first_name = below_root.split(|&byte| byte == b'/').next().unwrap_or_default();
+    !first_name.is_empty() && first_name != b"~"
 }
 
 /// Returns the names as a slice, which is empty if the list is absent.

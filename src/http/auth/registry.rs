@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   /_spinney/auth/enabled        true or false
-//!   /_spinney/auth/no-guests      if it is newer than `enabled`, requests without a user get no role
+//!   /_spinney/auth/no-guests      if it is newer than `enabled`, the v3 API has enabled authentication
 //!   /_spinney/auth/users/NAME     a user as JSON, the password hashed
 //!   /_spinney/auth/roles/NAME     a role as JSON
 //! ```
@@ -83,10 +83,10 @@ impl Registry {
         self.node(AUTH_ENABLED).is_some_and(|node| node.value() == b"true")
     }
 
-    /// Whether requests without a user get the role `guest`. In etcd's v3 API, that name means nothing
-    /// special, so they do not if authentication was enabled through that API.
-    pub(in crate::http) fn admits_guests(&self) -> bool {
-        self.index_of(NO_GUESTS) <= self.index_of(AUTH_ENABLED)
+    /// Whether authentication was enabled through the v3 API. The rules of that API then apply everywhere:
+    /// requests without a user get no role, and the right to a key gives no right to the keys below it.
+    pub(in crate::http) fn is_enabled_through_v3(&self) -> bool {
+        self.index_of(NO_GUESTS) > self.index_of(AUTH_ENABLED)
     }
 
     /// Returns the user called `name`. As in etcd, the user `root` always has the role `root`, so that no

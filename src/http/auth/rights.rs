@@ -7,10 +7,11 @@ use super::record::{GUEST, ROOT, Role, User, names};
 use super::registry::{RecordKind, Registry};
 use crate::base::model::edit::Author;
 use crate::base::model::key::Key;
+use crate::base::node::Node;
 use crate::compat::key_encoding;
-use crate::state::tree::Check;
 #[cfg(feature = "v3")]
 use crate::state::tree::v3::KeyRange;
+use crate::state::tree::{Check, OperationRef, PutMode};
 
 /// A user name is cut to this many characters when it is recorded as the author of an edit. A longer name
 /// might not fit into a log record together with the write.
@@ -245,6 +246,48 @@ impl Rights {
         self.allows_path(access, path) || (!key.is_root() && self.allows_path(access, &[path, b"/"].concat()))
     }
 
+    /// Whether a request that is not recursive may reach into the directory at `path`, given that it has the
+    /// right to `path` itself. By the rules of v2 it may. By those of v3, it needs `access` to the content.
+    pub(in crate::http) fn allows_content(&self, access: Access, path: &[u8]) -> bool {
+        if !self.registry.is_enabled_through_v3() {
+            return true;
+        }
+        let directory = path.strip_suffix(b"/").unwrap_or(path);
+        self.allows_path(access, &[directory, b"/"].concat())
+    }
+
+    /// Whether a read that has the right to its path may return the `node` that it has found there.
+    pub(in crate::http) fn allows_found(&self, node: &Node) -> bool {
+        if !self.registry.is_enabled_through_v3() {
+            return true;
+        }
+
+        // A file is checked again, because the path `/app/` matches `/app/*`, but leads to the key `/app`.
+        let path = key_encoding::to_wire(node.key());
+        if node.is_dir() {
+            self.allows_content(Access::ReadAll, &path)
+        } else {
+            self.allows_path(Access::Read, &path)
+        }
+    }
+
+    /// Whether the sender may cause what `operation` does below its own key: it may create a key there, or
+    /// set the TTL of a directory, with which all keys in the directory expire.
+    pub(in crate::http) fn allows_effects_below(&self, operation: OperationRef<'_>) -> bool {
+        let directory = match operation {
+            OperationRef::CreateInOrder(create) => &create.directory,
+            OperationRef::Put(put) => {
+                let may_be_directory = put.dir || matches!(put.mode, PutMode::Update);
+                if put.ttl_ms.is_none() || !may_be_directory {
+                    return true;
+                }
+                &put.key
+            }
+            OperationRef::Delete(_) => return true,
+        };
+        self.allows_content(Access::WriteAll, &key_encoding::to_wire(directory))
+    }
+
     /// Whether the sender has `access` to at least one key.
     pub(in crate::http) fn allows_any(&self, access: Access) -> bool {
         self.patterns(access).next().is_some()
@@ -277,10 +320,10 @@ impl Rights {
         if ranges.contains(&KeyRange::prefix([])) { None } else { Some(ranges) }
     }
 
-    /// Checks that the sender has `access` to all of `range`. A single pattern must cover the whole range.
+    /// Checks that the sender has `access` to all of `range`. Several patterns may cover it together.
     pub(in crate::http) fn check_range(&self, access: Access, range: &KeyRange) -> Result<(), Denial> {
         let Some(allowed) = self.ranges(access) else { return Ok(()) };
-        self.require(allowed.iter().any(|granted| granted.covers(range)))
+        self.require(super::ranges::cover_together(allowed, range))
     }
 
     /// Checks that the sender has `access` to every v3 key that `keys` returns. `keys` is not called if the
@@ -309,7 +352,7 @@ impl Rights {
 fn role_names<'a>(user: Option<&'a User>, registry: &Registry) -> Vec<&'a str> {
     match user {
         Some(user) => names(&user.roles).iter().map(String::as_str).collect(),
-        None if registry.admits_guests() => vec![GUEST],
+        None if !registry.is_enabled_through_v3() => vec![GUEST],
         None => Vec::new(),
     }
 }

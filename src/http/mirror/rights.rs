@@ -63,6 +63,9 @@ fn check_command(rights: &Rights, command: &Command) -> Result<(), Error> {
             OperationRef::CreateInOrder(create) => (&create.directory, Access::Write),
         };
         check_key(rights, key, access)?;
+        if !rights.allows_effects_below(operation) {
+            check_key(rights, key, Access::WriteAll)?;
+        }
     }
 
     // Even a transaction without operations takes space in the log, so read-only users may not send one.

@@ -52,6 +52,17 @@ impl Protected {
         manage(self.address, &format!("roles/{name}"), json!({"role": name, "permissions": {"kv": kv}}));
     }
 
+    /// Enables authentication again, this time through the v3 API.
+    fn enable_through_v3(&self) {
+        self.root.call("auth/user/grant", json!({"user": "root", "role": "root"})).unwrap();
+        self.root.call("auth/enable", json!({})).unwrap();
+    }
+
+    /// Sends a request of `amy` to `/v2/keys`, and returns the status of the response.
+    fn v2_status(&self, method: &str, path: &str) -> u16 {
+        call_as(self.address, &basic("amy:amy"), method, &format!("/v2/keys{path}"), None).0
+    }
+
     /// Returns all keys with their stamps and values.
     fn content(&self) -> BTreeMap<Vec<u8>, Value> {
         let all = self.root.call("kv/range", range("\0", "\0")).unwrap();
@@ -188,6 +199,76 @@ fn a_user_with_more_roles_than_a_write_can_list_may_write() {
     manage(server.address, "users/amy", json!({"user": "amy", "grant": roles}));
     server.amy.put_key("/app/a", "1");
     assert_eq!(call_as(server.address, &basic("amy:amy"), "PUT", "/v2/keys/app/a", None).0, 200);
+}
+
+#[test]
+fn the_prefix_slash_grants_no_key_without_a_first_slash() {
+    let server = Protected::start(&[], &[]);
+    let permission = merged(range("/", "0"), json!({"permType": "READWRITE"}));
+    server.root.call("auth/role/grant", json!({"name": "app", "perm": permission})).unwrap();
+    server.root.put_key("secret", "1");
+
+    for name in ["/", "/a/b", "/~/secret", "/~a"] {
+        server.amy.put_key(name, "2");
+    }
+    assert_eq!(server.amy.call("kv/range", range("/", "0")).unwrap()["count"], "4");
+    for request in [key("secret"), key("."), key("0"), range("/", "\0")] {
+        assert_eq!(server.amy.call("kv/range", request), denied());
+    }
+
+    for path in ["/a?recursive=true", "/~a"] {
+        assert_eq!(server.v2_status("GET", path), 200, "{path}");
+    }
+    for path in ["/?recursive=true", "/~", "/~/", "/~/secret", "/%7e/secret"] {
+        assert_eq!(server.v2_status("GET", path), 401, "{path}");
+    }
+    for name in ["~/secret", "//~/secret", "/./~/secret", "/a/../~/secret"] {
+        let body = json!({"operations": [{"remove": name}]});
+        let (status, _) = call_as(server.address, &basic("amy:amy"), "POST", "/spinney/v1/txn", Some(body));
+        assert!(matches!(status, 400 | 401), "{name}: {status}");
+    }
+}
+
+#[test]
+fn after_enabling_through_v3_a_single_key_grants_nothing_below_it() {
+    let patterns = ["/app", "/file", "/own*", "/other/*"];
+    let server = Protected::start(&patterns, &patterns);
+    for name in ["/app/secret", "/file", "/own/a", "/other"] {
+        server.root.put_key(name, "1");
+    }
+    let requests = [("GET", ""), ("POST", ""), ("PUT", "?dir=true&prevExist=true&ttl=9999")];
+    let statuses =
+        |path: &str| requests.map(|(method, query)| server.v2_status(method, &format!("{path}{query}")));
+    assert_eq!(statuses("/app"), [200, 201, 200]);
+
+    server.enable_through_v3();
+    assert_eq!(statuses("/app"), [401; 3]);
+    assert_eq!(statuses("/own"), [200, 201, 200]);
+    assert_eq!(server.v2_status("GET", "/other/"), 401);
+    assert_eq!(server.v2_status("GET", "/file"), 200);
+    assert_eq!(server.v2_status("PUT", "/file?ttl=9999"), 200);
+
+    for (path, status) in [("/app", 401), ("/own", 200)] {
+        let target = format!("/spinney/v1/history{path}?index={}", server.store.index());
+        assert_eq!(call_as(server.address, &basic("amy:amy"), "GET", &target, None).0, status, "{path}");
+    }
+
+    let body = json!({"operations": [{"mkdir": "/app", "ttl": 9999}]});
+    assert_eq!(call_as(server.address, &basic("amy:amy"), "POST", "/spinney/v1/txn", Some(body)).0, 401);
+}
+
+#[test]
+fn several_permissions_cover_a_range_together_unless_they_leave_a_gap() {
+    let server = Protected::start(&["/b*", "/a*", "/a/b*", "/c", "/d*"], &[]);
+    for (start, end) in [("/a", "/c"), ("/a/b", "/b/c"), ("/a", "/c\0"), ("/c", "/c\0")] {
+        server.amy.call("kv/range", range(start, end)).unwrap();
+    }
+    for (start, end) in [("/", "/c"), ("/a", "/ca"), ("/a", "/e"), ("/d", "\0")] {
+        assert_eq!(server.amy.call("kv/range", range(start, end)), denied(), "{start} to {end}");
+    }
+
+    server.set_role("app", &["/* except /~", "/~/*"], &[]);
+    server.amy.call("kv/range", range("\0", "\0")).unwrap();
 }
 
 /// Keys near the bounds of the patterns, and spellings that could lead to the files of other keys.

@@ -65,7 +65,7 @@ fn a_permission_reads_back_as_granted_or_is_refused() {
     by_both(|_, client| {
         auth(client, "role/add", json!({"name": "app"})).unwrap();
         let keys = ["/a", "a", "/", "a*b", "/a?[b]", "é", "/a//b"].map(key);
-        let prefixes = [("/a/", "/a0"), ("/ap", "/aq"), ("f", "g"), ("a*", "a+"), ("\0", "\0")];
+        let prefixes = [("/", "0"), ("/a/", "/a0"), ("/ap", "/aq"), ("f", "g"), ("a*", "a+"), ("\0", "\0")];
         for granted in keys.into_iter().chain(prefixes.map(|(key, end)| range(key, end))) {
             // The second grant replaces the first.
             for kind in ["READWRITE", "WRITE"] {
@@ -75,16 +75,8 @@ fn a_permission_reads_back_as_granted_or_is_refused() {
             auth(client, "role/revoke", merged(granted, json!({"role": "app"}))).unwrap();
         }
 
-        let keys = [&b"/a*"[..], b"*", b"/~/a", b"/a/_%value", b"\xff"].map(key);
-        let ranges = [
-            ("a", "c"),
-            ("a", "\0"),
-            ("/", "0"),
-            ("/~", "/\x7f"),
-            ("/~/", "/~0"),
-            ("/a/_", "/a/`"),
-            ("", "a"),
-        ];
+        let keys = [&b"/a*"[..], b"*", b"/* except /~", b"/~/a", b"/a/_%value", b"\xff"].map(key);
+        let ranges = [("a", "c"), ("a", "\0"), ("/~", "/\x7f"), ("/~/", "/~0"), ("/a/_", "/a/`"), ("", "a")];
         for refused in keys.into_iter().chain(ranges.map(|(key, end)| range(key, end))) {
             assert_eq!(grant(client, "app", "READ", refused.clone()).unwrap_err().code, 3, "{refused}");
         }

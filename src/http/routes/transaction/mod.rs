@@ -147,6 +147,11 @@ fn authorize(body: &[u8], to_path: ToPath, rights: &Rights) -> Result<TxnOptions
         }
         let access = if is_recursive { Access::WriteAll } else { Access::Write };
         is_allowed = is_allowed && rights.check_v2_path(access, &to_path(&key)).is_ok();
+
+        // When a directory expires, so do the keys that others have put into it.
+        if matches!(action, TxnAction::Mkdir { ttl: Some(_) }) {
+            is_allowed = is_allowed && rights.allows_content(Access::WriteAll, &to_path(&key));
+        }
     })?;
 
     if directory_checks > DIRECTORY_CHECKS_MAX {

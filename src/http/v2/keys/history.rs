@@ -76,7 +76,7 @@ async fn read_history(context: &ApiContext, parts: &Parts, path: &[u8]) -> Resul
     };
 
     let response = match at {
-        Some(index) => read_at(context, key, scope, index).await,
+        Some(index) => read_at(context, &mut permission.rights, key, scope, index).await,
         None => list_changes(context, key, scope, &read),
     };
     permission.confirm(context.store())?;
@@ -116,6 +116,7 @@ fn list_changes(
 /// Responds with the node that was at `key` after the change `index`.
 async fn read_at(
     context: &ApiContext,
+    rights: &mut Rights,
     key: Key,
     scope: ListingScope,
     index: Index,
@@ -124,6 +125,9 @@ async fn read_at(
     let wanted = key.clone();
     let found = context.threads().run(move || store.get_at(&wanted, index)).await??;
     let found = found.ok_or_else(|| ApiError::new(100, key_encoding::to_wire(&key), index))?;
+
+    let rights = rights.refresh(context.store());
+    rights.require(rights.allows_found(&found))?;
     let body = listing::encode(found, scope, context.store().now());
     Ok(success(context, StatusCode::OK, body, index))
 }

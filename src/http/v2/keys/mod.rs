@@ -142,6 +142,9 @@ async fn execute(
         KeysRequest::Get { key, scope } => {
             let ReadResult { node, index, now } = context.store().read(&key);
             permission.confirm(context.store())?;
+            if let Ok(node) = &node {
+                permission.rights.require(permission.rights.allows_found(node))?;
+            }
             context.stats().count(RequestKind::Get, node.is_ok());
             let body = listing::encode(node?, scope, now);
             Ok(success(context, StatusCode::OK, body, index))
@@ -225,6 +228,10 @@ async fn submit(
 
     let mut retries = WriteRetries::default();
     loop {
+        if !permission.rights.is_unchecked() {
+            permission.admit_effects_below(requester, &command).await?;
+        }
+
         let author = permission.rights.author();
         let conditions = permission.rights.write_conditions(store);
         // A write without conditions is never repeated, so its value does not have to be copied.

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use crate::http::auth::{Access, Denial, Requester, Rights};
 use crate::http::v2::error::ApiError;
+use crate::state::tree::Command;
 use crate::store::Store;
 
 /// The rights of a request's sender, and the access to a path that the request needs.
@@ -35,6 +36,21 @@ impl<'a> PathPermission<'a> {
         } else {
             check(&self.rights)
         }
+    }
+
+    /// Checks the rights for what `command` does below its key.
+    pub(super) async fn admit_effects_below(
+        &mut self,
+        requester: Requester<'_>,
+        command: &Command,
+    ) -> Result<(), ApiError> {
+        let check = |rights: &Rights| -> Result<(), ApiError> {
+            // The path is checked again, because a refusal renews the rights.
+            rights.check_v2_path(self.access, &self.path)?;
+            let is_allowed = command.operations().all(|operation| rights.allows_effects_below(operation));
+            Ok(rights.require(is_allowed)?)
+        };
+        requester.admit(&mut self.rights, check).await
     }
 
     /// Checks that the sender still has the right. Call this between reading data and sending it.

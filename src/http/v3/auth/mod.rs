@@ -42,7 +42,7 @@ pub(super) async fn status(call: Call, _: Empty) -> Result<AuthStatusResponse, S
 /// Enables authentication. Afterwards, a client without a user has no rights, even if it had some as a guest.
 pub(super) async fn enable(call: Call, _: Empty) -> Result<HeaderResponse, Status> {
     change(&call, |registry, changes| {
-        if registry.is_enabled() && !registry.admits_guests() {
+        if registry.is_enabled_through_v3() {
             return Ok(());
         }
         let root: User =

@@ -14,7 +14,7 @@ use crate::http::v3::wire::{Code, Status};
 use crate::state::tree::v3::KeyRange;
 
 const NO_PATTERN: &str = "no pattern of a role stands for exactly this range: grant one key, a prefix, or all keys (the \
-    empty prefix), in UTF-8. A key cannot end in `*`, a prefix cannot be `/` or `/~` or end in the name `_`, and \
+    empty prefix), in UTF-8. A key cannot end in `*`, a prefix cannot be `/~` or end in the name `_`, and \
     neither can begin with `/~/` or contain a name that begins with `_%`";
 
 pub(in crate::http::v3) async fn add(call: Call, request: NameRequest) -> Result<HeaderResponse, Status> {

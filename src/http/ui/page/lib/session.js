@@ -58,6 +58,8 @@ function isPermitted(patterns, key, isRecursive) {
   if (isUnrestricted()) return true;
 
   return patterns.some((pattern) => {
+    // This pattern stands for the prefix `/` of the v3 API. It matches neither the root nor `/~`.
+    if (pattern === "/* except /~") return !["", "~"].includes(key.split("/")[1] ?? "");
     if (pattern.endsWith("*")) return key.startsWith(pattern.slice(0, -1));
     return !isRecursive && pattern === key;
   });
