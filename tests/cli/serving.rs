@@ -225,6 +225,33 @@ fn later_flags_of_etcd_and_invalid_limits_are_logged_and_do_not_prevent_the_star
 }
 
 #[test]
+fn unusable_variables_that_earlier_versions_ignored_do_not_prevent_the_start() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken_url = format!("http://{}", taken.local_addr().unwrap());
+
+    for urls in ["nonsense", "https://127.0.0.1:0", &taken_url] {
+        let mut command = spinney();
+        command.env("ETCD_LISTEN_CLIENT_HTTP_URLS", urls).env("ETCD_ENABLE_GRPC_GATEWAY", "maybe");
+        let server = Server::serve(command, tempfile::tempdir().unwrap(), &[]);
+        assert!(
+            server.request("POST", "/v3/kv/put", r#"{"key":"YQ=="}"#).starts_with("HTTP/1.1 200"),
+            "{urls}"
+        );
+    }
+}
+
+#[test]
+fn an_invalid_switch_for_the_gateway_in_a_config_file_is_only_logged() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "listen-client-urls: nonsense\nenable-grpc-gateway: maybe\n").unwrap();
+
+    // The start gets as far as the invalid URL.
+    let said = refused(&["--config-file", file.path().to_str().unwrap()]);
+    assert!(said.contains("is ignored: its value should be true or false"), "{said}");
+    assert!(said.contains("should begin with http://"), "{said}");
+}
+
+#[test]
 fn restrictions_that_have_no_effect_are_logged() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let text =

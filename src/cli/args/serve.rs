@@ -1,5 +1,6 @@
 //! Arguments of `serve`. Flags and environment variables use the same names as in etcd.
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -326,6 +327,12 @@ pub(crate) struct ClientFlags {
     #[arg(long, env = "ETCD_LISTEN_CLIENT_HTTP_URLS", value_name = "URLS")]
     pub(crate) listen_client_http_urls: Option<String>,
     /// Serve the v3 API as JSON, too. It is on by default: --enable-grpc-gateway=false turns it off
-    #[arg(long, env = "ETCD_ENABLE_GRPC_GATEWAY", value_parser = values::switch, default_value = "true")]
+    #[arg(long, env = "ETCD_ENABLE_GRPC_GATEWAY", value_parser = on_unless_false, default_value = "true")]
     pub(crate) enable_grpc_gateway: bool,
+}
+
+/// Parses a boolean variable that is on by default, and stays on if its value is invalid.
+#[allow(clippy::unnecessary_wraps, reason = "clap requires that a parser returns a `Result`")]
+fn on_unless_false(text: &str) -> Result<bool, Infallible> {
+    Ok(values::switch(text).unwrap_or(true))
 }

@@ -21,6 +21,8 @@ pub(super) struct ServeConfig {
     pub(super) data_dir: PathBuf,
     pub(super) durability: Durability,
     pub(super) listen: Vec<Url>,
+    /// The usable URLs in `--listen-client-http-urls`. They are not advertised.
+    pub(super) listen_http: Vec<Url>,
     pub(super) listen_metrics: Vec<Url>,
     /// Value of `--advertise-client-urls`. Default: the URLs of the TCP listeners.
     advertise: Option<Vec<String>>,
@@ -86,15 +88,8 @@ impl ServeConfig {
     /// Validates the flags of `serve`. The error is a message for the user.
     pub(super) fn from_flags(serve: &Serve) -> Result<Self, String> {
         let mut clients = ClientOptions::from_flags(&serve.client_flags);
-        let mut listen = urls("listen-client-urls", &serve.listen_client_urls)?;
-        if let Some(text) = &serve.client_flags.listen_client_http_urls
-            && !text.is_empty()
-        {
-            listen.extend(urls("listen-client-http-urls", text)?);
-            let warning =
-                "--listen-client-http-urls separates nothing: all client URLs serve both HTTP and gRPC";
-            clients.warnings.push(warning.to_owned());
-        }
+        let listen = urls("listen-client-urls", &serve.listen_client_urls)?;
+        let listen_http = usable_http_urls(serve, &mut clients.warnings);
 
         let advertise = serve.advertise_client_urls.as_deref();
         let advertise = advertise.map(|text| urls("advertise-client-urls", text)).transpose()?;
@@ -135,7 +130,7 @@ impl ServeConfig {
         };
         serve.limits.check()?;
 
-        let (mut tls, mut warnings) = tls(&serve.tls, &listen)?;
+        let (mut tls, mut warnings) = tls(&serve.tls, &[&listen[..], &listen_http].concat())?;
         if let Some(tls) = &mut tls {
             tls.versions.clone_from(&clients.tls_versions);
         }
@@ -162,6 +157,7 @@ impl ServeConfig {
             name,
             durability,
             listen,
+            listen_http,
             listen_metrics,
             advertise: advertise.map(|urls| urls.iter().map(Url::to_string).collect()),
             peers,
@@ -180,6 +176,30 @@ impl ServeConfig {
         let urls = listeners.iter().flat_map(|listener| &listener.urls).filter(|url| !url.is_unix());
         self.advertise.clone().unwrap_or_else(|| urls.map(Url::to_string).collect())
     }
+}
+
+/// Parses `--listen-client-http-urls`. Versions up to 0.3 ignored this setting, and a server that started with
+/// it must still start. So an unusable value only adds to the `warnings`.
+fn usable_http_urls(serve: &Serve, warnings: &mut Vec<String>) -> Vec<Url> {
+    let text = serve.client_flags.listen_client_http_urls.as_deref().unwrap_or_default();
+    if text.is_empty() {
+        return Vec::new();
+    }
+
+    let why = match urls("listen-client-http-urls", text) {
+        Ok(urls) if urls.iter().any(Url::is_tls) && non_empty(&serve.tls.cert_file).is_none() => {
+            "https:// in --listen-client-http-urls needs --cert-file and --key-file".to_owned()
+        }
+        Ok(urls) => {
+            let warning =
+                "--listen-client-http-urls separates nothing: all client URLs serve both HTTP and gRPC";
+            warnings.push(warning.to_owned());
+            return urls;
+        }
+        Err(why) => why,
+    };
+    warnings.push(format!("{why}; the flag is ignored"));
+    Vec::new()
 }
 
 /// Returns whether the directory at `path` belongs to a member that has run before: its log has entries.

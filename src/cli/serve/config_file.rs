@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::{Arg, ArgAction};
 
-use super::etcd_flags::why_setting_is_ignored;
+use super::etcd_flags::{why_setting_is_ignored, why_value_is_ignored};
 use crate::cli::args::TextFormat;
 use crate::cli::transfer::document::{Children, Document};
 use crate::cli::transfer::formats::{decode, read};
@@ -35,7 +35,9 @@ pub(crate) fn flags<'a>(
     let mut flags = Vec::new();
     let mut notes = Vec::new();
     for (name, value) in settings {
-        if let Some(why) = why_setting_is_ignored(&name) {
+        if let Some(why) =
+            why_setting_is_ignored(&name).or_else(|| why_value_is_ignored(&name, boolean(&value)))
+        {
             notes.push(format!("{name} in {} is ignored: {why}", path.display()));
             continue;
         }

@@ -263,7 +263,24 @@ pub(crate) fn review(serve: &ArgMatches, switched_off: &[String]) -> Result<Vec<
     if is_off_by_variable || switched_off.iter().any(|name| name == "enable-v2") {
         notes.push(format!("--enable-v2=false is ignored: {V2}, with the same keys and users as v3"));
     }
+
+    let gateway = variable(GATEWAY_FLAG);
+    if let Ok(value) = std::env::var(&gateway)
+        && let Some(why) = why_value_is_ignored(GATEWAY_FLAG, unquoted(&value))
+    {
+        notes.push(format!("{gateway} is ignored: {why}"));
+    }
     Ok(notes)
+}
+
+/// The only boolean flag whose variable and key of the config file may be invalid without preventing the
+/// start, because versions up to 0.3 ignored both.
+const GATEWAY_FLAG: &str = "enable-grpc-gateway";
+
+/// Explains why `value` has no effect, if `name` is [`GATEWAY_FLAG`] and the value is invalid.
+pub(super) fn why_value_is_ignored(name: &str, value: &str) -> Option<&'static str> {
+    let is_ignored = name == GATEWAY_FLAG && !value.is_empty() && switch(value).is_err();
+    is_ignored.then_some("its value should be true or false")
 }
 
 /// Explains why a variable or a key of the config file has no effect, if it stands for one of [`LATER_FLAGS`]

@@ -150,6 +150,16 @@ pub(super) fn bind_flag(flag: &str, urls: &[Url]) -> Result<Vec<Listener>, Strin
     Ok(listeners)
 }
 
+/// Adds the sockets for `--listen-client-http-urls` to `listeners`. A failure is only logged, because versions
+/// up to 0.3 ignored this setting, and so started even if its port was taken.
+pub(super) fn add_http_listeners(listeners: &mut Vec<Listener>, urls: &[Url]) {
+    for url in urls {
+        if let Err(error) = add_listener(listeners, url) {
+            log(&format!("warning: {url} in --listen-client-http-urls is ignored: {error}"));
+        }
+    }
+}
+
 fn add_listener(listeners: &mut Vec<Listener>, url: &Url) -> io::Result<()> {
     match url {
         Url::Unix(_) if listeners.iter().any(|listener| listener.urls.contains(url)) => {}

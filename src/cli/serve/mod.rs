@@ -106,10 +106,11 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
         log(&format!("warning: {warning}"));
     }
 
-    let listeners = listen::bind(&config.listen).map_err(Failure::plain)?;
+    let mut listeners = listen::bind(&config.listen).map_err(Failure::plain)?;
     let for_metrics =
         listen::bind_flag("listen-metrics-urls", &config.listen_metrics).map_err(Failure::plain)?;
     let client_urls = config.advertised(&listeners);
+    listen::add_http_listeners(&mut listeners, &config.listen_http);
     let urls = listen::urls_of(&listeners);
     let metrics_urls = listen::urls_of(&for_metrics);
 
