@@ -28,6 +28,7 @@
 mod admin;
 mod auth;
 mod call;
+mod cancellation;
 mod concurrency;
 mod failure;
 mod header;

@@ -12,6 +12,10 @@ use super::{HistoryError, Revisions};
 use crate::base::node::Node;
 use crate::state::tree::v3::{self, KeyRange, Revision};
 
+/// Maximum number of keys between a bookmark and the page that uses it. Unit tests have few keys, so they use
+/// a tiny gap.
+const GAP_KEYS_MAX: usize = if cfg!(test) { 2 } else { 1_024 };
+
 /// A key that has changed, and its earlier file if it had one.
 type ChangedKey = (Vec<u8>, Option<Node>);
 
@@ -91,8 +95,7 @@ impl<'a> KeysAt<'a> {
 
         let bookmark = self.revisions.state.lock().log.bookmarks.take(self.at, range);
         let count = match bookmark {
-            Some(bookmark) if bookmark.range.key == range.key => bookmark.count,
-            Some(bookmark) => bookmark.count - self.count(&KeyRange::new(bookmark.range.key, &*range.key))?,
+            Some(bookmark) => self.count_from_bookmark(range, bookmark)?,
             None => self.count(range)?,
         };
 
@@ -100,6 +103,21 @@ impl<'a> KeysAt<'a> {
         let bookmark = Bookmark { revision: self.at, range: rest, count: count - before_last.len() };
         self.revisions.state.lock().log.bookmarks.add(bookmark);
         Ok(count)
+    }
+
+    /// Returns the number of keys in `range`, given a `bookmark` that has the same end and begins no later.
+    fn count_from_bookmark(&self, range: &KeyRange, bookmark: Bookmark) -> Result<usize, HistoryError> {
+        if bookmark.range.key == range.key {
+            return Ok(bookmark.count);
+        }
+
+        // Another client may have left the bookmark millions of keys earlier. Do not count those, because a
+        // short range is read on a thread that also serves other connections.
+        let gap = KeyRange::new(bookmark.range.key, &*range.key);
+        if v3::range(self.root, &gap).nth(GAP_KEYS_MAX).is_some() {
+            return self.count(range);
+        }
+        Ok(bookmark.count - self.count(&gap)?)
     }
 
     /// Splits `range` into consecutive sections, and calls `visit` with each and with its changed keys.

@@ -8,7 +8,7 @@ use spinney::Store;
 use super::client::{Client, Stream, b64, number, text};
 use super::requests::{by_both, items, keys_of, merged, pair, range, revision};
 use super::{serve, serve_store, serve_with};
-use crate::support::http_client;
+use crate::support::{http_client, wait_until};
 
 fn next(stream: &mut Stream) -> Value {
     stream.next().unwrap().expect("the stream goes on")
@@ -118,6 +118,20 @@ fn watchers_that_do_not_read_share_one_buffer_and_block_no_range() {
         assert_eq!(items(&next(&mut streams[3])["events"]).len(), 3);
         assert!(expected.contains(&reserved_bytes(address)));
         assert_eq!(Client::grpc(address).all_keys(), ["/other"]);
+    }
+}
+
+#[test]
+fn the_memory_of_a_large_event_is_released_even_if_no_other_follows() {
+    let (store, _running, address) = serve();
+    let client = Client::grpc(address);
+    let mut stream = watch(&client, json!({}));
+
+    // The second round checks that the release also works after the server was idle.
+    for _ in 0..2 {
+        store.set("/d/a", "v".repeat(100_000)).unwrap();
+        assert_eq!(items(&next(&mut stream)["events"]).len(), 1);
+        wait_until("the buffer is released", || reserved_bytes(address) == 0);
     }
 }
 

@@ -7,11 +7,12 @@ use std::ops::ControlFlow;
 
 use super::require_root;
 use crate::http::v3::Call;
+use crate::http::v3::cancellation::{CancelOnDrop, Cancellation};
 use crate::http::v3::header::header;
 use crate::http::v3::kv::run_or_offload;
 use crate::http::v3::wire::Status;
 use crate::http::v3::wire::messages::{Empty, HashKvRequest, HashKvResponse, HashResponse};
-use crate::state::replica::{HistoryError, KeysAt};
+use crate::state::replica::KeysAt;
 use crate::state::tree::v3::{self, KeyRange, Stamp};
 
 /// Returns the checksum of the current keys.
@@ -37,9 +38,11 @@ pub(in crate::http::v3) async fn hash_kv(
     let compacted = v3::compacted(&view.root);
     let compact_revision = if compacted > 0 { compacted } else { -1 };
 
-    // Reading all values can take seconds, so it always happens on another thread.
+    // Reading all values can take seconds, so it always happens on another thread, and stops if the call ends.
+    let cancel_on_drop = CancelOnDrop::default();
+    let cancellation = cancel_on_drop.cancellation();
     let hash = run_or_offload(&call, true, move |context| {
-        Ok(checksum(&context.store().keys_at(&view.root, hash_revision)?)?)
+        checksum(&context.store().keys_at(&view.root, hash_revision)?, &cancellation)
     });
     Ok(HashKvResponse { header, hash: hash.await?, compact_revision, hash_revision })
 }
@@ -47,9 +50,13 @@ pub(in crate::http::v3) async fn hash_kv(
 /// Computes the CRC-32 of everything that a `Range` would return for `keys`.
 ///
 /// Members of different versions are compared during an upgrade, so the result must never change.
-fn checksum(keys: &KeysAt<'_>) -> Result<u32, HistoryError> {
+fn checksum(keys: &KeysAt<'_>, cancellation: &Cancellation) -> Result<u32, Status> {
     let mut hasher = crc32fast::Hasher::new();
     let _ = keys.visit(&KeyRange::prefix([]), |file| {
+        if cancellation.is_cancelled() {
+            return ControlFlow::Break(());
+        }
+
         // Include the lengths. Otherwise `ab` = `c` would have the same checksum as `a` = `bc`.
         let key = v3::key_of(file.key()).unwrap_or_default();
         for bytes in [&key[..], file.value()] {
@@ -63,5 +70,28 @@ fn checksum(keys: &KeysAt<'_>) -> Result<u32, HistoryError> {
         }
         ControlFlow::Continue(())
     })?;
+    cancellation.check()?;
     Ok(hasher.finalize())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::Store;
+
+    #[test]
+    fn hashing_stops_once_its_call_has_ended() {
+        let store = Store::in_memory();
+        store.enable_v3().unwrap();
+        store.set("/a", "1").unwrap();
+        let view = store.v3_view().unwrap();
+        let keys = store.keys_at(&view.root, view.revision).unwrap();
+
+        let call = CancelOnDrop::default();
+        let cancellation = call.cancellation();
+        assert!(checksum(&keys, &cancellation).is_ok());
+
+        drop(call);
+        assert!(checksum(&keys, &cancellation).is_err());
+    }
 }

@@ -10,7 +10,7 @@
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
-use super::{ETCD_VERSION, catch_up_as_root};
+use super::{ETCD_VERSION, catch_up_as_root, require_root};
 use crate::http::routes::snapshot::spawn_backup;
 use crate::http::v3::Call;
 use crate::http::v3::wire::messages::{Empty, SnapshotResponse};
@@ -37,9 +37,14 @@ pub(in crate::http::v3) async fn snapshot(
     let mut pieces =
         spawn_backup(&call.context, permit).map_err(|error| Status::new(Code::Unavailable, error))?;
 
+    // Once the first piece is there, the backup has taken its view. That may be newer than the check above, so
+    // check again.
+    let mut next_piece = pieces.recv().await;
+    require_root(&call).await?;
+
     let mut digest = Sha256::new();
     let mut bytes_in_last_sector = 0;
-    while let Some(piece) = pieces.recv().await {
+    while let Some(piece) = next_piece {
         let piece = piece.map_err(|error| Status::new(Code::Internal, error))?;
         digest.update(&piece);
         bytes_in_last_sector = (bytes_in_last_sector + piece.len()) % SECTOR_BYTES;
@@ -52,6 +57,7 @@ pub(in crate::http::v3) async fn snapshot(
 
         // Hashing a piece can take a millisecond, so let the other clients of this thread run in between.
         tokio::task::yield_now().await;
+        next_piece = pieces.recv().await;
     }
 
     let padding = vec![0; SECTOR_BYTES - bytes_in_last_sector];

@@ -11,18 +11,17 @@
 //! The tree's [`Reply`] refers to views and nodes without copying them, so memory can be reserved before the
 //! response is built. Work that visits many keys runs on a separate thread.
 
-mod cancellation;
 mod request;
 mod response;
 mod selection;
 
 use std::sync::Arc;
 
-use self::cancellation::CancelOnDrop;
 use self::response::ResponseDraft;
 pub(super) use self::response::key_value;
 use self::selection::ReadScope;
 use super::Call;
+use super::cancellation::CancelOnDrop;
 use super::header::header;
 use super::wire::messages::*;
 use super::wire::{Code, Status};

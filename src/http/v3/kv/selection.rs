@@ -4,8 +4,8 @@
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
-use super::cancellation::Cancellation;
 use crate::base::node::Node;
+use crate::http::v3::cancellation::Cancellation;
 use crate::http::v3::wire::Status;
 use crate::http::v3::wire::messages::{RangeRequest, SortOrder, SortTarget};
 use crate::state::replica::KeysAt;
@@ -118,7 +118,7 @@ fn compare(a: &Node, b: &Node, target: SortTarget) -> Ordering {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::v3::kv::cancellation::CancelOnDrop;
+    use crate::http::v3::cancellation::CancelOnDrop;
     use crate::store::Store;
 
     #[test]

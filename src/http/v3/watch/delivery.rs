@@ -10,10 +10,12 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
+use tokio::task::JoinSet;
 
 use super::events::{QueuedResponse, ResponseEvents, ResponseEventsId};
 use crate::http::transport::memory::{Holding, MemoryBudget, SMALL_BYTES_MAX};
@@ -24,9 +26,12 @@ use crate::http::v3::wire::{Encoding, Envelope, PieceEncoder, Responses, Status}
 const EVENTS_TAG: u32 = 11;
 const EVENTS_NAME: &str = "events";
 
-/// The large lists of events that the watch streams of a server are sending, or have sent last.
-#[derive(Default)]
-pub(crate) struct SharedEvents(Mutex<HashMap<(ResponseEventsId, Envelope), SharedEntry>>);
+/// Maximum time for which a list that no stream uses is kept, in case further streams are about to send it.
+const UNUSED_TIME_MAX: Duration = Duration::from_millis(250);
+
+/// The large lists of events that the watch streams of a server are sending, or have just sent.
+#[derive(Clone, Default)]
+pub(crate) struct SharedEvents(Arc<Mutex<HashMap<(ResponseEventsId, Envelope), SharedEntry>>>);
 
 /// Filled on behalf of the first stream that needs it. Each stream holds a clone while it sends the events.
 type SharedEntry = Arc<OnceCell<EncodedEvents>>;
@@ -75,12 +80,8 @@ impl SharedEvents {
         let EncodedEvents { length, buffer } = if let Some(encoded) = entry.get() {
             encoded.clone()
         } else {
-            // Encode in a task of its own. This stream is polled only while its client reads, so it could
-            // otherwise stall the streams that wait for the same entry.
-            let entry = Arc::clone(&entry);
             let work = encode(events.clone(), encoding, shared_envelope.clone(), responses.memory().clone());
-            let task = tokio::spawn(async move { entry.get_or_init(|| work).await.clone() });
-            task.await.or(Err(Status::STOPPED))?
+            fill_entry(Arc::clone(&entry), work).await?
         };
 
         let envelope = match encoding {
@@ -104,9 +105,46 @@ impl SharedEvents {
         if let Some(entry) = entries.get(&key) {
             return Arc::clone(entry);
         }
-        entries.retain(|_, entry| Arc::strong_count(entry) > 1);
+
+        if entries.is_empty() {
+            tokio::spawn(self.clone().sweep_until_empty());
+        }
+        entries.retain(|_, entry| is_in_use(entry));
         Arc::clone(entries.entry(key).or_default())
     }
+
+    /// Periodically removes the unused entries. Otherwise the last ones would keep their reservations until
+    /// the next large event, and a response that needs the whole pool would be refused until then.
+    async fn sweep_until_empty(self) {
+        loop {
+            tokio::time::sleep(UNUSED_TIME_MAX).await;
+            let mut entries = self.0.lock();
+            entries.retain(|_, entry| is_in_use(entry));
+            if entries.is_empty() {
+                return;
+            }
+        }
+    }
+}
+
+/// Whether anything other than [`SharedEvents`] itself refers to `entry`.
+fn is_in_use(entry: &SharedEntry) -> bool {
+    Arc::strong_count(entry) > 1
+}
+
+/// Returns the content of `entry`, which `work` produces unless another stream does so first.
+///
+/// The work runs in a task of its own. A stream is polled only while its client reads, so it could otherwise
+/// stall the streams that wait for the same entry.
+async fn fill_entry(
+    entry: SharedEntry,
+    work: impl Future<Output = EncodedEvents> + Send + 'static,
+) -> Result<EncodedEvents, Status> {
+    // Dropping the set aborts the task, so that clients that reconnect cannot pile up work. If another stream
+    // is waiting for the entry, its task then takes over.
+    let mut task = JoinSet::new();
+    task.spawn(async move { entry.get_or_init(|| work).await.clone() });
+    task.join_next().await.and_then(Result::ok).ok_or(Status::STOPPED)
 }
 
 /// Measures `events`, and encodes them into one buffer if there is memory for it.
@@ -136,4 +174,27 @@ async fn encode(
 
 fn encoder(events: &ResponseEvents, encoding: Encoding) -> PieceEncoder<'_> {
     PieceEncoder::of_list(encoding, EVENTS_TAG, events.messages())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_encoding_ends_with_its_stream_and_another_stream_takes_over() {
+        let entry = SharedEntry::default();
+        let (begin, has_begun) = tokio::sync::oneshot::channel();
+        let endless = async move {
+            begin.send(()).unwrap();
+            std::future::pending().await
+        };
+        tokio::select! {
+            _ = fill_entry(Arc::clone(&entry), endless) => panic!("this work never completes"),
+            result = has_begun => result.unwrap(),
+        }
+
+        let second = fill_entry(entry, async { EncodedEvents { length: 7, buffer: None } });
+        let encoded = tokio::time::timeout(Duration::from_secs(60), second).await;
+        assert_eq!(encoded.expect("the first task was aborted").unwrap().length, 7);
+    }
 }
