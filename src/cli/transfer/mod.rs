@@ -34,7 +34,8 @@ pub(super) fn reject_etcd_directory(path: &Path) -> Result<(), Failure> {
     }
     Err(Failure::plain(format_args!(
         "{} is a data directory of etcd, which Spinney cannot read; to copy its keys, start etcd with it and use \
-         `spinney export` and `spinney import`",
+         `etcdctl make-mirror` (v3) or `spinney export` and `spinney import` (v2); to restore a backup of Spinney, \
+         use `spinney snapshot restore` with another directory",
         path.display()
     )))
 }

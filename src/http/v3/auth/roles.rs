@@ -13,10 +13,6 @@ use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Status};
 use crate::state::tree::v3::KeyRange;
 
-const NO_PATTERN: &str = "no pattern of a role stands for exactly this range: grant one key, a prefix, or all keys (the \
-    empty prefix), in UTF-8. A key cannot end in `*`, a prefix cannot be `/~` or end in the name `_`, and \
-    neither can begin with `/~/` or contain a name that begins with `_%`";
-
 pub(in crate::http::v3) async fn add(call: Call, request: NameRequest) -> Result<HeaderResponse, Status> {
     let name = &request.name;
     change(&call, |registry, changes| {
@@ -84,7 +80,7 @@ pub(in crate::http::v3) async fn grant_permission(
             return Err(Status::INVALID_AUTH_MANAGEMENT);
         }
         let mut role = find(registry, &request.name)?;
-        let pattern = pattern_of(&range).ok_or_else(|| Status::new(Code::InvalidArgument, NO_PATTERN))?;
+        let pattern = pattern_of(&range).ok_or_else(|| inexpressible(&range))?;
 
         remove_range(&mut role, &range)?;
         let kv = &mut role.permissions.kv;
@@ -162,4 +158,21 @@ fn permissions_of(role: &Role) -> Vec<Permission> {
         .into_iter()
         .map(|((key, end), kind)| Permission { kind, key: key.into(), range_end: end.into() })
         .collect()
+}
+
+/// Returns the error for a range that no pattern can express, with the rule that it breaks.
+fn inexpressible(range: &KeyRange) -> Status {
+    let reason = if str::from_utf8(&range.key).is_err() {
+        "the key must be UTF-8"
+    } else if range.is_single() && range.key.ends_with(b"*") {
+        "a single key cannot end in `*`; for all keys that begin alike, omit the `*` and use --prefix"
+    } else if !range.is_single() && *range != KeyRange::prefix(range.key.clone()) {
+        "grant one key, a prefix, or all keys (the empty prefix)"
+    } else {
+        "keys that begin with `/~/`, names that begin with `_%`, and the prefixes `/~` and `…/_` are reserved"
+    };
+    Status::new(
+        Code::InvalidArgument,
+        format_args!("no pattern of a role stands for exactly this range: {reason}"),
+    )
 }
