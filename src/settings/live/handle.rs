@@ -87,7 +87,8 @@ pub(crate) struct FirstValue<T> {
     /// Why the directory's current content is invalid, or `None` if it is valid. If it is invalid, the
     /// settings start with earlier values, which are in `snapshot`.
     pub(crate) problem: Option<Problem>,
-    /// The content of the directory at `index`. The settings watch for changes after that index.
+    /// The directory's latest content at startup, read at `index`, even if it is invalid and the program
+    /// starts with earlier values. The watch for changes begins after that index.
     pub(crate) content: Node,
     pub(crate) index: Index,
 }
@@ -317,7 +318,9 @@ fn log_unknown(report: &[u8], before: &[u8]) {
 
 impl<T: Send + Sync + 'static> Shared<T> {
     /// Reads the directory in `view` and makes it the active value, or records the problem if it is bad. No
-    /// lock is held while the program's deserialization code and checks run.
+    /// lock is held while the program's deserialization code and checks run. The result is discarded if the
+    /// same or a newer version has already been processed. A pending edit of the settings file is tried
+    /// first.
     pub(crate) fn apply(self: &Arc<Self>, store: &Store, view: &View) {
         #[cfg(feature = "settings-file")]
         if let Err(problem) = self.accept_file_edit(view) {
@@ -477,7 +480,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
         let node = self.node(view.root());
         let content = file::below(&edited, &node);
         self.reader.snapshot_of(node, &content, view.index()).map_err(|mut problem| {
-            // The message of a failed check does not say where the values came from, so name the file.
+            // The edited settings file was rejected. An error from the program's validation function blames
+            // the whole directory and does not say where the values came from, so add the file's name.
             if problem.key == self.dir {
                 problem.reason += &format!(" (file {})", file.path.display());
             }

@@ -66,12 +66,13 @@ type Read<T> = fn(Layers<'_>) -> Result<Reading<T>, Error>;
 /// A validation function of the program. Its error is the reason for rejecting the value.
 type Check<T> = dyn Fn(&T) -> Result<(), String> + Send + Sync;
 
-/// Identifies the inputs that a value was read from. Versions are ordered by `index` first.
+/// Identifies a version of the settings by the store index and the number of reloads of the settings file at
+/// which it was read. Versions are ordered by `index` first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ValueVersion {
     /// The index of the store when the value was read.
     pub(crate) index: Index,
-    /// How many times the settings file had been reloaded by then.
+    /// How many times the settings file had been reloaded when this value of the settings was read.
     pub(crate) file_changes: u64,
 }
 
@@ -223,9 +224,9 @@ impl<T> Reader<T> {
     fn default_variable(&self, node: &Node, content: &Node, key: &Key) -> Option<&str> {
         let variable = self.environment_defaults.as_ref()?.variable(key)?;
 
-        // A source with higher precedence can hide the variable without containing its key, for example by
-        // holding a shorter list or another variant of an enum. To detect that, walk down the path as the
-        // deserializer does.
+        // An environment variable supplies a default for `key`, but it may not be in effect. The store or an
+        // overriding variable can hide it without containing `key`, for example by holding a shorter list or
+        // another variant of an enum. To detect that, walk down the path as the deserializer does.
         let mut source = Source::new(self.layers(node, content));
         let mut path = Vec::new();
         for part in key::parts(key::below(key, node.key())?) {
@@ -248,7 +249,7 @@ impl<T> Reader<T> {
     }
 }
 
-/// Returns the message of a panic.
+/// Returns the message of a panic, or a placeholder if its payload is not a string.
 fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("without a message")

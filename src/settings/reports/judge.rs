@@ -120,8 +120,9 @@ struct ClientEdit {
 }
 
 impl ClientEdit {
-    /// Looks up the changes after `previous` and up to `index` in the edit log. If they overlap exactly one
-    /// transaction, the range is widened to cover all of it.
+    /// Looks up a client's changes, those after `previous` and up to `index`, in the edit log. Without
+    /// `previous`, only the change `index` is looked up. If the log reaches back that far and shows that they
+    /// overlap exactly one transaction, the range is widened to cover all of it.
     fn read(store: &Store, previous: Option<Index>, index: Index) -> Self {
         let after = previous.unwrap_or(Index::new(index.get().saturating_sub(1)));
         let log = store.engine().state().edits();
@@ -157,7 +158,8 @@ impl ClientEdit {
     }
 
     /// Whether these changes form a single transaction that lies entirely within `dir`, so that reverting
-    /// `dir` would undo all of it.
+    /// `dir` would undo all of it. This relies on the edit log, so it ignores keys with a TTL, and is false
+    /// if the log lacks the transaction.
     fn is_one_transaction_within(&self, dir: &Key) -> bool {
         self.transaction
             .as_ref()
@@ -251,7 +253,8 @@ fn add_warnings(verdict: &mut Verdict, edits: &[DirectoryEdit], overview: &Overv
         }
     }
 
-    // Find the list items that the edits deleted from the store, and that replicas now read from their files.
+    // Deleting a list item from the store does not remove it from the settings if a process's settings file
+    // also defines it. Find such items, to warn the author of the edit.
     let changes = edits.iter().flat_map(|edit| &edit.changes);
     let deleted: BTreeSet<_> =
         changes.filter(|change| change.action.is_removal()).map(|change| change.key()).collect();

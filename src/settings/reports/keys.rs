@@ -54,7 +54,8 @@ pub(crate) struct KeyReport {
     #[serde(skip)]
     pub(crate) unknown_local: BTreeMap<LocalKey, Option<Key>>,
     /// Patterns for the keys that the type reads as a [`Secret`](crate::settings::Secret), whether or not
-    /// they currently exist.
+    /// they currently exist. If there are too many to list or find, a single pattern covers the whole
+    /// settings directory.
     pub(crate) secrets: BTreeSet<Key>,
     /// True if the lists of keys that the settings type reads and ignores are incomplete, because building
     /// them reached a limit.
@@ -134,12 +135,13 @@ impl KeyReport {
 struct KeyWalk<'a, T> {
     reader: &'a Reader<T>,
     active: &'a CheckedValue<T>,
-    /// The directory in the store.
+    /// The settings directory as it is in the store, without values from the settings file or the
+    /// environment.
     stored: &'a Node,
     /// The names that lead from the settings directory down to the current key.
     path: Vec<&'a str>,
-    /// The type names of the serde visitors of the current key's ancestors. A repeated name reveals a
-    /// recursive type.
+    /// For each ancestor of the settings key being visited, the type name of the serde visitor that
+    /// deserializes it. A repeated name reveals a recursive type, which could otherwise be walked forever.
     visitors: Vec<&'static str>,
     report: KeyReport,
     /// The total length of the keys that the settings type was found to read so far. It is tracked to limit
@@ -199,7 +201,7 @@ impl<'a, T> KeyWalk<'a, T> {
         walk.report
     }
 
-    /// Adds the current path and everything below it to the report.
+    /// Records which keys at and below `self.path` the settings type reads, ignores or treats as secret.
     ///
     /// - `key` is the key to list. If it is `None`, the walk only looks for secrets here.
     /// - `pattern` is the key with a wildcard in place of each map or list entry.
@@ -304,9 +306,9 @@ impl<'a, T> KeyWalk<'a, T> {
             self.path.push(name);
             let shape = (self.reader.trace)(&self.path);
 
-            // Detect a key that a struct with `deny_unknown_fields` does not know. Such a struct fails
-            // instead of skipping the key, so asking what it expects there yields `Opaque` (no information)
-            // instead of `Ignored`.
+            // We ran the type's `Deserialize` code to learn whether it reads this key. An unknown key
+            // normally yields `Ignored`, but a struct with `deny_unknown_fields` fails instead, which yields
+            // `Opaque` (no information). In that case, compare the name with the struct's fields.
             let is_denied =
                 is_struct && shape.kind == Kind::Opaque && !known.contains(&&*names::decode(name));
             if shape.kind != Kind::Ignored && !is_denied {
@@ -328,7 +330,8 @@ impl<'a, T> KeyWalk<'a, T> {
     }
 
     /// Reports `key` as ignored by the type, once for each source that defines it. `nearest` is the suggested
-    /// correction. If the key is already listed, the existing entry is kept.
+    /// correction. If the key is already listed, the existing entry is kept. A key in the store is left out
+    /// if the list has reached its size limit.
     fn add_unknown(&mut self, key: &Key, nearest: Option<Key>) {
         let dir = self.stored.key();
         let is_stored = key::below(key, dir).is_some_and(|path| self.stored.descendant(path).is_some());
@@ -338,8 +341,8 @@ impl<'a, T> KeyWalk<'a, T> {
 
         let listed = &mut self.report.unknown_local;
         for local in LocalKey::find_all(self.reader, dir, key) {
-            // List each environment variable only once. Its key can be found twice: in lower case, and as the
-            // type spells it.
+            // An environment variable that the settings type ignores can get here twice: with its key in
+            // lower case, and with the key as the type spells it. Report the variable only once.
             let is_listed =
                 local.variable.is_some() && listed.keys().any(|other| other.variable == local.variable);
             if !is_listed {
@@ -367,7 +370,7 @@ pub(crate) fn key_and_ancestors(key: &Key) -> impl Iterator<Item = Key> {
 }
 
 /// Suggests a correction for the misspelt `name`: the `known` name with the smallest edit distance. Returns
-/// `None` if even that one differs in more than half of its bytes.
+/// `None` if `known` is empty, or if that distance exceeds half the length of the longer of the two names.
 fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     let (distance, nearest) = known.iter().map(|known| (edit_distance(name, known), *known)).min()?;
     let is_similar = 2 * distance <= name.len().max(nearest.len());

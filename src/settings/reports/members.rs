@@ -104,7 +104,8 @@ impl<T: Send + Sync + 'static> Live<T> {
 }
 
 /// Waits until all reachable replicas of `dir` have applied the change `index`. This implements
-/// [`Live::applied`] on a member.
+/// [`Live::applied`] on a member. Fails if a replica refuses the change, and stops waiting for another
+/// replica that stays silent for 30 seconds.
 pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), Error> {
     let watch = store.watch(record::directory_of(&dir)).recursive().start()?;
 

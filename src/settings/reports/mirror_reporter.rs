@@ -202,10 +202,12 @@ impl SummaryWriter {
     }
 
     /// Remembers the status that the mirror on `connection` reports for the settings in `dir`, and starts the
-    /// thread that writes it to the store, if necessary. A `state` of `None` withdraws the mirror's report.
+    /// thread that writes it to the store, if necessary. A `state` of `None` withdraws the mirror's report. A
+    /// report about a new directory is ignored if too many are tracked already, or if the store is closing.
     fn report(self: &Arc<Self>, dir: Key, connection: u64, state: Option<MirrorReport>) {
-        // A member tracks mirrors' reports for a limited number of directories. Accept a directory that does
-        // not exist only while less than half of that limit is used, to leave room for real ones.
+        // A member tracks mirrors' reports for a limited number of settings directories. A mirror may report
+        // on a directory that is missing from the store, and run with its defaults. Accept such a directory
+        // only while less than half of the limit is used, to leave room for those that exist.
         let limit = if self.store.get(&dir).is_ok() { DIRECTORIES_MAX } else { DIRECTORIES_MAX / 2 };
         let now = self.now();
         let mut table = self.table.lock();

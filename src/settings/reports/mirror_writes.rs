@@ -31,8 +31,9 @@ pub(crate) const DIRECTORIES_MAX: usize = 256;
 /// incoming reports never wait for a commit.
 pub(crate) struct MirrorWrites {
     timeline: Timeline,
-    /// The index of the newest settings that a mirror has applied, or `None` if it is already saved. It goes
-    /// into the directory's mark, a permanent key that keeps processes from starting with older settings.
+    /// The index of the newest settings that a mirror has applied, or `None` if it is already saved. It is
+    /// saved in a permanent key, to limit how far back a process may go if it starts while the current
+    /// settings are invalid.
     applied: Option<Index>,
     /// The indexes of the earlier settings that mirrors still run with because they refuse an edit. A copy of
     /// each version is saved, so that a mirror that restarts can use it too.
@@ -51,8 +52,9 @@ pub(crate) struct SubmittedWrites {
 /// summary of their reports, and the newest index that they have applied. It determines what has to be
 /// retried.
 pub(crate) struct WriteOutcome {
-    /// The store index of the newest settings that a mirror has applied, now that it is saved in a permanent
-    /// key. It is `None` if there was nothing new to save, or if the write failed.
+    /// The store index of the newest settings that a mirror has applied, once it has been saved in a
+    /// permanent key or found not to need or fit one. `None` if there was no index to save, or if the write
+    /// failed.
     marked: Option<Index>,
     /// False if no mirror used the settings any more, so that the member deleted its stored summary of their
     /// status.
@@ -74,12 +76,13 @@ impl MirrorWrites {
     /// of several directories can share a commit.
     ///
     /// Before that, it occasionally blocks to store the newest index that a mirror has applied, and copies of
-    /// the earlier settings that mirrors still run with.
+    /// the earlier settings that mirrors still run with. It also blocks if no mirror is left, to delete the
+    /// summary.
     pub(crate) fn submit(self, store: &Store, dir: &Key, member: MemberId) -> SubmittedWrites {
-        // Record the newest applied index permanently (the mark) before writing the summary, from which
-        // clients learn that mirrors have applied an edit. Once a client has been told that its edit is
-        // applied, no replica may start with older values, even if this member crashes and its summary
-        // expires.
+        // Once a client has been told that mirrors have applied its edit, a process that starts during a
+        // later, invalid edit must not fall back to before it. Clients are told through the summary of the
+        // mirrors' status, which expires if this member crashes. So first save the applied index in a
+        // permanent key. If that fails, the summary is still written, and both are retried.
         let mut marked = self.applied;
         if let Some(applied) = self.applied {
             let mut raise = std::pin::pin!(mark::raise(store, dir, applied));
@@ -140,7 +143,8 @@ impl WriteOutcome {
 }
 
 /// Submits one transaction that stores the summary of `member`'s mirrors and the number of mirrors with each
-/// status. Both keys get a TTL, so that they disappear if the member crashes.
+/// status. Both keys get a TTL, so that they disappear if the member crashes. Details are dropped if a value
+/// would be too large. A separate write permanently records which settings keys are secret.
 fn put_summary(
     store: &Store,
     dir: &Key,
@@ -206,7 +210,8 @@ pub(crate) fn delete_summary(store: &Store, dir: &Key, member: MemberId) -> Pend
 
 /// Merges the patterns of secret keys in `summary` into the list stored at `key`, so that their values stay
 /// masked even when no mirror is running. Because that list never expires, it is written only for directories
-/// that exist, and only for a limited number of them.
+/// that exist, and only for a limited number of them. It is left unchanged if the merged list would be too
+/// large.
 fn keep_secrets(store: &Store, dir: &Key, key: &str, summary: &Summary) {
     let kept = store.get(key).map(|node| KeyReport::secrets(node.value())).unwrap_or_default();
     let mut all = kept.clone();

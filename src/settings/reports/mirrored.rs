@@ -27,8 +27,9 @@ pub(crate) fn member_states(store: &Store, dir: &Key) -> Vec<MemberState> {
     super::members::members(store, dir).into_iter().map(state).collect()
 }
 
-/// Runs on a member, and answers a mirror's request for a saved earlier state of `dir`. `Reply::Done` means
-/// that the directory did not exist in that state.
+/// A mirror that starts while the settings in `dir` are invalid asks its member for an earlier version,
+/// `saved`. This builds the member's reply: the content, or `Reply::Done` if the directory did not exist
+/// then. Fails with [`Error::HistoryGone`] if that version is no longer stored.
 #[cfg(feature = "http")]
 pub(crate) fn saved_state(store: &Store, dir: &Key, saved: &SavedState) -> Result<Reply, Error> {
     match crate::settings::live::start::on_member::load_saved(store, dir, saved) {

@@ -111,8 +111,9 @@ impl Overview {
     fn remove_keys_known_to(&mut self, group: &ReportingReplicas, dir: &Key) {
         self.unknown.retain(|key, _| !Outline::are_nested(key, dir) || group.ignores(key));
 
-        // Several types, or several versions of one type, can share a settings file or a variable prefix. A
-        // key there is not unknown if any of them reads it.
+        // `unknown_local` lists the keys in settings files and environment variables that look like typos,
+        // because some program ignores them. Several programs can share a file or a variable prefix, so
+        // remove the keys that this group of processes reads.
         for report in &group.reports {
             self.unknown_local
                 .retain(|unknown| !report.origins.keys().any(|read| unknown.local.covers(read)));
@@ -186,7 +187,7 @@ impl ReportingReplicas {
 }
 
 /// Returns which keys of `dir` each process has reported to read and ignore: first for the members, and then
-/// for their mirrors.
+/// for their mirrors. Members that no longer use the settings or have left the cluster are omitted.
 #[cfg(feature = "http")]
 fn groups(store: &Store, dir: &Key) -> Vec<ReportingReplicas> {
     let records = record::read_all(store, dir);

@@ -52,8 +52,9 @@ const KEYS: &str = "/_spinney/keys";
 /// values that the member runs with.
 const FORMAT: u8 = 1;
 
-/// The format number of a status record whose member no longer follows the settings. The record is kept so
-/// that the next start can use its values. Earlier versions skip this format.
+/// The format number of a status record whose member has stopped using the settings. The record contains the
+/// last valid values, and is kept in case the settings are invalid when the member restarts. Releases that
+/// predate this format skip the record.
 const FORMAT_ENDED: u8 = 2;
 
 /// The format number of a running member's status record that omits the values of the settings, because they
@@ -77,8 +78,10 @@ pub(crate) struct Record {
     pub(crate) index: Index,
     pub(crate) problem: Option<Problem>,
     pub(crate) has_guard: bool,
-    /// The content of the directory: files with their values, and subdirectories with `None`. A value that
-    /// may be secret is replaced by [`REDACTED`].
+    /// The settings that the member runs with: files with their values, and directories with `None`. A value
+    /// that may be secret is replaced by [`REDACTED`]. If the settings are too large to store, all are left
+    /// out. A stored record may end with an extra entry, [`KEYS`], which lists the keys that the member
+    /// reads.
     values: Vec<(Key, Option<Value>)>,
 }
 
@@ -150,7 +153,9 @@ impl Record {
     /// `keys`, the encoded lists of keys that the member reads, ignores and treats as secret.
     ///
     /// Everything must fit into one value of the store. If necessary, the values of the settings are left
-    /// out, and only the list of secret keys is attached.
+    /// out, and only the list of secret keys is attached. If that list does not fit either, it is dropped. If
+    /// the record is still too large, the write deletes `key` instead, and only the applied index is saved,
+    /// in a separate key.
     pub(crate) fn submit(mut self, store: &Store, dir: &Key, key: &str, keys: &[u8]) -> Pending<Arc<Change>> {
         let limit = store.engine().config().value_bytes;
         if codec::encoded_len(&self) > limit {
@@ -171,8 +176,8 @@ impl Record {
         let value = codec::encode(&self);
         if value.len() > limit {
             // Even without the settings' values, this status record is too large to store. Delete the
-            // previous one, which is now stale. Save only the applied index, in the permanent key (the mark)
-            // that keeps processes from starting with older settings.
+            // previous one, which is now stale. Save only the applied index, in a separate key, because it
+            // limits how far back a process may go if it starts while the settings are invalid.
             drop(mark::submit(store, dir, self.index));
             return store.remove(key).submit();
         }
@@ -276,15 +281,16 @@ impl StoredRecord {
 
     /// Sets a TTL on this record of which settings a member has applied, unless it already has one, so that
     /// it disappears if the member is gone. A member that still uses the settings rewrites its record after
-    /// each edit, which clears the TTL.
+    /// each edit, which clears the TTL. First saves the applied index in a permanent key, if there is room.
+    /// Sets no TTL if the record has changed since it was read.
     pub(crate) async fn let_expire(&self, store: &Store, dir: &Key) -> Result<(), Error> {
         if self.node.deadline().is_some() {
             return Ok(());
         }
 
-        // The status record shows which settings its member has applied. Before letting it expire, save that
-        // index in a permanent key (the directory's mark), so that no process starts with older settings
-        // afterwards.
+        // A process that starts while the settings are invalid falls back to earlier ones, but normally no
+        // further than the newest that anyone has applied. This status record may be the only evidence of
+        // those, so save its index in a permanent key before letting it expire.
         match mark::raise(store, dir, self.record.index).await {
             // The store is full, so the applied index cannot be saved. Let the status record expire anyway,
             // or the caller would wait forever for a member that is gone.

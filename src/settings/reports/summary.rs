@@ -82,7 +82,8 @@ impl Summary {
     }
 
     /// Returns the problem of a mirror that refuses the edit `index`, if there is one. A mirror that has
-    /// applied this edit and refuses only a later one does not count.
+    /// applied this edit and refuses only a later one does not count. A summary lists the errors of only a
+    /// few mirrors, and only those are searched.
     pub(crate) fn refusal(&self, index: Index) -> Option<Problem> {
         let refuses = |mirror: &&MirrorProblem| mirror.active < index && index <= mirror.problem.index;
         self.problems.iter().find(refuses).map(|first| self.with_mirror_names(first))

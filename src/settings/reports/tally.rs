@@ -62,9 +62,9 @@ pub(crate) struct Tally {
     /// The number of mirrors that have sent the status of their settings since the last [`Tally::step`]. Once
     /// all have, the member can write their combined status to the store without waiting any longer.
     fresh_reports: usize,
-    /// The index of the newest settings that a mirror has applied, while it still has to be saved in the
-    /// directory's mark, the permanent key that keeps processes from starting with older settings. It is kept
-    /// even if that mirror disconnects.
+    /// The index of the newest settings that a mirror has applied, until it is saved in a permanent key. That
+    /// key limits how far back a process may go if it starts while the current settings are invalid. The
+    /// index is kept even if the mirror disconnects.
     pub(crate) unmarked: Option<Index>,
     /// Whether the first attempt to write these mirrors' status to the store has finished, successfully or
     /// not. Until then, readers of the store cannot know that these mirrors exist.
@@ -192,7 +192,8 @@ impl Tally {
     }
 
     /// Returns the indexes of the earlier settings that mirrors still run with because they refuse an edit,
-    /// as of the last [`Tally::step`].
+    /// as of the last [`Tally::step`]. The list is empty if that step produced no summary of the mirrors'
+    /// status, or a write has failed since.
     pub(crate) fn kept_states(&self) -> Vec<Index> {
         let Some((_, counts)) = &self.stored else { return Vec::new() };
         let standings = counts.groups.iter().map(|group| &group.standing);
@@ -264,6 +265,7 @@ impl Tally {
 
     /// Groups the mirrors by the settings that they run with, their reason for refusing newer ones, and
     /// whether they validate writes. Unlike the summary, this includes mirrors that have stopped reporting.
+    /// Only the [`GROUPS_MAX`] largest groups are listed, and the remaining mirrors are just counted.
     fn counts(&self, timeline: &Timeline) -> Counts {
         // Mirrors that read the same content at different times report different indexes, so group them by
         // `state_number`, which changes only when the directory is edited. Each group stores its size and one
@@ -277,10 +279,11 @@ impl Tally {
             let (count, example) = groups.entry(situation).or_insert((0, state));
             *count += 1;
 
-            // One mirror's index is published for its whole group. Mirrors whose settings predate the known
-            // history share a group even if their settings differ, so choose cautiously. If the group refuses
-            // an edit, take the highest index, because starting processes may fall back that far. Otherwise
-            // take the lowest, because clients are told that all edits up to it are applied.
+            // The member publishes one applied index for each group of mirrors. Mirrors whose settings
+            // predate the known history share a group even if their settings differ, so choose cautiously. If
+            // the group refuses an edit, take the highest index, because a starting process that refuses it
+            // too may use settings that old. Otherwise take the lowest, because clients are told that all
+            // edits up to it are applied.
             let is_safer =
                 if problem.is_some() { state.index > example.index } else { state.index < example.index };
             if is_safer {

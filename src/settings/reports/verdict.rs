@@ -28,15 +28,17 @@ pub(crate) struct Verdict {
     pub(crate) is_final: bool,
     /// The reasons of the replicas that refuse, the most frequent first.
     pub(crate) refusals: Vec<Objection>,
-    /// The index to revert to in order to restore the last values that a replica applied. It is set only if
-    /// no replica applied this edit or the content just before it, because undoing only this edit may then
-    /// restore content that is also bad.
+    /// If this edit is refused, and no replica applied it or the content just before it, undoing it may
+    /// restore content that is also bad. This is then the index to revert to in order to restore the last
+    /// applied values. It is `None` otherwise, or if the history no longer reaches back to them.
     pub(crate) last_good: Option<Index>,
     /// Whether the directory was changed again after this edit. The counts may then refer to the newer
     /// content, and a revert would undo that change, too.
     pub(crate) is_superseded: bool,
-    /// Whether a client such as `spinney set --verify` should undo this edit, because it is refused by
-    /// programs that validate writes (use a guard), and would have been rejected if written through them.
+    /// Whether a client such as `spinney set --verify` should undo this edit, because a program that
+    /// validates its own writes had applied all earlier edits but refuses this one. It is false if another
+    /// such program may have accepted it, if it is not one transaction within the directory, or if a newer
+    /// edit has followed. Of nested directories that qualify, only the innermost gets `true`.
     pub(crate) take_back: bool,
     /// Keys that the edit has written but that no running program reads, which suggests a typo. Each comes
     /// with the most similar key that is read, if any.

@@ -66,15 +66,16 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
             let search = StartSearch { store: &store, dir: &dir, reader: &reader, cached, has_leader };
             let first = search.run(&own_record).await?;
 
-            // A starting process must not fall back to settings older than any process has applied. We are
-            // about to overwrite the status record from this member's previous run. If that run had applied
-            // newer settings than we start with, preserve their index in the directory's mark, a permanent
-            // key for the newest applied index.
+            // A process that starts while the settings are invalid falls back to earlier ones, but normally
+            // no further than the newest that anyone has applied. We are about to overwrite the record of
+            // what this member applied in its previous run. If that is newer than what we start with,
+            // preserve its index in a permanent key.
             if let Some(lost) = newer_recorded_index(&store, &own_record, first.snapshot.version.index) {
                 if has_leader {
-                    // `lost` is the index of the settings that this member used before it restarted. Save it
-                    // in a permanent key, because the status record that holds it is about to be overwritten.
-                    // Ignore an error: if the store accepts no writes, the record is not overwritten either.
+                    // Before it restarted, this member used newer settings than it can now, those at the
+                    // index `lost`. Other starting processes need that index to know how far back they may
+                    // go, so save it before the status record that holds it is overwritten. Ignore an error:
+                    // if the store accepts no writes, the record is not overwritten either.
                     let _ = mark::raise(&store, &dir, lost).await;
                 } else {
                     drop(mark::submit(&store, &dir, lost));
@@ -83,8 +84,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 
             let (live, recorded) = Live::start(&store, dir.clone(), reader, has_guard, own, first)?;
             if !has_leader {
-                // The start must not wait for a leader, so this member's status record is written in the
-                // background.
+                // No leader has answered, so the write that tells other members which settings this one uses
+                // cannot commit yet. Retry it in the background, so that the program can start anyway.
                 live.0.retry_record(recorded);
             } else if let Some(recorded) = recorded {
                 match recorded.await {
@@ -140,8 +141,9 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 
             let found = BadKeys::find(&reader, &content, &directory::empty(&dir)).found;
             if found.is_empty() {
-                // Every key can be deserialized, so the error must come from one of the program's validation
-                // functions.
+                // The settings were rejected, but the search for keys that cannot be deserialized found none.
+                // So the error comes from one of the program's validation functions, and is the only one to
+                // report.
                 return Ok(vec![problem]);
             }
             Ok(found
@@ -153,7 +155,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 }
 
 /// Brings the local store up to date with a linearizable read. Returns `false` if no leader answers, in which
-/// case its content may be stale.
+/// case its content may be stale. Fails if the store is closed or stopped, or its history has forked.
 async fn catch_up(store: &Store) -> Result<bool, Error> {
     if store.engine().has_only_old_content() {
         return Ok(false);

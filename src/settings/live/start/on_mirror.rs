@@ -86,8 +86,9 @@ pub(in crate::settings) fn plan_without_member(store: &Store, question: &Fallbac
     plan
 }
 
-/// Fetches a saved earlier state of `dir` from the mirror's member. Returns `None` if the member no longer
-/// stores it.
+/// A mirror that starts while the settings in `dir` are invalid needs an earlier version. This fetches the
+/// version `saved` from its member. Returns `None` if the member no longer stores it, and an empty directory
+/// if `dir` did not exist then.
 pub(super) async fn load_saved(
     mirror: &MirrorEngine,
     dir: &Key,

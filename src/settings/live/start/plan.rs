@@ -71,8 +71,9 @@ fn floor(question: &FallbackQuestion, fleet: &Fleet, timeline: &Timeline) -> Opt
         return kept;
     }
 
-    // Nobody else refuses the settings for the same reason, so this process must not start with settings
-    // older than the newest that any process has ever applied.
+    // This starting process finds the current settings invalid, and no other process is known to refuse them
+    // for the same reason. So it may fall back only as far as the newest settings that any process has ever
+    // applied.
     let cached = question.cached.iter().map(|standing| standing.active);
     fleet.applied_indexes().chain(cached).max()
 }
@@ -83,7 +84,9 @@ fn is_same_problem(one: &Problem, other: &Problem) -> bool {
 }
 
 /// Lists the earlier versions of the settings directory that a starting process can try, newest first, back
-/// to and including the version at the store index `floor`. The current version is not listed.
+/// to and including the version at the store index `floor`. The current version is not listed. Of the
+/// versions that only the history contains, at most the newest [`UNDONE_EDITS_MAX`] and the oldest allowed
+/// one are listed.
 fn states_down_to(
     floor: Index,
     question: &FallbackQuestion,
@@ -136,7 +139,7 @@ fn states_down_to(
 }
 
 /// Returns true if some process runs with the settings as they were at `index`, or has saved them for its
-/// next start.
+/// next start. A mirror's cache counts only if the mirror was refusing a newer edit.
 ///
 /// A process that finds the current settings invalid falls back to earlier ones. It may go back to a time
 /// before the directory existed only if this returns true. Otherwise, a typo in the very first edit would
@@ -151,7 +154,8 @@ fn is_in_use(index: Index, question: &FallbackQuestion, fleet: &Fleet, timeline:
 
 /// Lists the earlier versions of the settings that a mirror may start with when the current ones are invalid
 /// and no process is known to have used the directory. It steps back through the newest edits only as long as
-/// they wrote the unreadable key, so that no unrelated edit is lost.
+/// they wrote the unreadable key, so that no unrelated edit is lost. It goes back at most
+/// [`UNDONE_EDITS_MAX`] edits, or just one if the error blames the whole directory.
 fn states_before_the_bad_key(question: &FallbackQuestion, timeline: &Timeline) -> Vec<Candidate> {
     let bad_key = &question.problem.key;
     // An error from the program's validation function names the whole directory as the bad key, so every edit

@@ -51,7 +51,7 @@ pub(in crate::settings) struct StartSearch<'a, T> {
 impl<T> StartSearch<'_, T> {
     /// Returns the current settings if they are valid, and otherwise the newest earlier ones that this
     /// process may start with. `own_record` is the key at which a member publishes the status of these
-    /// settings.
+    /// settings. Fails if there are none that it can use.
     pub(super) async fn run(&self, own_record: &str) -> Result<FirstValue<T>, Error> {
         let deadline = Clock::deadline(REPORT_WAIT_MAX);
         let mut pause = FIRST_PAUSE;
@@ -120,7 +120,9 @@ impl<T> StartSearch<'_, T> {
     }
 
     /// Tries the earlier versions of the settings that `plan` lists, in order. Returns the first that
-    /// deserializes and passes the program's checks, or `None` if none does.
+    /// deserializes and passes the program's checks, or `None` if none does. Skips versions that are no
+    /// longer stored, and those in which the directory did not exist, unless `plan` allows that. A failure to
+    /// load a version is an error if there is a leader. Otherwise that version is skipped too.
     pub(in crate::settings) async fn first_readable(
         &self,
         plan: &FallbackPlan,

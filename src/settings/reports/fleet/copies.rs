@@ -76,8 +76,9 @@ pub(crate) fn load(view: &View, dir: &Key, until: Index) -> Option<Node> {
 }
 
 /// Saves a copy of the settings that `dir` contained at the index `kept`, so that mirrors can still start
-/// with them while the current ones are invalid. Writes no copy if one exists already, if the history no
-/// longer reaches back to `kept`, or if the copy would exceed a limit.
+/// with them while the current ones are invalid. If a copy exists already, only removes its TTL, if any. Does
+/// nothing if the edit log is disabled, the history no longer reaches back to `kept`, `dir` has not been
+/// edited since, or the copy would exceed a limit.
 #[cfg(feature = "http")]
 pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -> Result<(), Error> {
     let config = store.engine().config();

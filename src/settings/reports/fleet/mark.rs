@@ -32,14 +32,18 @@ const MARKS_MAX: usize = 4_096;
 /// same index.
 const TRIES_MAX: usize = 10;
 
-/// Returns the index of the newest edit of the settings in `dir` that some process is permanently recorded to
-/// have applied, or `None` if nothing is recorded.
+/// Each settings directory can have a permanent key that records the newest edit that any process has
+/// applied. Returns the index in that key for `dir`, or `None` if it is missing or holds no number.
 pub(crate) fn read(view: &View, dir: &Key) -> Option<Index> {
     view.get(key_of(dir)).ok()?.parse().map(Index::new)
 }
 
-/// Records that a replica has applied the content that `dir` had at the index `applied`. From then on, a
-/// starting process does not fall back to older settings. The recorded index never decreases.
+/// A process that starts while the settings are invalid falls back to earlier ones, but normally no further
+/// than the newest that anyone has applied. This permanently records that the content of `dir` at the index
+/// `applied` was applied, unless a newer one is already recorded.
+///
+/// Also returns `Ok` without recording if `dir` is not known to have existed, its path is too long, or too
+/// many directories are recorded. Fails with [`Error::Busy`] if concurrent writes defeat every attempt.
 pub(crate) async fn raise(store: &Store, dir: &Key, applied: Index) -> Result<(), Error> {
     for _ in 0..TRIES_MAX {
         let Some(write) = submit(store, dir, applied) else { return Ok(()) };
@@ -56,13 +60,16 @@ pub(crate) async fn raise(store: &Store, dir: &Key, applied: Index) -> Result<()
     Err(Error::Busy)
 }
 
-/// Records that a process has applied the settings that `dir` contained at the index `applied`. Unlike
-/// [`raise`], this submits a single conditional write and does not retry. Returns `None` if no write is
-/// needed, or if the limit on the number of recorded directories is reached.
+/// Permanently records that a process has applied the settings that `dir` contained at the index `applied`.
+/// Unlike [`raise`], this does not wait or retry. Returns `None` if these or newer settings are already
+/// recorded, or if `dir` is not known to have existed.
+///
+/// The number of recorded directories is limited. At the limit, this evicts the entry of a deleted directory,
+/// or returns `None` if there is none.
 pub(crate) fn submit(store: &Store, dir: &Key, applied: Index) -> Option<Pending<Arc<Change>>> {
-    // `applied` is the index of the whole store when the settings were read, so it also grows with unrelated
-    // writes. Record the index of the directory's last edit before it instead. Otherwise, each mirror that
-    // starts would cause a write.
+    // We are recording the newest settings that a process has applied. `applied` is the index of the whole
+    // store when it read them, which also grows with unrelated writes. Use the index of the directory's last
+    // edit up to then instead, or each mirror that starts would cause a write.
     let timeline = Timeline::read(store, dir, applied, applied);
     let edit = timeline.start_of_state(applied);
 
@@ -72,9 +79,9 @@ pub(crate) fn submit(store: &Store, dir: &Key, applied: Index) -> Option<Pending
         Ok(_) if read(&view, dir) >= Some(edit) => None,
         Ok(mark) => Some(put.if_index(mark.modified()).submit()),
         Err(_) => {
-            // We are about to create the key that records the newest applied edit of `dir`, which keeps
-            // processes from starting with older settings. The store allows only `MARKS_MAX` such keys, so
-            // skip it if `dir` has never existed: there are no older settings in that case.
+            // We are about to create the key that records the newest applied edit of `dir`. It limits how far
+            // back a process may go if it starts while the settings are invalid. Only `MARKS_MAX` such keys
+            // are allowed, so skip it if `dir` has never existed, as there is nothing to go back to.
             let has_existed = view.get(dir).is_ok() || !timeline.edits.is_empty();
             if !has_existed {
                 return None;

@@ -45,9 +45,9 @@ pub(crate) struct Fleet {
     /// the directory.
     pub(crate) are_marks_full: bool,
     pub(crate) groups: Vec<(Presence, ReplicaGroup)>,
-    /// The earlier versions of the settings that a starting process can load even if the history has dropped
-    /// them. Copies saved for mirrors come first, and then members' status records, which omit values that
-    /// may be secret.
+    /// A process that starts while the settings are invalid needs an earlier version, which the store's
+    /// history may have dropped. This lists the versions stored elsewhere: first full copies saved for
+    /// mirrors, and then members' status records, which omit values that may be secret.
     pub(crate) saved: Vec<SavedState>,
     /// True if, for some mirrors, it is unknown which edit they have applied and whether they validate
     /// writes. This happens if their member runs version 0.3, or if its mirrors have more distinct statuses
@@ -83,9 +83,9 @@ pub(crate) enum Presence {
 }
 
 impl Fleet {
-    /// Reads the status reports of all processes that use the settings in `dir`. A member that is starting
-    /// its settings passes the key of its own report as `own_record`, so that the report is attributed to its
-    /// previous run and not to a running process.
+    /// Reads the reports in which processes say which edits of the settings in `dir` they have applied or
+    /// refused. A restarting member may find a report from its previous run. It passes that report's key as
+    /// `own_record`, so that it is not mistaken for a running process.
     pub(crate) fn read(store: &Store, dir: &Key, own_record: Option<&str>) -> Self {
         let of_member = |member| match members::name_and_reachability(store, member) {
             Some((_, true)) => Presence::Running,
@@ -176,8 +176,9 @@ impl Fleet {
     }
 
     /// Members save copies of the last valid settings, so that mirrors can start during a bad edit. This
-    /// deletes each copy of `dir` that no running process uses, once newer settings have been applied. It
-    /// does not wait for the writes. A failed deletion is retried after the next status report.
+    /// deletes each copy of `dir` that no running process uses, once newer settings have been applied. A copy
+    /// that the edit log could not recreate gets a TTL instead. It does not wait for the writes, and a failed
+    /// one is retried after the next status report.
     pub(crate) fn delete_unused_copies(&self, store: &Store, dir: &Key) {
         let floor = self.applied_indexes().max().unwrap_or_default();
         for copy in copies::list(&store.view(), dir) {
@@ -194,7 +195,8 @@ impl Fleet {
 }
 
 /// Deletes the saved copies of earlier settings of `dir` that no process needs as a fallback any more. Call
-/// this after writing a status report, which may show that the last user of a copy has moved on.
+/// this after writing a status report, which may show that the last user of a copy has moved on. A copy that
+/// the edit log could not recreate gets a TTL instead.
 pub(crate) fn clean_up_copies(store: &Store, dir: &Key) {
     if !copies::list(&store.view(), dir).is_empty() {
         Fleet::read(store, dir, None).delete_unused_copies(store, dir);

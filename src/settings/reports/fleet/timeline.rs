@@ -28,7 +28,7 @@ pub(crate) struct Timeline {
     pub(crate) known_since: Index,
     /// The index of the directory's last write before the edits that this timeline lists. It is inferred from
     /// the nodes' modification indexes. A deletion leaves no node behind, so the directory may still have
-    /// lost a key between this index and the start of the timeline.
+    /// lost a key between this index and the start of the timeline. Nodes with a TTL are not considered.
     pub(crate) last_earlier_write: Index,
     /// The edits, oldest first.
     pub(crate) edits: Vec<DirectoryEdit>,
@@ -117,7 +117,8 @@ impl Timeline {
         Self { known_since, last_earlier_write, edits }
     }
 
-    /// Returns the index of the directory's newest change.
+    /// Returns the index of the directory's newest change. If the timeline lists no edits, this is estimated
+    /// from the nodes' modification indexes, which misses deletions and keys with a TTL.
     pub(crate) fn last_change(&self) -> Index {
         self.edits.last().map_or(self.last_earlier_write, |edit| edit.index)
     }
@@ -138,7 +139,8 @@ impl Timeline {
     }
 
     /// Returns the last index at which the directory certainly had the same content as at `index`. Returns
-    /// `None` if it has not been edited since.
+    /// `None` if it has not been edited since. If `index` is older than this timeline, the next edit is
+    /// unknown, so `index` itself is returned.
     pub(crate) fn end_of_state(&self, index: Index) -> Option<Index> {
         if index < self.known_since {
             return Some(index);
@@ -198,7 +200,8 @@ fn group_into_edits(changes: &[(Arc<Change>, Option<Index>)]) -> Vec<DirectoryEd
 }
 
 /// Returns the index of the directory's last write at or before `index`. It looks at the modification indexes
-/// of the `current` nodes, and of the old nodes that `edits` replaced.
+/// of the `current` nodes, and of the old nodes that `edits` replaced. Nodes with a TTL are ignored, because
+/// a renewal changes their index but not their content. Returns 0 if no node qualifies.
 fn last_write_until(index: Index, current: Option<&Node>, edits: &[DirectoryEdit]) -> Index {
     let current = current.into_iter().flat_map(|top| std::iter::once(top).chain(top.descendants()));
     let replaced = edits.iter().flat_map(|edit| &edit.changes).filter_map(|change| change.prev_node.as_ref());
