@@ -27,14 +27,16 @@ pub(crate) struct BadKeys {
     /// copy and tries again. This lists the replaced keys and directories, which may have contained further
     /// unreadable keys that were never examined.
     replaced: Vec<Key>,
-    /// A copy of the directory with all bad keys replaced, which deserializes successfully. It is `None` if
-    /// the search gave up, in which case more bad keys may exist anywhere.
+    /// A copy of the settings directory that deserializes successfully, because each unreadable key was
+    /// removed or reset to a valid value. It is `None` if the search for such keys gave up, in which case
+    /// more may exist anywhere.
     pub(crate) repaired: Option<Node>,
 }
 
 impl BadKeys {
-    /// Lists the keys of `content` that `reader` cannot deserialize. To get past each error, a scratch copy
-    /// takes the key's value from `good`, or drops the key if `good` does not contain it.
+    /// Lists the keys of `content` that `reader` cannot deserialize. serde stops at the first error, so a
+    /// scratch copy takes that key from the valid settings `good`, or drops it if `good` lacks it, and is
+    /// read again. Gives up after [`REPLACEMENTS_MAX`] replacements, or if nothing is left to replace.
     pub(crate) fn find<T>(reader: &Reader<T>, content: &Node, good: &Node) -> Self {
         let mut bad_keys =
             Self { found: Vec::new(), doubtful: Vec::new(), replaced: Vec::new(), repaired: None };
@@ -68,7 +70,8 @@ impl BadKeys {
     }
 }
 
-/// Returns the content at `key`, which is the key of `directory` or below it.
+/// Looks up the absolute `key` in the tree `directory`, and returns its content. Returns `None` if the key
+/// does not exist or lies outside that tree.
 pub(crate) fn content_at(directory: &Node, key: &Key) -> Option<Content> {
     if key == directory.key() {
         return Some(Content::of(directory));
@@ -87,8 +90,8 @@ fn key_to_replace(bad_key: &Key, scratch: &Node, good: &Node) -> Option<Key> {
     keys.find(|key| content_at(scratch, key) != content_at(good, key))
 }
 
-/// Returns a copy of `scratch` in which `key` is replaced by its content in `good`, or removed if `good`
-/// lacks it.
+/// Repairs one unreadable `key`: returns a copy of the directory `scratch` in which the key is taken from the
+/// valid settings `good`, or removed if `good` lacks it.
 fn replace(scratch: &Node, key: &Key, good: &Node) -> Node {
     if key == scratch.key() {
         return good.clone();

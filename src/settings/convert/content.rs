@@ -47,7 +47,8 @@ impl Content {
         Self::Value(Leaf { bytes: bytes.into(), kind: "", is_secret: false })
     }
 
-    /// Returns the content of `node`, without hidden keys.
+    /// Copies `node` and its descendants, except hidden keys, whose names start with `_`. Directories nested
+    /// deeper than [`DEPTH_MAX`] become [`Content::TooDeep`].
     pub(crate) fn of(node: &Node) -> Self {
         Self::at_depth(node, 0)
     }
@@ -66,7 +67,8 @@ impl Content {
         Self::Directory(items.into_iter().enumerate().map(|(n, item)| (n.to_string(), item)).collect())
     }
 
-    /// Builds an in-memory node with the key `dir` and this content.
+    /// Builds an in-memory node with the key `dir` and this content. Children whose names do not form a valid
+    /// key are left out.
     pub(crate) fn to_node(&self, dir: &Key) -> Node {
         let mut entries = Vec::new();
         let mut open = vec![(dir.clone(), self)];

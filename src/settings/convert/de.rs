@@ -87,13 +87,14 @@ pub(crate) struct Reading<T> {
     pub(crate) value: T,
     /// The keys that the type has ignored, whether they came from the store, the file or the environment.
     pub(crate) unknown: Vec<Key>,
-    /// The stored keys that were read as a single value outside any [`Secret`](crate::settings::Secret). Only
-    /// the values of these keys are known not to be secret, so only they may be copied into the status record
-    /// that a member publishes.
+    /// Each process publishes a status record about its settings, which must not reveal secrets. These keys
+    /// are safe to include, because they were read as a single value outside any
+    /// [`Secret`](crate::settings::Secret), and not from the environment. The set is empty if a secret was
+    /// read whose exact key is unknown.
     pub(crate) plain: HashSet<Key>,
-    /// The keys that were deserialized as a `Secret`. Inside a flattened or untagged type, serde reads from
-    /// its own buffer, so the secret's exact key is unknown. The key of the enclosing value is listed
-    /// instead.
+    /// The keys that were deserialized as a `Secret`. For a flattened or untagged type, serde first copies
+    /// the values into a buffer, so we cannot see which key a secret came from. The key of the enclosing
+    /// value is listed instead.
     pub(crate) secrets: HashSet<Key>,
 }
 
@@ -133,8 +134,8 @@ struct NodeDeserializer<'de, 'h> {
 }
 
 impl<'de, 'h> NodeDeserializer<'de, 'h> {
-    /// Returns the node being read. If a `Secret` is being deserialized, also records the node's key as
-    /// secret.
+    /// Returns the node being read. If it is being deserialized into a `Secret`, also records its key, so
+    /// that reports about the settings can hide its value.
     fn node(self) -> &'de Node {
         if secret::locate() {
             self.hints.secrets.borrow_mut().entry(self.source.node.key().clone()).or_default();
@@ -158,8 +159,9 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         self.hints.search(true, || self.pass()).map_err(|error| error.at(self.node().key()))
     }
 
-    /// Returns a deserializer for the file's text. Also records the key as holding a plain, non-secret value,
-    /// unless it is part of a secret or comes from an environment variable.
+    /// Returns a deserializer for this node's value, or fails if it has no UTF-8 value. Also marks the value
+    /// as safe to publish in status reports, unless it is part of a secret or comes from an environment
+    /// variable.
     fn scalar(self) -> Result<Scalar<'de>> {
         let scalar = self.file()?;
         if !self.source.is_variable && !secret::locate() {
@@ -168,7 +170,8 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         Ok(scalar)
     }
 
-    /// Returns a deserializer for the file's text. Fails if the node is missing, a directory, or not UTF-8.
+    /// Returns a deserializer for the text stored in this node. Fails if the node is missing, a directory, or
+    /// not UTF-8.
     fn file(self) -> Result<Scalar<'de>> {
         if directory::is_missing(self.node()) {
             return Err(ReadError::custom(MISSING));
@@ -259,7 +262,8 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         Ok(value)
     }
 
-    /// Records this key as unknown, because the target type does not use it.
+    /// Records this key as unknown, because the target type does not use it. A key inside a secret is
+    /// recorded only if it exists in the store, because its name may be secret too.
     fn ignore(self) {
         // The list of ignored keys is published to the cluster, to reveal typos. Key names inside a secret
         // are secret too, so record such a name only if it is already in the store, and not if it comes from
@@ -282,8 +286,9 @@ struct ChildAccess<'de, 'h> {
 struct ChildEntry<'de, 'h> {
     name: Scalar<'de>,
     child: NodeDeserializer<'de, 'h>,
-    /// A dummy value that serde receives instead of the child's real one. If the target type rejects it, the
-    /// type has a field called `name`. If the type skips it, the name is unknown.
+    /// An environment variable does not show how its field is spelt, so `name` may be a guess. In that case
+    /// serde receives this dummy instead of the real value. If the target type rejects it, the field exists.
+    /// If the type skips it, the guess was wrong.
     probe: Option<Probe>,
 }
 
@@ -392,9 +397,9 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         if self.node().is_dir() {
             self.visit_items(visitor)
         } else {
-            // The list is stored as JSON in a single value. `scalar()` would add its key to those known to
-            // contain no secret, so use `file()`, which does not. A JSON list can contain secrets, even in
-            // fields that the target type ignores.
+            // The list is stored as JSON in a single value, which can contain secrets, even in fields that
+            // the target type ignores. Both `scalar()` and `file()` read a value, but `scalar()` would also
+            // mark it as safe to publish in status reports.
             self.file()?.deserialize_seq(visitor)
         }
     }
@@ -424,8 +429,8 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         }
     }
 
-    /// Reads a file as the name of a unit variant. Any other variant is a directory with one child, which is
-    /// named after the variant.
+    /// Reads an enum. A unit variant is stored as a single value that contains its name. Any other variant is
+    /// a directory with exactly one child, which is named after the variant.
     fn deserialize_enum<V: Visitor<'de>>(self, name: Name, variants: Names, visitor: V) -> Result<V::Value> {
         if !self.node().is_dir() {
             return self.scalar()?.deserialize_enum(name, variants, visitor);

@@ -75,7 +75,8 @@ pub(crate) struct Hints<'de> {
     /// learn from the errors what the target type expects. They are indexed by probe number.
     ///
     /// Each entry holds the memory address of the real value or name, and how the next attempt presents it if
-    /// the type rejects the dummy. For a directory the latter is `None`, because it depends on the error.
+    /// the type rejects the dummy. For a directory that choice is `None`, because only the error shows
+    /// whether the type wants a list, a map or an enum.
     probes: RefCell<Vec<(usize, Option<Choice>)>>,
     /// The keys that the target type has ignored in the current deserialization attempt.
     pub(crate) unknown: RefCell<Vec<Key>>,
@@ -91,8 +92,8 @@ pub(crate) struct Hints<'de> {
 /// names at these memory addresses are presented as strings, as numbers, and so on.
 struct ChoicePoint {
     addresses: Vec<usize>,
-    /// The remaining ways to present these values to serde, which are tried if deserialization fails with the
-    /// current one.
+    /// The forms, such as number or string, in which an ambiguous value has not been presented to serde yet.
+    /// The next one is tried if deserialization fails with the current one.
     untried: std::vec::IntoIter<Choice>,
 }
 
@@ -109,11 +110,12 @@ struct ChoiceSearch {
     /// The decisions that are currently in effect, oldest first. Each says how an ambiguous value is
     /// presented to serde, for example as a number instead of a string.
     steps: Vec<ChoicePoint>,
-    /// The failed deserialization attempt that got furthest: the number of ambiguities that it had resolved,
-    /// and its error. This error is reported if no attempt succeeds.
+    /// Deserialization is retried with ambiguous text in other forms, such as `42` as a number. This is the
+    /// failed attempt with the most such decisions in effect: their count, and its error. That error is
+    /// reported if no attempt succeeds.
     furthest: Option<(usize, ReadError)>,
-    /// The number of consecutive deserialization attempts that failed without getting further than the best
-    /// attempt so far.
+    /// The number of consecutive deserialization attempts that failed without resolving more ambiguous values
+    /// than any earlier attempt. The search gives up at [`DEAD_ENDS_MAX`].
     dead_ends: usize,
 }
 
@@ -163,8 +165,9 @@ impl<'de> Hints<'de> {
         is_part: bool,
         mut pass: impl FnMut() -> Result<V, ReadError>,
     ) -> Result<V, ReadError> {
-        // Each deserialization attempt appends to these three lists, and a retry removes what it appended.
-        // Remember their lengths, because the existing entries belong to other values and must stay.
+        // Deserializing this value may take several attempts. Each appends to the lists of dummy values
+        // passed, keys ignored and non-secret keys read. Remember their lengths, so that a retry can discard
+        // its own entries and keep those of other values.
         let probes = self.probes.borrow().len();
         let unknown = self.unknown.borrow().len();
         let plain = self.plain.borrow().len();
@@ -184,8 +187,9 @@ impl<'de> Hints<'de> {
                 (None, Err(error)) => self.note_dead_end(&mut search, error),
             }
 
-            // Deserialization has to be repeated. Forget the keys that this attempt has listed, and change
-            // how the next attempt presents an ambiguous value, for example as a number instead of a string.
+            // Deserialization has to be repeated. Forget the keys that this attempt has recorded as ignored
+            // or non-secret, and change how the next attempt presents an ambiguous value, for example as a
+            // number instead of a string.
             self.unknown.borrow_mut().truncate(unknown);
             self.plain.borrow_mut().truncate(plain);
             self.choose(&mut search)?;
@@ -202,7 +206,8 @@ impl<'de> Hints<'de> {
 
     /// Prepares the next deserialization attempt, by switching the most recently found ambiguous value to its
     /// next possible form, such as number or string. If all its forms have been tried, backtracks to the
-    /// value before it. If no value is left, fails with the error of the attempt that got furthest.
+    /// value before it. If no value is left, or after [`DEAD_ENDS_MAX`] attempts without progress, fails with
+    /// the error of the attempt that got furthest.
     fn choose(&self, search: &mut ChoiceSearch) -> Result<(), ReadError> {
         let mut choices = self.choices.borrow_mut();
         while let Some(step) = search.steps.last_mut() {
@@ -220,13 +225,13 @@ impl<'de> Hints<'de> {
         Err(search.furthest.take().expect("a new step has a choice, so a pass has failed").1)
     }
 
-    /// Decides which values the next deserialization attempt should present to serde in another form, such as
-    /// a number instead of a string. Returns `None` if there is nothing new to try.
+    /// The target type rejected the values in `refusals` during the last deserialization attempt. Picks the
+    /// first that the next attempt can present in another form, such as a number instead of a string. `error`
+    /// is set if the attempt failed.
     ///
-    /// `refusals` lists what the target type rejected in the last attempt, and the first entry that has
-    /// another form is chosen. Otherwise, any dummy values that the attempt passed to test the type are
-    /// replaced by the real content. Their numbers start at `first_probe`. `error` is set if the attempt
-    /// failed.
+    /// An attempt can also pass dummy values, numbered from `first_probe`, to learn what the type expects. If
+    /// no refusal helps, this picks the nodes that those dummies stood for, so that their real content is
+    /// read next. Returns `None` if there are no dummies either.
     fn next_step(
         &self,
         refusals: &[Refusal],
@@ -269,9 +274,10 @@ impl<'de> Hints<'de> {
         let node = self.undecided_node(at)?;
         let text = if at == address(content(node)) { content(node) } else { node.name() };
 
-        // Convert text such as `1` or `no` to a bool only if rejecting it made the whole attempt fail, which
-        // shows that the type accepts nothing else here. An untagged enum, in contrast, drops the error and
-        // tries its next variant, which must still receive the original text.
+        // The target type has rejected this text as a string. Retry text such as `1` or `no` as a bool only
+        // if that error ended the deserialization, which shows that the type accepts nothing else here. An
+        // untagged enum, in contrast, drops the error and tries its next variant, which must still receive
+        // the original text.
         let clue = error.and_then(|error| error.clue.as_ref());
         let has_ended_pass = matches!(clue, Some(ErrorClue::Address(refused)) if *refused == at);
         if needed == Needed::Bool
@@ -284,9 +290,9 @@ impl<'de> Hints<'de> {
         if scalar::may_fit(text, needed) { Some(vec![Choice::Typed, Choice::Plain]) } else { None }
     }
 
-    /// The target type did not recognize the field or variant name at memory address `at`. Returns the
-    /// spellings to try instead. Returns `None` unless the name comes from an environment variable and
-    /// matches one of the `known` fields or variants.
+    /// The target type did not recognize the field or variant name at memory address `at`. A name from an
+    /// environment variable may differ from one of the `known` names only in case, or in `-` and `_`. If so,
+    /// returns the spellings to retry with. Returns `None` otherwise, or if a spelling was already chosen.
     fn choices_for_name(&self, at: usize, known: &[&'static str]) -> Option<Vec<Choice>> {
         let node = self.undecided_node(at).filter(|node| at == address(node.name()))?;
         let mut variables = self.roots[1..].iter().flatten().flat_map(|root| root.descendants());
@@ -297,14 +303,16 @@ impl<'de> Hints<'de> {
         Some(vec![Choice::Named(Cow::Borrowed(name)), Choice::Plain])
     }
 
-    /// Returns the node whose value or name is at this memory address. Returns `None` if there is none, or if
-    /// an earlier deserialization attempt has already decided how to present that text to serde.
+    /// The target type has rejected the string at this memory address. Returns the node that it was borrowed
+    /// from, so that it can be retried in another form, such as a number. Returns `None` if there is none, or
+    /// if an earlier deserialization attempt has already decided how to present that text to serde.
     fn undecided_node(&self, address: usize) -> Option<&'de Node> {
         if self.choices.borrow().contains_key(&address) { None } else { self.node(address) }
     }
 
-    /// Returns the node whose value or name is at this memory address. Returns `None` for other strings, such
-    /// as the items parsed from a JSON list.
+    /// A serde error contains the rejected string, but not its key. Given the string's memory address,
+    /// returns the node whose value or name it was borrowed from. Returns `None` for other strings, such as
+    /// the items parsed from a JSON list.
     fn node(&self, address: usize) -> Option<&'de Node> {
         let nodes = self.nodes.get_or_init(|| {
             let roots = self.roots.into_iter().flatten();
@@ -318,7 +326,8 @@ impl<'de> Hints<'de> {
 
     /// Adds the key of the rejected value to the deserialization `error`. In flattened and untagged types,
     /// serde reports only the value, so its node is found by the string's memory address. A rejected number
-    /// is searched for in `steps`, which lists the texts that we have tried to present as other types.
+    /// is searched for in `steps`, which lists the texts that retries have converted from strings to other
+    /// types. If no node is found, returns `error` unchanged.
     fn locate(&self, error: ReadError, steps: &[ChoicePoint]) -> ReadError {
         let node = match &error.clue {
             Some(ErrorClue::Address(address)) => self.node(*address),
@@ -347,9 +356,8 @@ fn choices_for_directory(directory: &Node, number: usize, refusals: &[Refusal]) 
     let choices = refusals.iter().find_map(|refusal| match *refusal {
         Refusal::Probe(refused, needed) if refused == number => match needed {
             Needed::List => Some(vec![Choice::Typed, Choice::Plain]),
-            // This variant of an untagged enum expects a struct, so it cannot read the directory: the
-            // children are named like list items (`0`, `1`, ...) and not like fields. Go on to the next
-            // variant.
+            // The directory looks like a list or an enum, but the target type asked for a struct. That may be
+            // only one variant of an untagged enum, so see what the later variants asked for.
             Needed::Struct if !is_empty => None,
             Needed::Map | Needed::Struct => Some(vec![Choice::Plain, Choice::Typed]),
             Needed::Variant => Some(vec![Choice::Variant, Choice::Plain, Choice::Typed]),
@@ -360,12 +368,14 @@ fn choices_for_directory(directory: &Node, number: usize, refusals: &[Refusal]) 
     choices.unwrap_or_else(|| vec![Choice::Plain, Choice::Typed])
 }
 
-/// Returns the memory address of `text`, which identifies the node that the string was borrowed from.
+/// A serde error contains the rejected string, but not its key. Returns the memory address of `text`, which
+/// identifies the node that the string was borrowed from.
 pub(crate) fn address(text: &str) -> usize {
     text.as_ptr().addr()
 }
 
-/// Returns the text of a file, as a slice whose memory address identifies `node`.
+/// Returns the value of `node` as borrowed text. If serde rejects the text, its memory address tells us which
+/// node it came from.
 ///
 /// Empty values, directories and values that are not UTF-8 offer no text with a unique address. For them,
 /// this returns an empty slice of the node's key.

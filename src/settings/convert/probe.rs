@@ -30,8 +30,8 @@ const SPELLINGS_MAX: usize = 5_000;
 pub(crate) struct Probe(char);
 
 impl Probe {
-    /// Creates the dummy value with this number, or `None` if the number is too large to be encoded as a
-    /// character.
+    /// Creates a dummy value to pass to serde, in order to learn from the error what a type expects. `number`
+    /// identifies the dummy in that error. Returns `None` if it is too large to be encoded as a character.
     pub(crate) fn new(number: usize) -> Option<Self> {
         char::from_u32(u32::try_from(number).ok()?.checked_add(FIRST)?).map(Self)
     }
@@ -47,9 +47,9 @@ impl Probe {
         usize::try_from(u32::from(character).checked_sub(FIRST)?).ok()
     }
 
-    /// Fails with a type error that contains this dummy value, which tells the caller that the target type
-    /// really reads the field. We cannot leave the error to serde's visitor, because the dummy is a `char`,
-    /// and a string visitor would accept it.
+    /// This dummy value tests whether the target type reads a field or skips it. The type has tried to read
+    /// it, so signal that with a type error that contains the dummy. We cannot leave the error to serde's
+    /// visitor, because the dummy is a `char`, and a string visitor would accept it.
     fn refuse<T>(self) -> Result<T> {
         secret::locate();
         Err(ReadError::invalid_type(Unexpected::Char(self.0), &"a value"))
@@ -100,8 +100,9 @@ pub(crate) fn spellings(name: &str) -> Vec<String> {
         spellings.extend([joined.to_ascii_uppercase(), capitalized.join(separator), joined]);
     }
 
-    // A name without separators may be camel case, but we cannot tell where its words start. So try every
-    // position: each round adds one capital after the previous one, whose position is kept with the spelling.
+    // An environment variable such as `MAXSIZE` may stand for the field `maxSize`, but does not show where
+    // the words start. So try every position. Each entry is a spelling and the position of its last capital,
+    // and each round adds one capital further right.
     let mut round = vec![(name.to_owned(), 0), (with_capital(name, 0), 0)];
     let rounds = if words.len() == 1 { CAPITALS_MAX } else { 0 };
     for _ in 0..rounds {

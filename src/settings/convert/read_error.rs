@@ -29,7 +29,8 @@ pub(crate) struct ReadError {
     pub(crate) reason: String,
     /// The key of the value or directory that caused the error, once it is known.
     pub(crate) key: Option<Key>,
-    /// A clue for finding `key` later, because serde creates its errors without knowing the key.
+    /// serde creates errors without knowing which key is being read. This holds what it does reveal, such as
+    /// the rejected value or a field's name, so that the key can be found later.
     pub(crate) clue: Option<ErrorClue>,
 }
 
@@ -39,8 +40,8 @@ pub(crate) enum ErrorClue {
     /// The memory address of the string that the target type rejected. The string is borrowed from a node, so
     /// the address identifies that node.
     Address(usize),
-    /// The number that the target type rejected, in decimal. Its key is found by looking for a node with this
-    /// text.
+    /// The integer that the target type rejected, in decimal. serde does not say which key it came from, so
+    /// we later look for a node whose value is this text.
     Number(String),
     /// The name of a field that is missing or duplicated.
     Field(&'static str),

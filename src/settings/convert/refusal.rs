@@ -37,13 +37,14 @@ impl Drop for OuterRefusals {
 /// A value or name that the type being deserialized did not accept.
 #[derive(Clone, Copy)]
 pub(crate) enum Refusal {
-    /// The target type rejected a string. Holds the string's memory address, which identifies its node, and
-    /// what the type expected instead.
+    /// The type being deserialized rejected a string. Holds the string's memory address, which identifies the
+    /// node that it was borrowed from, and what the type expected instead.
     Text(usize, Needed),
     /// The target type rejected a [`Probe`](super::probe::Probe), a dummy value that was passed to find out
     /// what it expects. Holds the probe's number, and what the type expected.
     Probe(usize, Needed),
-    /// A field or variant name was unknown. Holds its memory address, and the names that the type accepts.
+    /// The type being deserialized did not recognize a field or variant name. Holds the name's memory
+    /// address, which identifies the node that it was borrowed from, and the names that the type accepts.
     Name(usize, &'static [&'static str]),
 }
 
@@ -87,8 +88,8 @@ pub(crate) enum Needed {
 }
 
 impl Needed {
-    /// Infers the expected kind from a visitor's "expecting" message, because serde offers no other
-    /// description of a type.
+    /// Infers which kind of value a type expects from its serde visitor's "expecting" message, such as "a
+    /// boolean", because serde offers no other description of a type.
     pub(crate) fn new(expected: &dyn Expected) -> Self {
         match expected.to_string().as_str() {
             "a boolean" => Self::Bool,

@@ -34,7 +34,7 @@ impl<'de> Scalar<'de> {
     }
 
     /// Passes the text to `visitor` as a string. It is not trimmed, because spaces can be significant. Fails
-    /// if the text is the placeholder of a redacted secret.
+    /// if the text is `[secret]`, the placeholder that exports show instead of a secret.
     fn visit_text<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if self.text == REDACTED {
             return Err(ReadError::custom(REDACTED_ERROR));
@@ -81,8 +81,9 @@ impl<'de> Scalar<'de> {
     }
 }
 
-/// Returns true if it is worth offering `text` as a number, bool, list or duration, after a type that expects
-/// `needed` has refused it as a string.
+/// The type being deserialized has rejected `text` as a string, because it expects `needed`. Returns true if
+/// a retry may help, because the text looks like a number, bool, list or duration. Blank text qualifies only
+/// for a unit, and an `f32` requires a number within its range.
 pub(crate) fn may_fit(text: &str, needed: Needed) -> bool {
     match text.trim() {
         "" => needed == Needed::Unit,

@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::settings::secret;
 use crate::settings::secret::REDACTED;
 
-/// The [`Leaf::kind`] of a value that was serialized from a string.
+/// Each serialized value records the name of its type in [`Leaf::kind`]. This is the name for strings.
 pub(crate) const TEXT: &str = "text";
 
 /// The error for a Rust value that cannot be represented as files and directories.
@@ -26,8 +26,8 @@ pub(crate) struct WriteError {
 
 type Written<T = Content> = Result<T, WriteError>;
 
-/// Serializes `value`, including the real values of its secrets. Fails if the result could not be
-/// deserialized again, such as for a list that contains `None`.
+/// Serializes `value`, including the real values of its secrets. Fails if it cannot be represented as keys,
+/// such as for a list that contains `None`.
 pub(crate) fn content<T: Serialize>(value: &T) -> Written {
     secret::exposed(|| ContentSerializer::Typed.part(value))
 }
@@ -109,7 +109,8 @@ impl std::error::Error for WriteError {}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ContentSerializer {
-    /// Serializes ordinary Rust types. A unit, such as `()`, becomes a key with an empty value.
+    /// The mode for ordinary Rust types, as opposed to dynamic ones such as `serde_json::Value`. A unit, such
+    /// as `()`, becomes a key with an empty value.
     Typed,
     /// For dynamic types such as `serde_json::Value`, and for a parsed file. These serialize `null` as a
     /// unit, so a unit is treated as a missing key.
@@ -156,7 +157,7 @@ impl ContentSerializer {
 }
 
 /// Wraps `content` in a directory whose only child is named after the enum `variant`. Returns `content`
-/// unchanged if `variant` is `None`.
+/// unchanged if `variant` is `None`. Fails if a variant's content is missing, as in `Variant(None)`.
 fn in_variant(variant: Option<&str>, content: Content) -> Written {
     let Some(name) = variant else { return Ok(content) };
     if content.existing().is_none() {

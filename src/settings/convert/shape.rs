@@ -27,8 +27,8 @@ pub(crate) struct Shape {
     /// The type name of the serde visitor at this path. If the same name occurs twice along a path, the type
     /// is recursive.
     pub(crate) visitor: &'static str,
-    /// Identifies the field within its struct. A field's name and its serde aliases all yield the same
-    /// number.
+    /// A hash that identifies the struct field at the examined path. A field's name and its serde aliases
+    /// yield the same hash, which shows that two keys set the same field.
     pub(crate) field: u64,
 }
 
@@ -51,7 +51,8 @@ pub(crate) enum Kind {
     Opaque,
 }
 
-/// Returns what `T` expects at `path`, which is a list of node names such as `["limits", "rate"]`.
+/// Returns what `T` expects at `path`, which is a list of node names such as `["limits", "rate"]`. The kind
+/// is [`Kind::Opaque`] if that cannot be discovered, and always in builds where panics abort.
 pub(crate) fn trace<T: DeserializeOwned>(path: &[&str]) -> Shape {
     let shape = Cell::default();
     // `Tracer` runs the type's `Deserialize` code only to see what it asks for, and then stops it with an
@@ -63,10 +64,11 @@ pub(crate) fn trace<T: DeserializeOwned>(path: &[&str]) -> Shape {
     shape.get()
 }
 
-/// A deserializer that leads a type along a path, and records what the type asks for at the end.
+/// A deserializer that finds out what a Rust type expects at a path such as `limits/rate`. It offers the type
+/// only the field names along that path, and records which kind of value the type then asks for.
 struct Tracer<'de> {
-    /// The rest of the path: the names of the fields or entries that lead from here to the key whose expected
-    /// type we want to know.
+    /// We run a type's `Deserialize` code to learn what it expects at one key. These are the names of the
+    /// fields or entries that still lead from the current position to that key.
     path: &'de [&'de str],
     /// Receives the result: a description of what the Rust type expects at the end of the path.
     shape: &'de Cell<Shape>,

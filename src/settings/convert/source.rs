@@ -12,7 +12,8 @@ use crate::settings::live::directory;
 pub(crate) struct Layers<'de> {
     /// The store's values, merged with the settings file. The store wins where both set a key.
     pub(crate) content: &'de Node,
-    /// The store's values without the settings file. It is `None` if the caller does not report unknown keys.
+    /// The store's values without the settings file, which show whether a merged value came from the store.
+    /// It is `None` if the store lacks the key, or if a single node is deserialized without other sources.
     pub(crate) stored: Option<&'de Node>,
     /// The environment variables that override the store.
     pub(crate) variables: Option<&'de Node>,
@@ -34,7 +35,8 @@ pub(crate) enum Layer {
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'de> {
     pub(crate) node: &'de Node,
-    /// True if `node` was built from environment variables.
+    /// True if the value or directory at this key comes only from environment variables, and not from the
+    /// store or the settings file.
     pub(crate) is_variable: bool,
     /// The node at this key in the store, ignoring the environment and the settings file.
     pub(crate) stored: Option<&'de Node>,
@@ -46,8 +48,9 @@ pub(crate) struct Source<'de> {
 }
 
 impl<'de> Source<'de> {
-    /// Combines the sources for one key. Where two sources both contain a directory, the directories are
-    /// merged. Otherwise, the source with the higher priority hides the other.
+    /// Combines what the environment, the store and the settings file contain at one key. Where two sources
+    /// both contain a directory, the directories are merged. Otherwise, the source with the higher priority
+    /// hides the other.
     pub(crate) fn new(Layers { content, stored, variables, defaults }: Layers<'de>) -> Self {
         let source = Self { node: content, is_variable: false, stored, variables: None, defaults: None };
         source.with_defaults(defaults).with_variables(variables)
@@ -101,7 +104,8 @@ impl<'de> Source<'de> {
         self.variables.is_some() || self.defaults.is_some()
     }
 
-    /// Returns the merged children of this directory with their names, leaving out hidden keys.
+    /// Returns this directory's children with their names, merged from the environment, the store and the
+    /// settings file. Hidden keys, whose names start with `_`, are left out.
     ///
     /// `known` lists the target type's fields or variants. It supplies the spelling of names that are set
     /// only by environment variables.
@@ -154,8 +158,8 @@ impl<'de> Source<'de> {
         children
     }
 
-    /// Returns this directory's children with their names, selected and ordered as they are for deserializing
-    /// a struct, enum, map or list, according to `kind`.
+    /// Returns this directory's children with their names, as a Rust type of this `kind` would read them: all
+    /// children for a struct or map, only the chosen variant for an enum, and the items in order for a list.
     pub(crate) fn entries(self, kind: Kind) -> Vec<(&'de str, Self)> {
         match kind {
             Kind::Struct(fields) => self.children(fields),
@@ -182,7 +186,7 @@ impl<'de> Source<'de> {
         children
     }
 
-    /// Returns the children as list items, in list order.
+    /// Returns the children of this directory as list items, in list order.
     ///
     /// Environment variables supply either the whole list or none of it. If they were merged item by item,
     /// removing an item from the store would reveal a variable's item in its place.
@@ -227,7 +231,7 @@ pub(crate) fn find_variable<'a>(variables: Option<&'a Node>, name: &str) -> Opti
 }
 
 /// Returns true if the children are named like list items: consecutive numbers from 0 or from 1, or the
-/// 20-digit names of sequentially created keys.
+/// 20-digit names of sequentially created keys. An empty directory also counts.
 fn has_list_names(directory: &Node) -> bool {
     let names = || directory.children().map(Node::name);
     let is_in_order = |name: &str| name.len() == 20 && name.bytes().all(|byte| byte.is_ascii_digit());

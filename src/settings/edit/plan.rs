@@ -15,7 +15,8 @@ use crate::settings::convert::source::{find_variable, is_variable_for, sort_item
 use crate::settings::convert::{json, names};
 use crate::settings::layers::environment::Environment;
 
-/// The inputs for one attempt to work out what the store should contain after an edit of the settings.
+/// Works out what the store should contain after the program has edited its settings value. If the result
+/// would not deserialize to the edited value, the caller adjusts these fields and tries again.
 pub(crate) struct EditPlan<'a> {
     /// The environment variables that override the store.
     pub(crate) environment: Option<&'a Environment>,
@@ -52,7 +53,8 @@ pub(crate) struct KeyContents<'a> {
 
 impl EditPlan<'_> {
     /// Returns what the store should contain at `key` after the edit, or `None` if the key should not exist.
-    /// Fails if the edit changes a list that an environment variable overrides.
+    /// Fails if the edit changes a list that an environment variable overrides, or if copying a list from the
+    /// settings file or the environment into the store would lose a value.
     pub(crate) fn content(&self, key: &Key, mut place: KeyContents<'_>) -> Result<Option<Content>, Error> {
         let is_pinned = self.pinned.contains(key);
         place.needs_defaults |= is_pinned;
@@ -68,10 +70,9 @@ impl EditPlan<'_> {
             (Some(Content::Directory(before)), Some(Content::Directory(after))) => {
                 self.directory(key, place, before, after)
             }
-            // The edited settings serialize without this key, but a trial has shown that they would
-            // deserialize differently if the store lacked it (`is_pinned`). This happens if the type skips an
-            // empty collection when serializing, and has a non-empty default for it. So store an empty
-            // directory.
+            // A type may skip an empty collection when serializing, but have a non-empty default for it.
+            // Leaving the key out of the store would then bring back the default. `is_pinned` means that
+            // reading back an earlier plan gave a wrong value here, so store an empty directory.
             (_, None) if is_pinned => Ok(Some(Content::Directory(Children::new()))),
             _ if is_unchanged && has_layer => Ok(place.stored.cloned()),
             (None, Some(Content::Directory(after))) if place.stored.is_some() => {
@@ -84,8 +85,9 @@ impl EditPlan<'_> {
         }
     }
 
-    /// Returns what the store should contain for the struct or map at `key`, by planning each changed child.
-    /// Returns `None` if the store needs no directory there.
+    /// Returns what the store should contain for the struct or map at `key`, whose entries an edit has
+    /// changed from `before` to `after`. Returns `None` if that would be a new, empty directory for a key
+    /// that the settings file or the environment already provides.
     fn directory(
         &self,
         key: &Key,
@@ -126,7 +128,7 @@ impl EditPlan<'_> {
                 children.remove(former.unwrap_or(name));
                 // The field may have been stored under another name, such as a serde alias. Write a single
                 // value under the field's own name. Leave a directory under the stored name, because moving
-                // it would lose its hidden keys and TTLs.
+                // it would lose its TTLs and its hidden keys (names starting with `_`).
                 if let Some(content) = planned {
                     let name = match content {
                         Content::Directory(_) => former.unwrap_or(name),
@@ -137,7 +139,8 @@ impl EditPlan<'_> {
             }
         }
 
-        // Do not create an empty directory if the file or the environment already provides this key.
+        // If the edit leaves nothing to store in this struct or map, an empty directory is needed only to
+        // make it exist. Do not create one if the settings file or the environment already provides the key.
         let is_elsewhere = is_in_lower_layer || self.variable(key).is_some();
         if stored.is_none() && children.is_empty() && is_elsewhere {
             return Ok(None);
@@ -166,10 +169,10 @@ impl EditPlan<'_> {
                     .is_some_and(|read| read.difference(self.before).is_none())
             };
             let can_be_renamed = keeps_value(false, true);
-            // Renaming `other` to `name` without changing the settings value suggests that it is a serde
-            // alias. But a key that the type ignores also passes that test, if it happens to hold the field's
-            // default. Unlike an alias, such a key can both exist next to `name` and be removed without
-            // effect.
+            // If the stored key `other` can be renamed to the field `name` without changing the deserialized
+            // settings, it is probably a serde alias of that field. But a key that the type ignores also
+            // passes that test, if it happens to hold the field's default. Unlike an alias, such a key can
+            // both exist next to `name` and be removed without effect.
             let is_unknown = || keeps_value(true, true) && keeps_value(false, false);
             can_be_renamed && !is_unknown()
         };
@@ -179,9 +182,12 @@ impl EditPlan<'_> {
         encoded.or_else(|| others.find(|other| is_alias(other)))
     }
 
-    /// Returns what the store should contain for the list at `key`. This is always the complete list, because
-    /// it replaces any list from the file or the environment defaults. Stored keys that the type does not
-    /// know stay with their item, even if it moves to another position.
+    /// Returns what the store should contain for the edited list at `key`. This is always the complete list,
+    /// because it replaces any list from the settings file or from environment variables that supply
+    /// defaults. Stored keys that the Rust type ignores stay with their item, even if it moves.
+    ///
+    /// Fails if an environment variable overrides the list, or if copying it into the store would lose a
+    /// value, such as a field with `skip_serializing`.
     fn list(
         &self,
         key: &Key,
@@ -321,8 +327,9 @@ fn check_file_values_are_kept(
     Ok(())
 }
 
-/// Compares three versions of one list item. Returns the path of a value that exists in the settings file,
-/// but in neither the `serialized` nor the `stored` version.
+/// Editing a list from the settings file copies its items into the store. Returns the path of a value that
+/// one item would lose: it exists `in_file`, but neither in the item as the Rust type has `serialized` it,
+/// nor in what is already `stored`.
 fn lost_value(in_file: &Content, serialized: &Content, stored: Option<&Content>) -> Option<String> {
     let known: BTreeSet<_> =
         serialized.parts().chain(stored.into_iter().flat_map(Content::parts)).map(|(path, _)| path).collect();
@@ -338,9 +345,11 @@ fn has_unknown_keys(stored: &[(&str, &Content)], items: &[Content]) -> bool {
 }
 
 /// Returns the position in `before` of each item of `after`, or `None` for a new item. A modified item is
-/// matched with the most similar old item that lay between the same unchanged neighbors.
+/// matched with an old item that lay between the same unchanged neighbors: in order if all such runs of items
+/// have kept their length, and otherwise by similarity.
 fn former_positions(before: &[Content], after: &[Content]) -> Vec<Option<usize>> {
-    // First match the unchanged items: those that stayed in place, then those that moved.
+    // First find the old position of each list item that the edit did not modify. If the list has kept its
+    // length, prefer the same position. Otherwise, take the first equal item that is still unmatched.
     let has_stayed = |n: usize| before.len() == after.len() && before[n] == after[n];
     let mut positions: Vec<_> = (0..after.len()).map(|n| has_stayed(n).then_some(n)).collect();
     let mut unmatched: VecDeque<_> = (0..before.len()).filter(|n| !has_stayed(*n)).collect();
@@ -371,8 +380,8 @@ fn former_positions(before: &[Content], after: &[Content]) -> Vec<Option<usize>>
 /// A list item that an edit has added, removed or modified.
 struct ChangedItem {
     position: usize,
-    /// The number of unchanged items before this one. Items with the same number lie between the same
-    /// unchanged neighbors.
+    /// The number of list items before this one that the edit left unchanged. An old and a new item with the
+    /// same number lie between the same unchanged neighbors, so one may be a modified version of the other.
     gap: usize,
 }
 

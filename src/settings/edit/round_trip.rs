@@ -58,8 +58,9 @@ impl SettingsEdit<'_> {
             rewrites_lists: false,
         };
 
-        // If the settings directory does not exist, plan the edit as if it were empty, because that is how it
-        // is deserialized. Its fields already take their own defaults, so the edit need not store them.
+        // If the settings are a struct or map whose directory does not exist, plan the edit as if the
+        // directory were empty, because that is how it is deserialized. Each field then already takes its
+        // serde default, so unchanged fields need not be stored.
         let is_directory = self.before.as_directory().is_some();
         let empty = Content::Directory(Children::new());
         let top = KeyContents {
@@ -71,9 +72,10 @@ impl SettingsEdit<'_> {
             needs_defaults: false,
         };
 
-        // When a key reads back wrongly, we pin it, so that the next attempt stores it explicitly. Remember
-        // the original error for each pin. If pinning does not help, report that error, because the later one
-        // may be a side effect of the pin.
+        // Plan what to store, and check that it deserializes to the edited settings. If a key gets a wrong
+        // value, "pin" it: plan again with that key stored explicitly. Remember the error that caused each
+        // pin. If pinning does not help, report that error, because a later one may be a side effect of the
+        // pin.
         let mut reasons = BTreeMap::new();
         loop {
             let planned = plan.content(self.dir, top)?.unwrap_or(Content::Missing(0));

@@ -88,9 +88,9 @@ impl<T: Send + Sync + 'static> Live<T> {
 }
 
 impl<T: Send + Sync + 'static> Shared<T> {
-    /// Runs `edit` and writes the result, while this member's other writes to the directory wait. This
-    /// happens on the thread that validates such writes one at a time. A panic in `edit` is passed back to
-    /// the caller.
+    /// The fallback for an update that keeps conflicting with other writers. Runs `edit` and writes the
+    /// result on the thread that validates this process's writes to the settings directory, so that those
+    /// writes have to wait. A panic in `edit` is passed back to the caller.
     async fn update_in_turn(
         self: &Arc<Self>,
         store: &Store,
@@ -125,7 +125,9 @@ impl<T: Send + Sync + 'static> Shared<T> {
     }
 
     /// Runs `edit` on the settings in `view`, and returns the transaction that writes the changes, or `None`
-    /// if nothing changes. Fails if the edited value does not pass the program's validation.
+    /// if nothing changes. Fails if the edited value does not pass the program's validation, cannot be stored
+    /// so that it reads back the same, would copy a secret from the settings file or the environment into the
+    /// store, or would delete the key of a lock or lease.
     ///
     /// If the settings in `view` are invalid, `edit` runs on the last good value instead.
     fn edited<'a>(
@@ -182,7 +184,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
         Ok(Some(changes.add_to(store.txn(), dir, view, Depends::OnChangedKeys)))
     }
 
-    /// Reloads the settings from the latest local data, and returns the store index of that data.
+    /// Reloads the settings from this process's current copy of the store, and returns that copy's index. If
+    /// the stored settings are invalid, the last valid value stays in use.
     fn apply_newest(self: &Arc<Self>, store: &Store) -> Index {
         let view = store.view();
         self.apply(store, &view);

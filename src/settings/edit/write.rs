@@ -86,7 +86,9 @@ impl Transaction<'_> {
     }
 
     /// Appends the operations that write `content` to `dir`. If serialization has failed or `check` rejects
-    /// the content, the transaction fails with that error instead.
+    /// the content, the transaction fails with that error instead. It also fails for an invalid `dir`, for
+    /// one that a mirror does not replicate, for a `Some(None)` in the content, and with any error of
+    /// [`Changes::new`].
     fn write_content(
         self,
         dir: &str,
@@ -119,14 +121,16 @@ fn refuse_at(dir: &Key, path: Option<String>, reason: &str) -> Result<(), Error>
     Err(Error::Refused { key: content::below(dir, &path)?, reason: reason.to_owned() })
 }
 
-/// Selects the keys that a write checks for concurrent changes. It matters only while some cluster members
-/// are too old to support a condition on a whole directory.
+/// A write of settings normally fails if anyone has changed their directory since it was read. While some
+/// cluster members are too old to support that condition, individual keys are checked instead. This selects
+/// which ones.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Depends {
-    /// Check only the keys that the write changes.
+    /// Detect conflicts with other writers only on the keys that this write sets or deletes.
     OnChangedKeys,
-    /// Also require that nobody has changed the keys that the write skips because they already hold the
-    /// desired value. The local data may be stale, so they may really hold another value.
+    /// Fail if another writer has changed a key that this write changes, or one that it skips because the key
+    /// already holds the desired value. That value was read from a local copy of the store, which may be
+    /// stale.
     OnAllKeys,
 }
 
@@ -138,7 +142,7 @@ pub(crate) struct Changes {
     /// The keys that the operations change. If a whole directory is created or removed, only its own key is
     /// listed.
     keys: Vec<Key>,
-    /// The files that need no write, because they already hold the desired value.
+    /// The stored keys that need no write, because they already hold the desired value.
     kept: Vec<Key>,
     /// A write of settings never deletes a key that belongs to a lock or lease. For each file or directory
     /// that had to stay for this reason, this lists one such key.
@@ -152,16 +156,17 @@ enum WriteOperation {
 }
 
 impl Changes {
-    /// Computes the operations that make the directory `dir` in the tree `root` match `content`. Fails if
-    /// that would write the placeholder of a redacted secret.
+    /// Computes the operations that make the directory `dir` in the tree `root` match `content`, except that
+    /// the keys of locks and leases are never deleted. Fails if such a key is in the way of new content, or
+    /// if it would write `[secret]`, the placeholder of a redacted secret.
     pub(crate) fn new(store: &Store, dir: &Key, root: &Node, content: &Content) -> Result<Self, Error> {
         let mut changes = Self { is_mirror: store.engine().is_mirror(), ..Self::default() };
         changes.replace(dir, root.descendant(dir), content.existing())?;
         Ok(changes)
     }
 
-    /// Fails if the operations do not fully produce the desired content, because the key of a lock or lease
-    /// had to be kept.
+    /// A write of settings never deletes the key of a lock or lease. Fails if such a key had to be kept
+    /// although the desired content omits it.
     pub(crate) fn refuse_if_spared(&self) -> Result<(), Error> {
         match self.spared.first() {
             Some(key) => Err(leased_key_error(key)),
@@ -174,7 +179,8 @@ impl Changes {
     }
 
     /// Adds the operations that change `key` from its current `node` to the desired `content`, skipping
-    /// whatever is already equal. For both, `None` means that the key does not exist.
+    /// whatever is already equal. For both, `None` means that the key does not exist. The keys of locks and
+    /// leases are never deleted, and this fails if one is in the way of new content.
     fn replace(&mut self, key: &Key, node: Option<&Node>, content: Option<&Content>) -> Result<(), Error> {
         if let Some(node) = node
             && node.is_dir()
@@ -198,7 +204,11 @@ impl Changes {
         Ok(())
     }
 
-    /// Adds the operations that remove `node` and write all of `content`.
+    /// Adds the operations that replace `node`, which is stored at `key`, with `content`, or delete it if
+    /// `content` is `None`.
+    ///
+    /// The keys of locks and leases are never removed. A deletion leaves them in place, and a replacement
+    /// that would have to remove one fails.
     fn overwrite(&mut self, key: &Key, node: Option<&Node>, content: Option<&Content>) -> Result<(), Error> {
         // A file can be overwritten with a new value directly. In all other cases, the old node must be
         // removed.
@@ -224,8 +234,9 @@ impl Changes {
         Ok(())
     }
 
-    /// Adds the operations that remove `node` and everything below it, except leased keys and their
-    /// directories.
+    /// Adds the operations that remove `node` and everything below it, except the keys of locks and leases.
+    /// The directories that lead to such keys also stay, along with their hidden children (names starting
+    /// with `_`).
     fn remove_around_leases(&mut self, node: &Node) {
         let mut open = vec![node];
         while let Some(node) = open.pop() {
@@ -241,8 +252,8 @@ impl Changes {
 
     /// Returns the first key at or below `node` that belongs to a lock or lease.
     ///
-    /// Leased keys are recognized by their renewed TTL. A mirror does not see renewals, so it treats every
-    /// file with a TTL as leased.
+    /// Such keys are recognized by the fact that their TTL has been renewed. A mirror, which is a client's
+    /// local copy of the store, does not see renewals, so it treats every value with a TTL as leased.
     fn first_leased<'n>(&self, node: &'n Node) -> Option<&'n Node> {
         let may_be_renewed = |node: &Node| self.is_mirror && !node.is_dir() && node.deadline().is_some();
         std::iter::once(node)
@@ -251,7 +262,7 @@ impl Changes {
     }
 
     /// Adds the operations that write all of `content` at `key`. The caller has removed any node that is in
-    /// the way.
+    /// the way. Fails if a value is `[secret]`, the placeholder of a redacted secret.
     fn write(&mut self, key: &Key, content: &Content) -> Result<(), Error> {
         match (content, content.children()) {
             // Refuse to store the placeholder `[secret]`. It probably comes from an export with redacted
@@ -273,8 +284,8 @@ impl Changes {
     }
 
     /// Adds the operations to `transaction`, with the condition that nothing at or below `dir` has changed
-    /// since `view`. If the cluster is too old for that condition, the keys selected by `depends` are checked
-    /// instead.
+    /// since the snapshot `view`. If some cluster members run a version that lacks that condition, the keys
+    /// selected by `depends` are checked instead.
     pub(crate) fn add_to<'a>(
         &self,
         mut transaction: Transaction<'a>,

@@ -15,8 +15,9 @@ use crate::settings::edit::plan::are_single_items;
 use crate::settings::live::directory;
 use crate::settings::live::reader::Reader;
 
-/// Refuses the edit from `before` to `after` if it opens a gap in a stored list that an item from the
-/// settings file would fill.
+/// A list is stored as keys named `0`, `1` and so on, and the settings file's list fills any gaps in those
+/// numbers. Refuses the edit from `before` to `after` if it opens such a gap in a stored list that had none,
+/// because deleting an item would then bring in the file's item.
 pub(super) fn check<T>(reader: &Reader<T>, before: &Node, after: &Node) -> Result<(), Refusal> {
     match &reader.file {
         Some(file) if !directory::is_missing(before) => check_below(&file.content(), before, after),
@@ -24,15 +25,16 @@ pub(super) fn check<T>(reader: &Reader<T>, before: &Node, after: &Node) -> Resul
     }
 }
 
-/// Fails if the edit from `before` to `after` leaves a new gap in the item numbers of a stored list, which an
-/// item from the settings file would then fill. Checks one key and everything below it. `in_file` is the
-/// file's content at that key.
+/// Fails if the edit from `before` to `after` leaves a gap in the item numbers of a previously complete
+/// stored list, which an item from the settings file would then fill. Checks one key and everything below it.
+/// `in_file` is the file's content at that key.
 fn check_below(in_file: &Content, before: &Node, after: &Node) -> Result<(), Refusal> {
     if let Content::List(items) = in_file {
         let is_mixed = |list: &Node| are_single_items(list.children().map(Node::name), items.len());
         if !is_mixed(after) {
-            // The stored list replaces the settings file's list completely, including any lists nested in its
-            // items. So no item from the file can slip in, and there is nothing more to check.
+            // Items from the settings file only fill gaps in the numbering of a stored list. This list has no
+            // gaps that they would fill, so it replaces the file's list completely, including nested lists,
+            // and needs no further check.
             return Ok(());
         }
         if !is_mixed(before) {

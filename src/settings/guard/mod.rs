@@ -52,8 +52,8 @@ impl Guard {
         Self::add(store, GuardedDirectory { dir: dir.clone(), check: Some(Box::new(check)) })
     }
 
-    /// Returns a guard that validates nothing, and only makes this member's writes to `dir` run one at a
-    /// time.
+    /// Makes this process's writes to `dir` run one at a time until the returned guard is dropped, so that
+    /// they cannot conflict with each other. Unlike other guards, it validates nothing.
     pub(super) fn take_turns(store: &Store, dir: Key) -> Result<Self, Error> {
         Self::add(store, GuardedDirectory { dir, check: None })
     }

@@ -13,8 +13,9 @@ use crate::settings::live::directory;
 use crate::settings::live::reader::Reader;
 
 /// Decides whether a write that turns the settings directory `before` into `after` may be stored. It fails if
-/// the write adds a mistake. `active` is the content that this process currently runs with, and restoring it
-/// is always allowed.
+/// the write adds a mistake: a value that cannot be deserialized or fails the program's validation, or a gap
+/// in a list that the settings file would fill. `active` is the content that this process currently runs
+/// with, and restoring it is always allowed.
 pub(in crate::settings) fn check_edit<T>(
     reader: &Reader<T>,
     before: &Node,
@@ -33,15 +34,18 @@ pub(in crate::settings) fn check_edit<T>(
     result
 }
 
-/// Refuses an edit that makes good settings bad, or that adds a new mistake to settings that are already bad.
+/// Refuses the edit from `before` to `after` if the settings no longer deserialize or pass the program's
+/// validation. If they were invalid already, refuses only new mistakes, so that they can be repaired in
+/// steps. `active` is the valid content in use, which stands in for unreadable keys during the check.
 fn check_values<T>(reader: &Reader<T>, before: &Node, after: &Node, active: &Node) -> Result<(), Refusal> {
     let Err(refusal) = read_and_check(reader, after) else { return Ok(()) };
     if read_and_check(reader, before).is_ok() {
         return Err(refusal);
     }
 
-    // The directory is bad both before and after the edit, which may be one step of a repair. Refuse it only
-    // if it writes a bad value, or makes a good key bad.
+    // The settings are invalid both before and after the edit, which may be one step of a repair. Refuse it
+    // only if it writes a value that cannot be deserialized, or breaks a key or a validation check that was
+    // fine.
     let bad_before = BadKeys::find(reader, before, active);
     let bad_after = BadKeys::find(reader, after, active);
     for bad in bad_after.found {
@@ -56,15 +60,17 @@ fn check_values<T>(reader: &Reader<T>, before: &Node, after: &Node, active: &Nod
         }
     }
 
-    // `doubtful` lists the errors that appeared near an unreadable key after `BadKeys` had replaced that key
-    // in a scratch copy. They can be real: a struct that validates itself does so only once all its fields
-    // are readable. So refuse the edit if such an error is at a key that was valid before.
+    // To find all unreadable keys, we replaced each in a scratch copy and deserialized again. `doubtful`
+    // lists the errors that then appeared at, above or below a replaced key. They may be side effects, but
+    // can be real: a struct validates itself only once all its fields are readable. So refuse the edit if
+    // such an error is at a key that was valid before.
     if let Some(bad) = bad_after.doubtful.into_iter().find(|bad| bad_before.is_known_good(&bad.key)) {
         return Err(bad);
     }
 
-    // The program's checks need a complete value, so run them on the scratch copies in which `BadKeys` has
-    // replaced the unreadable keys. Refuse the edit if they pass before it and fail after it.
+    // The program's validation needs a deserialized value, but some keys may be unreadable. So run it on
+    // copies of the old and new directory in which those keys were reset or removed. Refuse the edit if the
+    // old copy passes and the new one fails.
     if let (Some(before), Some(after)) = (&bad_before.repaired, &bad_after.repaired)
         && read_and_check(reader, before).is_ok()
     {

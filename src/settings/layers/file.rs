@@ -53,7 +53,8 @@ struct FileState {
 pub(crate) enum Reload {
     Unchanged,
     Changed,
-    /// The file is missing or incomplete, or its text cannot be parsed: the old content stays.
+    /// The settings file is unreadable, half-written, unparsable, or missing although it is required. Holds
+    /// the reason. The file's previous values stay in use.
     Invalid(String),
 }
 
@@ -80,8 +81,11 @@ impl FileLayer {
         Ok(Self { state, path, absolute, parse, is_optional })
     }
 
-    /// Parses the file's current `text`, and keeps the result pending until [`FileLayer::accept`] is called.
-    /// `text` is an error message if the file could not be read.
+    /// Parses the settings file's current `text`, unless it is unchanged. The result takes effect only when
+    /// the caller has validated it and calls [`FileLayer::accept`].
+    ///
+    /// `text` is an error message if the file could not be read. A read or parse error discards any version
+    /// that still awaits acceptance. A missing optional file counts as a file without values.
     pub(crate) fn reload(&self, text: Result<String, String>) -> Reload {
         // When an optional file is deleted, drop its values. Otherwise, a running process would differ from
         // one that restarts. Replacing the file is still safe, because the watcher reports a missing file
@@ -120,13 +124,14 @@ impl FileLayer {
         Arc::clone(&self.state.lock().content)
     }
 
-    /// Returns a newer version of the file that was parsed but not yet accepted, if there is one.
+    /// A change to the settings file takes effect only after validation. Returns the parsed version that has
+    /// not passed it yet, if there is one.
     pub(crate) fn edited(&self) -> Option<Arc<Content>> {
         self.state.lock().edited.clone()
     }
 
-    /// Makes `edited` the content in use. If an even newer version was parsed in the meantime, that one stays
-    /// pending.
+    /// Starts using `edited`, a new version of the settings file that the caller has validated. If an even
+    /// newer version was parsed in the meantime, that one still awaits validation.
     pub(crate) fn accept(&self, edited: Arc<Content>) {
         let mut state = self.state.lock();
         state.edited.take_if(|newest| Arc::ptr_eq(newest, &edited));
@@ -134,7 +139,8 @@ impl FileLayer {
     }
 }
 
-/// Returns a copy of the stored `node` in which missing values are filled in from the settings `file`.
+/// Returns a copy of the stored `node` in which missing values are filled in from the settings `file`. A
+/// complete list in the store gets no items from the file.
 pub(crate) fn below(file: &Content, node: &Node) -> Node {
     merge(node, Some(file)).to_node(node.key())
 }

@@ -21,8 +21,9 @@ use parking_lot::Mutex;
 use crate::base::os::threads::spawn;
 use crate::error::Error;
 
-/// The file is read once no file system event has arrived for this long. The text is then reported if no
-/// event arrives for the same time again.
+/// To avoid using a half-written settings file, the watcher waits for this long a pause in file system events
+/// before it reads the file, and again before it passes the text on. [`DELAY_MAX`] limits the wait if the
+/// events never pause.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// If file system events keep arriving without a pause, the file is read anyway after this long.
@@ -64,7 +65,8 @@ enum Activity {
 
 impl FileWatcher {
     /// Starts a thread that calls `changed` with the file's initial text, and again after each change. `path`
-    /// must be absolute.
+    /// must be absolute. If the file stays unreadable or half-written, `changed` receives an error message
+    /// instead.
     pub(crate) fn start(
         path: &Path,
         changed: impl Fn(Result<String, String>) + Send + 'static,
@@ -90,7 +92,7 @@ impl FileWatcher {
 }
 
 /// Returns the callback for the `notify` crate. It classifies the events that affect `watched_paths`, and
-/// forwards them to `sender`.
+/// forwards them to `sender`. On platforms whose events lack exact paths, it does not filter by path.
 fn handler(
     sender: Sender<Activity>,
     watched_paths: Arc<Mutex<BTreeSet<PathBuf>>>,
@@ -104,7 +106,8 @@ fn handler(
                     return;
                 }
                 EventKind::Access(AccessKind::Close(AccessMode::Write)) => Activity::Closed,
-                // Ignore other accesses. Otherwise, each of our own reads would trigger another read.
+                // Ignore events that only say that the file was opened or read. Otherwise, each time we read
+                // the file we would trigger another reload.
                 EventKind::Access(_) => return,
                 _ if !HAS_EXACT_EVENTS => Activity::Other,
                 EventKind::Modify(ModifyKind::Data(_)) => Activity::Written,
@@ -202,8 +205,9 @@ impl ReaderThread {
         }
     }
 
-    /// Updates the watches, since the path may resolve differently now, and reads the file. The inner error
-    /// is a message for the user if the file is unreadable or looks incomplete.
+    /// Reads the watched file. First renews the file system watches along its path, because a directory or
+    /// symlink may have been replaced. The inner error is a message for the user if watching or reading
+    /// fails, or if the file looks half-written.
     fn read(&self) -> Result<Result<String, String>, WatcherDropped> {
         if let Err(error) = self.observer.upgrade().ok_or(WatcherDropped)?.observe(&self.path) {
             return Ok(Err(cannot_observe(&self.path, &error)));

@@ -14,8 +14,9 @@ use crate::settings::live::reader::Reader;
 /// store.
 const REPORTED_BELOW: &str = "/_spinney/unknown";
 
-/// The report about an unused key names its source, which is either an environment variable or this word for
-/// the settings file. The two cannot collide, because the variables' names always contain `__`.
+/// When a process reports a key that its settings type ignores, it says where the key was set: the name of an
+/// environment variable, or this word for the settings file. The two cannot collide, because the variables'
+/// names always contain `__`.
 const FILE: &str = "file";
 
 /// A settings key that is set outside the store, by one process's settings file or environment.
@@ -47,21 +48,22 @@ impl LocalKey {
         found
     }
 
-    /// For the report of keys that the settings type ignores, encodes this key and the variable or file that
-    /// sets it as a single key, such as `/_spinney/unknown/APP__PROT/app/prot`.
+    /// Each process reports the keys that its settings type ignores, to reveal typos. For that list, this
+    /// encodes the key and the variable or file that sets it as one pseudo-key, such as
+    /// `/_spinney/unknown/APP__PROT/app/prot`. Returns `None` if that is not a valid key.
     ///
-    /// This avoids adding a field to the status report, which would break version 0.3: a mirror sends several
-    /// reports in a row, and 0.3 would stop reading at the first unexpected byte, and so miss which keys are
-    /// secret. Instead, the encoded keys are sent in the existing list of unknown keys. Version 0.3 drops
-    /// them from that list, because the store does not contain them.
+    /// A new field in the report would break Spinney 0.3. Several reports can be sent in a row, and 0.3 would
+    /// stop reading at the first unexpected byte, and so miss which keys are secret. It safely drops
+    /// pseudo-keys, because the store does not contain them.
     pub(crate) fn encode(&self) -> Option<Key> {
         let source = names::encode(self.variable.as_deref().unwrap_or(FILE));
         Key::parse(&format!("{REPORTED_BELOW}/{source}{}", self.key)).ok()
     }
 
-    /// Splits a reported key such as `/_spinney/unknown/APP__PROT/app/prot` into the settings key and the
-    /// variable or file that sets it. This reverses [`LocalKey::encode`]. Returns `None` for an ordinary key
-    /// of the store.
+    /// Each process reports the keys that its settings type ignores, to reveal typos. Those set by an
+    /// environment variable or the settings file are sent as pseudo-keys, such as
+    /// `/_spinney/unknown/APP__PROT/app/prot`. This splits one into its source (`APP__PROT`) and the real key
+    /// (`/app/prot`). Returns `None` for any other key.
     pub(crate) fn decode(encoded: &Key) -> Option<Self> {
         let (source, path) = key::below(encoded, REPORTED_BELOW)?.split_once('/')?;
         let variable = if source == FILE { None } else { Some(names::decode(source).into_owned()) };
@@ -69,7 +71,7 @@ impl LocalKey {
     }
 
     /// Returns true if `other` is this key or lies below it. For an environment variable, the comparison
-    /// ignores case.
+    /// ignores case, and treats `-` and `_` as equal.
     pub(crate) fn covers(&self, other: &Key) -> bool {
         if self.variable.is_some() {
             super::environment::stands_for(&self.key, other)
