@@ -35,6 +35,11 @@ const BACKUPS_MAX: usize = 4;
 /// threads while new requests keep arriving, so their number would otherwise grow without bound.
 const STATUS_THREADS_MAX: usize = 64;
 
+/// Maximum number of v3 reads at earlier revisions that run at the same time. They all block while one of them
+/// indexes the history, so they must not be able to occupy all of the [`Threads`].
+#[cfg(feature = "v3")]
+const PAST_READS_MAX: usize = 8;
+
 /// Counts an open watch against the server's limit, [`Limits::waits`]. Dropping the permit makes room for
 /// another watch.
 pub(crate) type WatchPermit = OwnedSemaphorePermit;
@@ -81,6 +86,8 @@ pub(crate) struct ApiContext {
     watch_permits: Arc<Semaphore>,
     #[cfg(feature = "v3")]
     health_watch_permits: Arc<Semaphore>,
+    #[cfg(feature = "v3")]
+    past_read_permits: Arc<Semaphore>,
     backup_permits: Arc<Semaphore>,
     status_permits: Arc<Semaphore>,
     /// Set once the store's index was seen to be above 0, so that later requests can skip the initialization
@@ -114,6 +121,8 @@ impl ApiContext {
             watch_permits: Arc::new(Semaphore::new(limits.waits.min(Semaphore::MAX_PERMITS))),
             #[cfg(feature = "v3")]
             health_watch_permits: Arc::new(Semaphore::new(limits.connections.min(Semaphore::MAX_PERMITS))),
+            #[cfg(feature = "v3")]
+            past_read_permits: Arc::new(Semaphore::new(PAST_READS_MAX)),
             backup_permits: Arc::new(Semaphore::new(BACKUPS_MAX)),
             status_permits: Arc::new(Semaphore::new(STATUS_THREADS_MAX)),
             limits,
@@ -143,6 +152,13 @@ impl ApiContext {
 
     pub(crate) fn passwords(&self) -> &Passwords {
         &self.passwords
+    }
+
+    /// Waits until a v3 read at an earlier revision may start. Move the permit to the thread that reads,
+    /// because that thread can outlive a cancelled call.
+    #[cfg(feature = "v3")]
+    pub(crate) async fn past_read_permit(&self) -> OwnedSemaphorePermit {
+        Arc::clone(&self.past_read_permits).acquire_owned().await.expect("the semaphore is never closed")
     }
 
     pub(crate) fn memory(&self) -> &MemoryBudget {

@@ -282,13 +282,16 @@ impl MemoryBudget {
         }
 
         // A bulk response first queues for its quota, where it is not in the way of ordinary responses.
+        let started = tokio::time::Instant::now();
         let mut quota = Reservation::default();
         if bytes > self.responses.capacity_bytes() / 16 {
             quota = self.bulk_quota.clone().reserve(bytes, self.wait).await?;
         }
 
+        // The quota is part of the pool, so the two waits share one time limit.
+        let time_left = self.wait.saturating_sub(started.elapsed());
         let bytes = bytes.min(self.bulk_quota.capacity_bytes());
-        let reservation = self.responses.clone().reserve(bytes, self.wait).await?;
+        let reservation = self.responses.clone().reserve(bytes, time_left).await?;
         *prepaid.0.lock() = Some(Reservation { _quota: quota.permit, ..reservation });
         Ok(())
     }

@@ -154,6 +154,11 @@ impl EventBatch {
         self.revisions.first().map(|revision| revision.number)
     }
 
+    /// Whether all events belong to one revision, so that a position identifies an event.
+    pub fn is_single_revision(&self) -> bool {
+        self.revisions.len() == 1
+    }
+
     /// Returns the id of the batch's content.
     pub fn id(&self) -> BatchId {
         let last = self.revisions.last().map(|revision| revision.number);

@@ -38,10 +38,14 @@ pub(in crate::http::v3) async fn hash_kv(
     let compacted = v3::compacted(&view.root);
     let compact_revision = if compacted > 0 { compacted } else { -1 };
 
+    let reads_past = hash_revision < view.revision;
+    let permit = if reads_past { Some(call.context.past_read_permit().await) } else { None };
+
     // Reading all values can take seconds, so it always happens on another thread, and stops if the call ends.
     let cancel_on_drop = CancelOnDrop::default();
     let cancellation = cancel_on_drop.cancellation();
     let hash = run_or_offload(&call, true, move |context| {
+        let _permit = permit;
         checksum(&context.store().keys_at(&view.root, hash_revision)?, &cancellation)
     });
     Ok(HashKvResponse { header, hash: hash.await?, compact_revision, hash_revision })

@@ -122,7 +122,11 @@ pub(super) async fn run(
         let root = if let Some(view) = local { view.root } else { latest_root(call).await? };
         call.requester().renew_in(Registry::in_view(&root), rights).await;
         let (txn, is_long) = admit(rights)?;
+
+        let reads_past = is_long && request::may_read_past(&request, v3::revision(&root));
+        let permit = if reads_past { Some(call.context.past_read_permit().await) } else { None };
         run_or_offload(call, is_long, move |context| {
+            let _permit = permit;
             ResponseDraft::new(context, &request, v3::evaluate(&root, &txn)?, scope)
         })
         .await

@@ -185,6 +185,15 @@ pub(super) fn is_serializable(request: &TxnRequest) -> bool {
     ops(request).next().is_some() && ops(request).all(accepts)
 }
 
+/// Returns true if the transaction may read keys at a revision before `current`.
+pub(super) fn may_read_past(request: &TxnRequest, current: v3::Revision) -> bool {
+    ops(request).any(|op| match op {
+        RequestOp::Range(range) => (1..current).contains(&range.revision),
+        RequestOp::Txn(nested) => may_read_past(nested, current),
+        RequestOp::Empty | RequestOp::Put(_) | RequestOp::DeleteRange(_) => false,
+    })
+}
+
 /// Subtracts the number of keys that `request` may visit from the budget `left`, and returns the remainder.
 /// Stops counting and returns `None` as soon as the budget is exceeded. A read at a past revision always
 /// exceeds it, because such a read may first have to index the history.

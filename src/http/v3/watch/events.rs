@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use crate::base::node::Node;
 use crate::http::v3::kv::key_value;
-use crate::http::v3::wire::messages::{Event, EventType, KeyValue, WatchResponse};
+use crate::http::v3::wire::messages::{Event, EventType, KeyValue, ResponseHeader, WatchResponse};
 use crate::state::replica::{BatchId, EventBatch, KeyEvent};
 use crate::state::tree::v3::Revision;
 
@@ -29,6 +29,13 @@ impl From<WatchResponse> for QueuedResponse {
     fn from(fields: WatchResponse) -> Self {
         Self { fields, events: None }
     }
+}
+
+/// Builds a response without events or flags. Sent as it is, it tells the client that the watch has reached
+/// `revision`.
+pub(super) fn response(watch_id: i64, revision: Revision) -> WatchResponse {
+    let header = ResponseHeader { revision, ..ResponseHeader::default() };
+    WatchResponse { header, watch_id, ..WatchResponse::default() }
 }
 
 /// The options of a watch that determine which events it receives, and what they contain.

@@ -17,6 +17,7 @@
 mod delivery;
 mod events;
 mod ready;
+mod scan;
 mod session;
 #[cfg(test)]
 mod tests;

@@ -11,9 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use super::events::QueuedResponse;
+use super::events::{QueuedResponse, response};
 use super::ready::ReadyWatches;
-use super::watcher::{Watcher, WatcherOptions, response};
+use super::scan::BatchScan;
+use super::watcher::{Watcher, WatcherOptions};
 use crate::http::context::WatchPermit;
 use crate::http::v3::wire::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::http::v3::wire::{Code, Status};
@@ -65,6 +66,9 @@ pub(super) struct WatchSession {
     /// read everything, and is waiting for a new event.
     ready: Arc<ReadyWatches>,
     barrier: Option<Barrier>,
+    /// The scan of a large revision that has paused to let other tasks run. The stream does nothing else until
+    /// it has finished, so that no other response overtakes its events or separates its fragments.
+    scan: Option<BatchScan>,
     responses: Vec<QueuedResponse>,
 }
 
@@ -78,6 +82,7 @@ impl WatchSession {
             round: BTreeSet::new(),
             ready: Arc::default(),
             barrier: None,
+            scan: None,
             responses: Vec::new(),
         }
     }
@@ -88,7 +93,7 @@ impl WatchSession {
 
     /// Whether [`WatchSession::handle`] or [`WatchSession::notify_progress`] may be called.
     pub(super) fn accepts_input(&self) -> bool {
-        self.responses.is_empty() && self.barrier.is_none()
+        self.responses.is_empty() && self.barrier.is_none() && self.scan.is_none()
     }
 
     /// Handles a client's request. If it creates a watch, `admit` decides whether the key range may be
@@ -145,7 +150,7 @@ impl WatchSession {
     ) -> Poll<Result<Vec<QueuedResponse>, Status>> {
         for _ in 0..READS_PER_POLL_MAX {
             // When a round ends, its watches have reached the pending progress report, if there is one.
-            if self.round.is_empty() {
+            if self.round.is_empty() && self.scan.is_none() {
                 if let Some(barrier) = self.barrier.take() {
                     self.report(barrier);
                     return Poll::Ready(Ok(std::mem::take(&mut self.responses)));
@@ -153,14 +158,21 @@ impl WatchSession {
                 self.round.extend(self.ready.take(context.waker()));
             }
 
-            let id = self.round.pop_first();
-            if let Some(id) = id {
+            let is_idle = self.round.is_empty() && self.scan.is_none();
+            if self.scan.is_none()
+                && let Some(id) = self.round.pop_first()
+            {
                 self.read(id)?;
+            }
+            self.advance_scan();
+
+            if self.scan.is_some() {
+                break;
             }
             if !self.responses.is_empty() {
                 return Poll::Ready(Ok(std::mem::take(&mut self.responses)));
             }
-            if id.is_none() {
+            if is_idle {
                 return Poll::Pending;
             }
         }
@@ -267,21 +279,33 @@ impl WatchSession {
     fn read(&mut self, id: i64) -> Result<(), Status> {
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
         let barrier = self.barrier.as_ref().map(|barrier| barrier.revision);
-        match watcher.read(barrier.unwrap_or(Revision::MAX), &mut self.responses) {
+        let scan = watcher.read(barrier.unwrap_or(Revision::MAX));
+        match &scan {
             // The watch has read everything. Its next event will wake it.
-            Ok(()) if watcher.cursor.is_parked() => {}
+            Ok(_) if watcher.cursor.is_parked() => {}
             // A progress report is waiting for this watch, so it stays in the current round.
-            Ok(()) if barrier.is_some_and(|barrier| watcher.cursor.position() < barrier) => {
+            Ok(_) if barrier.is_some_and(|barrier| watcher.cursor.position() < barrier) => {
                 self.round.insert(id);
             }
             // The watch continues reading in the next round.
-            Ok(()) => watcher.waker.wake_by_ref(),
+            Ok(_) => watcher.waker.wake_by_ref(),
             Err(HistoryError::Compacted { floor }) => {
-                self.cancel(WatchResponse { compact_revision: floor, ..response(id, 0) })
+                self.cancel(WatchResponse { compact_revision: *floor, ..response(id, 0) })
             }
             Err(HistoryError::Closed | HistoryError::Future) => return Err(Status::STOPPED),
         }
+        self.scan = scan.unwrap_or_default();
         Ok(())
+    }
+
+    /// Performs one step of the current scan, if there is one.
+    fn advance_scan(&mut self) {
+        let Some(scan) = self.scan.take() else { return };
+        let Some(watcher) = self.watchers.get_mut(&scan.watch_id) else { return };
+
+        let queued_before = self.responses.len();
+        self.scan = scan.step(&mut self.responses);
+        watcher.had_events |= self.responses.len() > queued_before;
     }
 
     /// Queues the progress reports that were held back until the watches had reached `revision`.

@@ -497,3 +497,30 @@ fn a_write_wakes_only_the_watches_of_its_key() {
         assert_eq!(model.task.0.load(Ordering::Relaxed), wakes, "{key}");
     }
 }
+
+#[test]
+fn a_stream_yields_within_a_large_revision_and_then_sends_it_whole() {
+    let mut model = Model::new(0);
+    let request = WatchCreateRequest {
+        key: "/a".into(),
+        range_end: "/z".into(),
+        fragment: true,
+        ..WatchCreateRequest::default()
+    };
+    answer(&mut model.session, WatchRequest::Create(request));
+
+    // In unit tests, a scan needs two steps for three events.
+    let put = |key: &str| Op::Put(v3::Put { key: key.into(), value: Some(Value::default()), lease: Some(0) });
+    let txn = Txn { success: vec![put("/a"), put("/b"), put("/c")], ..Txn::default() };
+    model.apply(|_| Command::V3(Box::new(Action::Txn(txn).into())));
+    model.revisions.record(&model.unrecorded, model.tree.revision());
+
+    let context = Context::from_waker(Waker::noop());
+    assert!(model.session.poll_responses(&context).is_pending());
+    assert!(!model.session.accepts_input());
+
+    let Poll::Ready(responses) = model.session.poll_responses(&context) else {
+        panic!("the second step finishes the scan");
+    };
+    assert_eq!(responses.unwrap().remove(0).into_message().events.len(), 3);
+}

@@ -1,11 +1,12 @@
-//! A single watch on a stream, which turns the events in its key range into responses.
+//! A single watch on a stream, which reads the events in its key range.
 
 use std::task::Waker;
 
-use super::events::{EventFilter, QueuedResponse, ResponseEvents};
+use super::events::EventFilter;
+use super::scan::{BatchScan, ScanProgress};
 use super::session::Admitted;
-use crate::http::v3::wire::messages::{FilterType, ResponseHeader, WatchCreateRequest, WatchResponse};
-use crate::state::replica::{BATCH_BYTES_MAX, Cursor, EventBatch, HistoryError};
+use crate::http::v3::wire::messages::{FilterType, WatchCreateRequest};
+use crate::state::replica::{Cursor, HistoryError};
 use crate::state::tree::v3::Revision;
 
 pub(super) struct Watcher {
@@ -45,49 +46,19 @@ impl WatcherOptions {
 }
 
 impl Watcher {
-    /// Reads one batch of events up to the revision `until`, and appends a response if any pass the watch's
-    /// filters. If the client has set `fragment`, a revision that exceeds the batch size is split across
-    /// several responses.
-    pub(super) fn read(
-        &mut self,
-        until: Revision,
-        responses: &mut Vec<QueuedResponse>,
-    ) -> Result<(), HistoryError> {
+    /// Reads one batch of events up to the revision `until`. Returns the scan that turns them into responses,
+    /// or `None` if there are none.
+    pub(super) fn read(&mut self, until: Revision) -> Result<Option<BatchScan>, HistoryError> {
         let batch = self.cursor.read(until, &self.waker)?;
-        let Some(first_revision) = batch.first_revision() else { return Ok(()) };
-        let filter = self.filter(first_revision);
-        let fields = response(self.id, self.cursor.position());
-
-        // A batch exceeds the batch size only if it is a single revision, so a fragment is always a range of
-        // positions within that revision.
-        let mut rest = EventBatch::ALL;
-        let mut bytes = 0;
-        for (_, position, event) in batch.events_at(EventBatch::ALL) {
-            if !filter.accepts(event) {
-                continue;
-            }
-            if self.options.fragment && bytes > 0 && bytes + event.bytes() > BATCH_BYTES_MAX {
-                let events =
-                    ResponseEvents { batch: batch.clone(), filter, positions: rest.start..position, bytes };
-                let fields = WatchResponse { fragment: true, ..fields.clone() };
-                responses.push(QueuedResponse { fields, events: Some(events) });
-                rest.start = position;
-                bytes = 0;
-            }
-            bytes += event.bytes();
-
-            // Without fragments, it is enough to know that the response is large.
-            if !self.options.fragment && bytes > BATCH_BYTES_MAX {
-                break;
-            }
-        }
-
-        if bytes > 0 {
-            self.had_events = true;
-            let events = ResponseEvents { batch, filter, positions: rest, bytes };
-            responses.push(QueuedResponse { fields, events: Some(events) });
-        }
-        Ok(())
+        let Some(first_revision) = batch.first_revision() else { return Ok(None) };
+        Ok(Some(BatchScan {
+            watch_id: self.id,
+            revision: self.cursor.position(),
+            batch,
+            filter: self.filter(first_revision),
+            allows_fragments: self.options.fragment,
+            progress: ScanProgress::default(),
+        }))
     }
 
     /// Returns the filter for a batch that begins at `first_revision`.
@@ -98,11 +69,4 @@ impl Watcher {
         let WatcherOptions { puts, deletions, prev_kv, .. } = self.options;
         EventFilter { puts, deletions, previous_from: prev_kv.then_some(previous_from) }
     }
-}
-
-/// Builds a response without events or flags. Sent as it is, it tells the client that the watch has reached
-/// `revision`.
-pub(super) fn response(watch_id: i64, revision: Revision) -> WatchResponse {
-    let header = ResponseHeader { revision, ..ResponseHeader::default() };
-    WatchResponse { header, watch_id, ..WatchResponse::default() }
 }
