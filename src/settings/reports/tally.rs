@@ -63,7 +63,7 @@ pub(crate) struct Tally {
     /// all have, the member can write their combined status to the store without waiting any longer.
     fresh_reports: usize,
     /// The index of the newest settings that a mirror has applied, until it is saved in a permanent key. That
-    /// key limits how far back a process may go if it starts while the current settings are invalid. The
+    /// key limits how old the settings may be that a process falls back to if the current ones are invalid. The
     /// index is kept even if the mirror disconnects.
     pub(crate) unmarked: Option<Index>,
     /// Whether the first attempt to write these mirrors' status to the store has finished, successfully or
