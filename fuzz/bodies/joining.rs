@@ -11,7 +11,7 @@ use spinney::internals::codec;
 use spinney::internals::entry::Membership;
 use spinney::internals::joining::{JoinMessage, JoinQuestion, JoinResponse};
 use spinney::internals::lineage::{
-    Decision, JoinConfig, OwnState, Phase, Profile, Reply, decide, disputes_log,
+    Decision, JoinConfig, OwnState, Phase, Profile, Reply, decide, log_proves_fork,
 };
 use spinney::internals::raft::{Change, InitialMemberReply, Request};
 use spinney::internals::replica::{ClockReading, Input, Output, Replica, ReplicaConfig, StartMode};
@@ -121,7 +121,7 @@ impl Member {
             is_bootstrapping: self.replica.raft().is_bootstrapping(),
             ..OwnState::default()
         };
-        let peer = Profile { is_log_disputed: disputes_log(&self.replica, &peer.data), ..peer.clone() };
+        let peer = Profile { is_log_disputed: log_proves_fork(&self.replica, &peer.data), ..peer.clone() };
         if let Decision::Retire(reason) = decide(&own, &config, &[Reply::told(peer)]) {
             assert!(!reason.to_string().contains('\n'), "a peer can forge lines in the log");
         }

@@ -7,7 +7,7 @@ use std::fmt;
 
 /// An ongoing condition that an operator should know about. It is reported for as long as it lasts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Problem {
+pub(crate) struct HealthProblem {
     pub(crate) kind: ProblemKind,
     /// Distinguishes problems of the same kind. It names the affected peer or file, and includes the cause if
     /// different causes need different fixes. Empty if the problem concerns this member itself.
@@ -16,7 +16,7 @@ pub(crate) struct Problem {
     pub(crate) text: String,
 }
 
-/// The category of a [`Problem`].
+/// The category of a [`HealthProblem`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProblemKind {
     // Disk and memory.
@@ -57,7 +57,7 @@ pub(crate) enum ProblemKind {
     /// So many voters are absent that the cluster would lose its majority if one more failed.
     NoSpareVoter,
 
-    // Problems with a peer, which `Problem::subject` names.
+    // Problems with a peer, which `HealthProblem::subject` names.
     PeerUnreachable,
     PeerRefused,
     PeerLags,
@@ -67,7 +67,7 @@ pub(crate) enum ProblemKind {
     VotersDiffer,
     SnapshotUndeliverable,
 
-    // Problems with a certificate file, which `Problem::subject` names.
+    // Problems with a certificate file, which `HealthProblem::subject` names.
     CertificateExpires,
     CertificateExpired,
     CertificateRefused,
@@ -79,7 +79,7 @@ pub(crate) enum ProblemKind {
     CacheFailed,
 }
 
-impl Problem {
+impl HealthProblem {
     pub(crate) fn new(kind: ProblemKind, text: impl Into<String>) -> Self {
         Self { kind, subject: String::new(), text: text.into() }
     }
@@ -100,13 +100,14 @@ impl Problem {
 /// and when it ends.
 #[cfg(feature = "tracing")]
 #[derive(Debug, Default)]
-pub(crate) struct ReportedProblems(Vec<Problem>);
+pub(crate) struct ReportedProblems(Vec<HealthProblem>);
 
 #[cfg(feature = "tracing")]
 impl ReportedProblems {
     /// Reports problems that have started or ended since the last call.
-    pub(crate) fn update(&mut self, problems: Vec<Problem>) {
-        let is_in = |list: &[Problem], problem: &Problem| list.iter().any(|other| other.is_same(problem));
+    pub(crate) fn update(&mut self, problems: Vec<HealthProblem>) {
+        let is_in =
+            |list: &[HealthProblem], problem: &HealthProblem| list.iter().any(|other| other.is_same(problem));
         for problem in problems.iter().filter(|problem| !is_in(&self.0, problem)) {
             tracing::warn!(target: "spinney::health", problem = problem.text.as_str(), "a problem has begun");
         }

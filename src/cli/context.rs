@@ -9,8 +9,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::args::{Global, non_empty};
-use super::client::{ClientError, Cluster, Credentials, Deadline, Endpoint, TlsFiles, Transport};
-use super::failure::{Failure, exit};
+use super::client::{ClientError, ClusterClient, Credentials, Deadline, Endpoint, TlsFiles, Transport};
+use super::failure::{CommandFailure, exit};
 use super::output::Format;
 use super::terminal::shell_word;
 use crate::base::model::redact::Redacted;
@@ -48,7 +48,7 @@ impl CommandContext {
 
     /// Returns a client of the cluster. Unless `--no-sync` is set, it first fetches the list of members, and
     /// uses their URLs as its endpoints.
-    pub(crate) fn cluster(&self) -> Result<Cluster, Failure> {
+    pub(crate) fn cluster(&self) -> Result<ClusterClient, CommandFailure> {
         let cluster = self.build_cluster()?;
         if !self.global.no_sync {
             self.synchronize(&cluster)?;
@@ -57,19 +57,19 @@ impl CommandContext {
     }
 
     /// Returns a client that uses only the endpoints in the flags, without fetching the list of members.
-    pub(crate) fn cluster_as_given(&self) -> Result<Cluster, Failure> {
+    pub(crate) fn cluster_as_given(&self) -> Result<ClusterClient, CommandFailure> {
         Ok(self.with_debug_output(self.build_cluster()?))
     }
 
     /// Like [`CommandContext::cluster`], but with `--debug` it prints the endpoints twice, because etcdctl's
     /// commands for users and roles do so.
-    pub(crate) fn cluster_for_auth(&self) -> Result<Cluster, Failure> {
+    pub(crate) fn cluster_for_auth(&self) -> Result<ClusterClient, CommandFailure> {
         Ok(self.with_debug_output(self.cluster()?))
     }
 
     /// Opens a mirror, a local copy that follows the cluster, of the keys below `prefixes`. If the cluster
     /// has no leader, the content may be stale.
-    pub(crate) fn mirror(&self, prefixes: &[&str]) -> Result<Store, Failure> {
+    pub(crate) fn mirror(&self, prefixes: &[&str]) -> Result<Store, CommandFailure> {
         let mut connector = self.connector()?;
         for prefix in prefixes {
             connector = connector.mirror(prefix);
@@ -79,7 +79,7 @@ impl CommandContext {
 
     /// Returns a builder for a mirror, configured with the endpoints, credentials and certificates from the
     /// flags.
-    pub(crate) fn connector(&self) -> Result<Connector, Failure> {
+    pub(crate) fn connector(&self) -> Result<Connector, CommandFailure> {
         let Global { ca_file, cert_file, key_file, total_timeout, .. } = &self.global;
         let urls = self.urls()?;
         let mut connector = Store::connector(&urls).request_timeout(*total_timeout);
@@ -99,7 +99,11 @@ impl CommandContext {
     /// Puts the endpoints and certificate paths into the environment of `command`, so that the child can call
     /// `spinney` and reach the same cluster. Inherited `ETCDCTL_*` variables that can contain a password are
     /// removed. The child receives the credentials only if `with_password` is true.
-    pub(crate) fn share_connection(&self, command: &mut Command, with_password: bool) -> Result<(), Failure> {
+    pub(crate) fn share_connection(
+        &self,
+        command: &mut Command,
+        with_password: bool,
+    ) -> Result<(), CommandFailure> {
         command.env_remove("ETCDCTL_USERNAME").env_remove("ETCDCTL_ENDPOINT").env_remove("ETCDCTL_PEERS");
         if self.named_endpoints().is_some() {
             command.env("ETCDCTL_ENDPOINTS", self.urls()?.join(","));
@@ -163,12 +167,12 @@ impl CommandContext {
     }
 
     /// Returns the URLs of the endpoints, without any credentials in them.
-    fn urls(&self) -> Result<Vec<String>, Failure> {
+    fn urls(&self) -> Result<Vec<String>, CommandFailure> {
         Ok(self.endpoints()?.iter().map(Endpoint::without_user).collect())
     }
 
     /// Returns the credentials, if the user gave any. The first call may prompt for the password.
-    fn user(&self) -> Result<Option<&Credentials>, Failure> {
+    fn user(&self) -> Result<Option<&Credentials>, CommandFailure> {
         if self.user.get().is_none() {
             let _ = self.user.set(self.credentials(&self.endpoints()?, true)?);
         }
@@ -193,22 +197,22 @@ impl CommandContext {
 
     /// Creates the low-level HTTP client, with the certificates and timeouts from the flags, but without a
     /// user or password.
-    pub(crate) fn transport(&self) -> Result<Transport, Failure> {
+    pub(crate) fn transport(&self) -> Result<Transport, CommandFailure> {
         let Global { ca_file, cert_file, key_file, timeout, total_timeout, .. } = &self.global;
         let files =
             TlsFiles { ca: non_empty(ca_file), certificate: non_empty(cert_file), key: non_empty(key_file) };
-        Transport::new(&files, *timeout, *total_timeout).map_err(Failure::plain)
+        Transport::new(&files, *timeout, *total_timeout).map_err(CommandFailure::plain)
     }
 
     /// Prints the endpoints of `cluster` if `--debug` is set.
-    fn with_debug_output(&self, cluster: Cluster) -> Cluster {
+    fn with_debug_output(&self, cluster: ClusterClient) -> ClusterClient {
         if self.global.debug {
             eprintln!("Cluster-Endpoints: {}", cluster.endpoints(", "));
         }
         cluster
     }
 
-    fn build_cluster(&self) -> Result<Cluster, Failure> {
+    fn build_cluster(&self) -> Result<ClusterClient, CommandFailure> {
         let endpoints = self.endpoints()?;
         let mut transport = self.transport()?;
         if let Some(credentials) = self.credentials(&endpoints, self.prompts_on_terminal)? {
@@ -217,7 +221,7 @@ impl CommandContext {
         if self.global.debug {
             transport.enable_debug();
         }
-        Ok(Cluster::new(transport, endpoints, self.message()))
+        Ok(ClusterClient::new(transport, endpoints, self.message()))
     }
 
     /// Returns the value of `--ca-file`, unless it is empty.
@@ -233,10 +237,10 @@ impl CommandContext {
         given.map(String::as_str).find(|urls| !urls.is_empty())
     }
 
-    fn endpoints(&self) -> Result<Vec<Endpoint>, Failure> {
+    fn endpoints(&self) -> Result<Vec<Endpoint>, CommandFailure> {
         if self.global.discovery_srv.as_ref().is_some_and(|domain| !domain.is_empty()) {
             let what = "--discovery-srv is not supported; name the servers with --endpoints";
-            return Err(Failure::plain(what));
+            return Err(CommandFailure::plain(what));
         }
 
         let urls = self.named_endpoints().unwrap_or(DEFAULT_ENDPOINTS);
@@ -244,23 +248,28 @@ impl CommandContext {
         endpoints.map_err(|why| {
             // A comma in a password splits its URL in two, and leaves a piece without a scheme.
             if urls.contains('@') && urls.split(',').any(|url| !url.contains("://")) {
-                Failure::plain("--endpoints has an invalid URL; write a comma in a password as %2C")
+                CommandFailure::plain("--endpoints has an invalid URL; write a comma in a password as %2C")
             } else {
-                Failure::plain(why)
+                CommandFailure::plain(why)
             }
         })
     }
 
     /// Returns the credentials from `--username`, or else from the first endpoint URL that contains any. If
     /// `--username` lacks a password, prompts for it. `on_terminal` keeps that prompt out of stdout.
-    fn credentials(&self, endpoints: &[Endpoint], on_terminal: bool) -> Result<Option<Credentials>, Failure> {
+    fn credentials(
+        &self,
+        endpoints: &[Endpoint],
+        on_terminal: bool,
+    ) -> Result<Option<Credentials>, CommandFailure> {
         match self.global.username.as_deref().filter(|username| !username.is_empty()) {
             Some(username) if on_terminal && !username.contains(':') => {
-                let password = ask_password_on_terminal("Password: ").map_err(Failure::plain)?;
+                let password = ask_password_on_terminal("Password: ").map_err(CommandFailure::plain)?;
                 Ok(Some(Credentials { user: username.to_owned(), password: Redacted(password) }))
             }
             Some(username) => {
-                let (user, password) = user_and_password(username, "Password: ").map_err(Failure::plain)?;
+                let (user, password) =
+                    user_and_password(username, "Password: ").map_err(CommandFailure::plain)?;
                 Ok(Some(Credentials { user, password: Redacted(password) }))
             }
             None => Ok(endpoints.iter().find_map(Endpoint::user).cloned()),
@@ -269,7 +278,7 @@ impl CommandContext {
 
     /// Replaces the endpoints of `cluster` with the URLs of its members, and reports failures as etcdctl
     /// does.
-    fn synchronize(&self, cluster: &Cluster) -> Result<(), Failure> {
+    fn synchronize(&self, cluster: &ClusterClient) -> Result<(), CommandFailure> {
         if self.global.debug {
             eprintln!("start to sync cluster using endpoints({})", cluster.endpoints(","));
         }
@@ -278,10 +287,10 @@ impl CommandContext {
                 eprintln!("etcd cluster has no published client endpoints.");
                 let given = cluster.endpoints(",");
                 eprintln!("Try '--no-sync' if you want to access non-published client endpoints({given}).");
-                return Err(Failure::server(&error));
+                return Err(CommandFailure::server(&error));
             }
             Err(error) if error.is_cluster_down() => {
-                return Err(Failure::client(&error, exit::BAD_CONNECTION));
+                return Err(CommandFailure::client(&error, exit::BAD_CONNECTION));
             }
             // Other errors are ignored here, because the command's own request will report them.
             Err(_) | Ok(()) => {}
@@ -332,18 +341,18 @@ fn ask_password_on_terminal(prompt: &str) -> io::Result<String> {
 }
 
 /// Returns the bytes of the key argument, or etcdctl's error if it is missing.
-pub(crate) fn key(key: Option<&OsString>) -> Result<&[u8], Failure> {
-    key.map(|key| key.as_encoded_bytes()).ok_or_else(|| Failure::arguments("key required"))
+pub(crate) fn key(key: Option<&OsString>) -> Result<&[u8], CommandFailure> {
+    key.map(|key| key.as_encoded_bytes()).ok_or_else(|| CommandFailure::arguments("key required"))
 }
 
 /// Returns the value argument. If it is missing, the value is all of stdin, which must not be empty.
-pub(crate) fn value(value: Option<&OsString>) -> Result<Vec<u8>, Failure> {
+pub(crate) fn value(value: Option<&OsString>) -> Result<Vec<u8>, CommandFailure> {
     if let Some(value) = value {
         return Ok(value.as_encoded_bytes().to_vec());
     }
     let mut value = Vec::new();
     match io::stdin().lock().read_to_end(&mut value) {
         Ok(_) if !value.is_empty() => Ok(value),
-        _ => Err(Failure::arguments("value required")),
+        _ => Err(CommandFailure::arguments("value required")),
     }
 }

@@ -35,13 +35,13 @@ pub(crate) mod exit {
 
 /// The error with which a command ends: a text for stderr, and an exit code.
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub(crate) struct CommandFailure {
     /// Text for stderr, with its line breaks; may be empty.
     text: String,
     code: u8,
 }
 
-impl Failure {
+impl CommandFailure {
     /// Creates the failure for invalid arguments, in the format `Error:  …` that etcdctl uses for `get`,
     /// `set` and the like.
     pub(crate) fn arguments(what: &str) -> Self {
@@ -54,7 +54,7 @@ impl Failure {
         Self::client(error, exit::SERVER_ERROR)
     }
 
-    /// Like [`Failure::server`], but exits with `code`.
+    /// Like [`CommandFailure::server`], but exits with `code`.
     pub(crate) fn client(error: &ClientError, code: u8) -> Self {
         let detail = error.detail().map(|detail| format!("{detail}\n")).unwrap_or_default();
         Self { text: format!("Error:  {error}\n{detail}"), code }
@@ -101,7 +101,7 @@ pub(crate) fn with_flags(text: &str) -> String {
     text.replace("`Connector::user`", "--username").replace("`ClientTls::with_client_auth`", "--cert-file")
 }
 
-impl From<Error> for Failure {
+impl From<Error> for CommandFailure {
     fn from(error: Error) -> Self {
         let code = if error.kind() == Unavailable { exit::BAD_CONNECTION } else { exit::SERVER_ERROR };
         Self::with_code(with_flags(&explain(&error)), code)
@@ -110,7 +110,7 @@ impl From<Error> for Failure {
 
 /// Converts an I/O error, typically from writing to stdout. A broken pipe fails without a message, because it
 /// only means that the reader, such as `head`, needs no more output.
-impl From<io::Error> for Failure {
+impl From<io::Error> for CommandFailure {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Self::silent(exit::BAD_ARGUMENTS),

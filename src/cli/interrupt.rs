@@ -2,11 +2,11 @@
 
 use std::process;
 
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 use crate::cli::signals::{self, Signal};
 
 /// Makes Ctrl-C end the process with exit code 0, as in etcdctl. SIGTERM has its default effect.
-pub(super) fn exit_cleanly() -> Result<(), Failure> {
+pub(super) fn exit_cleanly() -> Result<(), CommandFailure> {
     signals::handle(|signal| match signal {
         Signal::Interrupt => process::exit(0),
         Signal::Terminate => signal.end(),
@@ -15,7 +15,7 @@ pub(super) fn exit_cleanly() -> Result<(), Failure> {
 
 /// Ignores Ctrl-C while an editor runs. The terminal sends it to this process, too, but the editor decides what it
 /// means. SIGTERM has its default effect.
-pub(super) fn leave_to_editor() -> Result<(), Failure> {
+pub(super) fn leave_to_editor() -> Result<(), CommandFailure> {
     fn handle(signal: Signal) {
         match signal {
             // A handler runs only once, so install it again for the next signal. This cannot fail, because
@@ -28,7 +28,7 @@ pub(super) fn leave_to_editor() -> Result<(), Failure> {
 }
 
 /// Makes SIGINT and SIGTERM print `text` to stderr before they end the process.
-pub(super) fn explain(text: String) -> Result<(), Failure> {
+pub(super) fn explain(text: String) -> Result<(), CommandFailure> {
     signals::handle(move |signal| {
         eprintln!("{text}");
         signal.end();

@@ -62,7 +62,7 @@ use crate::compat::strconv::quote;
 use args::go_flags::{self, ParsedArguments};
 use args::{Arguments, Command, SnapshotCommand, TextFormat, is_client, values};
 use context::CommandContext;
-use failure::{Failure, exit};
+use failure::{CommandFailure, exit};
 use output::Format;
 #[cfg(feature = "cli")]
 pub(crate) use transfer::formats::plain as plain_files;
@@ -83,7 +83,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-fn execute(words: impl Iterator<Item = OsString>) -> Result<(), Failure> {
+fn execute(words: impl Iterator<Item = OsString>) -> Result<(), CommandFailure> {
     let words: Vec<_> = words.collect();
 
     // Commands such as `lock` start this executable a second time, to supervise the program that they run.
@@ -107,7 +107,7 @@ fn run_command(
     reads_variables: bool,
     words: impl Iterator<Item = OsString>,
     mut notes: Vec<String>,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     program.build();
     match go_flags::read(&program, words) {
         ParsedArguments::Help(path) => help(&mut program, &path),
@@ -118,7 +118,10 @@ fn run_command(
         ParsedArguments::Unknown { path, name } => {
             let hint = similar_command(&mut program, &path, &name);
             let hint = hint.map(|similar| format!("; did you mean {similar}?")).unwrap_or_default();
-            Err(Failure::with_code(format_args!("No help topic for '{name}'{hint}"), exit::UNKNOWN_COMMAND))
+            Err(CommandFailure::with_code(
+                format_args!("No help topic for '{name}'{hint}"),
+                exit::UNKNOWN_COMMAND,
+            ))
         }
         ParsedArguments::Wrong { path, what } => {
             print_notes(&notes);
@@ -149,7 +152,8 @@ fn run_command(
                 notes.extend(variables::shadowed(&self::program(), &path, &given));
             }
 
-            let parsed = Arguments::from_arg_matches(&matches).map_err(|why| Failure::plain(why.render()))?;
+            let parsed =
+                Arguments::from_arg_matches(&matches).map_err(|why| CommandFailure::plain(why.render()))?;
             dispatch(parsed, &notes).map_err(|failure| failure.for_command(&path))
         }
     }
@@ -165,7 +169,7 @@ fn print_notes(notes: &[String]) {
 }
 
 /// Runs a server with the settings in `file`. Other flags and environment variables are ignored, as in etcd.
-fn serve_with_config_file(file: &Path) -> Result<(), Failure> {
+fn serve_with_config_file(file: &Path) -> Result<(), CommandFailure> {
     let mut program = program();
     program.build();
     let serve = program.find_subcommand("serve");
@@ -173,7 +177,7 @@ fn serve_with_config_file(file: &Path) -> Result<(), Failure> {
         let mut flags = serve.into_iter().flat_map(clap::Command::get_arguments);
         flags.find(|arg| name != "config-file" && arg.get_long() == Some(name))
     };
-    let (flags, mut notes) = serve::config_file::flags(file, find).map_err(Failure::plain)?;
+    let (flags, mut notes) = serve::config_file::flags(file, find).map_err(CommandFailure::plain)?;
 
     notes.insert(
         0,
@@ -216,7 +220,7 @@ fn normalize_variables(command: clap::Command) -> clap::Command {
 
 /// Runs the parsed command. `notes` are remarks about the configuration, which `serve` and `proxy` print when
 /// they start.
-fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), Failure> {
+fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), CommandFailure> {
     let Some(command) = arguments.command else { return Ok(()) };
 
     // As PID 1 in a container, the process would ignore SIGINT and SIGTERM unless it installs a handler.
@@ -273,7 +277,7 @@ fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), Failure> {
 /// Validates `--output` for Spinney's own commands, before they change anything. Users often mistake the flag
 /// for the name of an output file. Commands that exist in etcdctl are not checked here, because they report
 /// an unknown format only when they print, as etcdctl does.
-fn check_output_format(command: &Command, format: &Format) -> Result<(), Failure> {
+fn check_output_format(command: &Command, format: &Format) -> Result<(), CommandFailure> {
     let (has_json, advice) = match command {
         Command::Tree(_)
         | Command::History(_)
@@ -295,7 +299,9 @@ fn check_output_format(command: &Command, format: &Format) -> Result<(), Failure
     };
 
     match format {
-        Format::Unknown(name) => Err(Failure::plain(format_args!("--output {name} is unknown; {advice}"))),
+        Format::Unknown(name) => {
+            Err(CommandFailure::plain(format_args!("--output {name} is unknown; {advice}")))
+        }
         // Only warn, because a script may pass `--output json` to every command.
         Format::Json if !has_json => {
             eprintln!("--output json has no effect on this command");
@@ -334,7 +340,7 @@ fn similar_command(program: &mut clap::Command, path: &[String], name: &str) -> 
     similar.filter(|similar| similar.chars().next() == name.chars().next()).cloned()
 }
 
-fn help(program: &mut clap::Command, path: &[String]) -> Result<(), Failure> {
+fn help(program: &mut clap::Command, path: &[String]) -> Result<(), CommandFailure> {
     write!(anstream::stdout(), "{}", help_text(program, path))?;
     Ok(())
 }
@@ -353,39 +359,39 @@ fn help_text(program: &mut clap::Command, path: &[String]) -> String {
 
 /// Reports an invalid flag as etcdctl does: the reason on stderr, the reason and the command's help on
 /// stdout.
-fn wrong_usage(program: &mut clap::Command, path: &[String], what: &str) -> Failure {
+fn wrong_usage(program: &mut clap::Command, path: &[String], what: &str) -> CommandFailure {
     let separator = if path.is_empty() { '.' } else { ':' };
     let help = help_text(program, path);
     // If stdout is closed, the reason still appears on stderr.
     let _ = write!(anstream::stdout(), "Incorrect Usage{separator} {what}\n\n{help}");
-    Failure::plain(what)
+    CommandFailure::plain(what)
 }
 
 /// Converts clap's parse error for the subcommand at `path` to a failure. Errors that etcdctl also reports
 /// use its wording.
-fn parse_failure(program: &mut clap::Command, path: &[String], error: &clap::Error) -> Failure {
+fn parse_failure(program: &mut clap::Command, path: &[String], error: &clap::Error) -> CommandFailure {
     let detail = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.as_str()),
         _ => None,
     };
     let Some(argument) = detail(ContextKind::InvalidArg) else {
-        return Failure::plain(error.render().to_string().trim_end());
+        return CommandFailure::plain(error.render().to_string().trim_end());
     };
     if error.kind() == ErrorKind::UnknownArgument {
         if !argument.starts_with('-') {
-            return Failure::plain(format_args!("unexpected argument: {argument}; see --help"));
+            return CommandFailure::plain(format_args!("unexpected argument: {argument}; see --help"));
         }
         let name = argument.trim_start_matches('-');
         let suggestion = detail(ContextKind::SuggestedArg);
         let hint = suggestion.map_or_else(|| "see --help".to_owned(), |flag| format!("did you mean {flag}?"));
-        return Failure::plain(format_args!("flag provided but not defined: -{name}; {hint}"));
+        return CommandFailure::plain(format_args!("flag provided but not defined: -{name}; {hint}"));
     }
 
     let reason = error.source().and_then(|source| source.downcast_ref::<values::ValueError>());
     let (ErrorKind::ValueValidation, Some(value), Some(reason)) =
         (error.kind(), detail(ContextKind::InvalidValue), reason)
     else {
-        return Failure::plain(error.render().to_string().trim_end());
+        return CommandFailure::plain(error.render().to_string().trim_end());
     };
 
     // One of our value parsers rejected the value. clap describes the flag as in `--timeout <DURATION>`.

@@ -5,8 +5,8 @@ use std::io::{self, IsTerminal as _, Write};
 use serde::Serialize;
 use serde_json::ser::{CharEscape, Formatter};
 
-use super::client::Answer;
-use super::failure::Failure;
+use super::client::KeysResponse;
+use super::failure::CommandFailure;
 use super::terminal;
 
 /// The value of `--output`. An unknown format is not rejected during parsing, because etcdctl reports it only
@@ -32,7 +32,7 @@ impl From<&str> for Format {
 
 /// Prints the response to a read or a write to `out`, which is stdout. On a terminal, control characters are
 /// escaped.
-pub(crate) fn show(out: &mut impl Write, answer: &Answer, format: &Format) -> io::Result<()> {
+pub(crate) fn show(out: &mut impl Write, answer: &KeysResponse, format: &Format) -> io::Result<()> {
     if !io::stdout().is_terminal() {
         return write(out, answer, &answer.node.key, format);
     }
@@ -41,7 +41,7 @@ pub(crate) fn show(out: &mut impl Write, answer: &Answer, format: &Format) -> io
     out.write_all(terminal::lines(&String::from_utf8_lossy(&text)).as_bytes())
 }
 
-fn write(out: &mut impl Write, answer: &Answer, key: &str, format: &Format) -> io::Result<()> {
+fn write(out: &mut impl Write, answer: &KeysResponse, key: &str, format: &Format) -> io::Result<()> {
     let node = &answer.node;
     let is_delete = answer.action == "delete";
     let prev_value = answer.prev_node.as_ref().map(|node| node.value.as_str());
@@ -70,10 +70,10 @@ fn write(out: &mut impl Write, answer: &Answer, key: &str, format: &Format) -> i
 /// Handles the result of printing something before the store is changed. A write error aborts the command,
 /// with a message that nothing was changed. A broken pipe is ignored, because it only means that a reader
 /// such as `head` needs no more lines.
-pub(crate) fn before_change(printed: io::Result<()>) -> Result<(), Failure> {
+pub(crate) fn before_change(printed: io::Result<()>) -> Result<(), CommandFailure> {
     match printed {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(Failure::plain(format_args!("nothing was changed: cannot write to stdout: {error}")))
+            Err(CommandFailure::plain(format_args!("nothing was changed: cannot write to stdout: {error}")))
         }
         _ => Ok(()),
     }
@@ -81,10 +81,10 @@ pub(crate) fn before_change(printed: io::Result<()>) -> Result<(), Failure> {
 
 /// Handles the result of printing something after the store was changed. A write error fails the command,
 /// with a message that the change was made. A broken pipe is ignored, because the command has done its work.
-pub(crate) fn after_change(printed: io::Result<()>) -> Result<(), Failure> {
+pub(crate) fn after_change(printed: io::Result<()>) -> Result<(), CommandFailure> {
     match printed {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(Failure::plain(format_args!("the change is made, but cannot be printed: {error}")))
+            Err(CommandFailure::plain(format_args!("the change is made, but cannot be printed: {error}")))
         }
         _ => Ok(()),
     }

@@ -3,9 +3,9 @@
 
 use std::io::{self, IsTerminal as _};
 
-use super::client::{Cluster, Node};
+use super::client::{ClusterClient, ResponseNode};
 use super::context::CommandContext;
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::terminal;
 use crate::settings::{Outline, REDACTED};
 use crate::store::Store;
@@ -17,11 +17,16 @@ pub(crate) struct Mask(Outline);
 impl Mask {
     /// Asks the server which keys at or below `key` are secret. If stdout is not a terminal, or `--reveal` is
     /// set, returns a mask that redacts nothing.
-    pub(crate) fn new(context: &CommandContext, cluster: &Cluster, key: &[u8]) -> Result<Self, Failure> {
+    pub(crate) fn new(
+        context: &CommandContext,
+        cluster: &ClusterClient,
+        key: &[u8],
+    ) -> Result<Self, CommandFailure> {
         if !is_needed(context) {
             return Ok(Self::default());
         }
-        let outline = cluster.outline(key, context.deadline()).map_err(|error| Failure::server(&error))?;
+        let outline =
+            cluster.outline(key, context.deadline()).map_err(|error| CommandFailure::server(&error))?;
         Ok(Self(outline))
     }
 
@@ -40,12 +45,12 @@ impl Mask {
     }
 
     /// Replaces the secret values in `node` and its descendants with a placeholder.
-    pub(crate) fn node(&self, node: &mut Node) {
+    pub(crate) fn redact(&self, node: &mut ResponseNode) {
         if !node.dir && self.hides(&node.key) {
             REDACTED.clone_into(&mut node.value);
         }
         for child in &mut node.nodes {
-            self.node(child);
+            self.redact(child);
         }
     }
 }

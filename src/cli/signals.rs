@@ -13,7 +13,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use crate::base::os::threads::spawn;
 
 /// A signal that stops the program.
@@ -55,12 +55,12 @@ static HANDLER: Mutex<Option<SignalHandler>> = Mutex::new(None);
 
 /// Sets the function to call at the next SIGINT or SIGTERM, replacing any previous one. It runs once, on a
 /// background thread. Further signals are ignored until a new handler is set.
-pub(super) fn handle(handler: impl FnOnce(Signal) + Send + 'static) -> Result<(), Failure> {
+pub(super) fn handle(handler: impl FnOnce(Signal) + Send + 'static) -> Result<(), CommandFailure> {
     static STARTED: Once = Once::new();
     *HANDLER.lock() = Some(Box::new(handler));
     let mut outcome = Ok(());
     STARTED.call_once(|| outcome = start());
-    outcome.map_err(|error| Failure::plain(format_args!("cannot handle signals: {error}")))
+    outcome.map_err(|error| CommandFailure::plain(format_args!("cannot handle signals: {error}")))
 }
 
 /// Starts the thread that waits for signals and runs their handlers.

@@ -2,24 +2,24 @@
 //! fail with a message that names the missing feature.
 
 use super::args::Serve;
-use super::failure::Failure;
+use super::failure::CommandFailure;
 
-fn needs_server() -> Failure {
-    Failure::plain(
+fn needs_server() -> CommandFailure {
+    CommandFailure::plain(
         "this spinney was built as a client; for `serve` and `proxy`, build it with --features cli",
     )
 }
 
-pub(super) fn run(_: &Serve, _: &[String]) -> Result<(), Failure> {
+pub(super) fn run(_: &Serve, _: &[String]) -> Result<(), CommandFailure> {
     Err(needs_server())
 }
 
 pub(super) mod proxy {
     use crate::cli::args::Proxy;
     use crate::cli::context::CommandContext;
-    use crate::cli::failure::Failure;
+    use crate::cli::failure::CommandFailure;
 
-    pub(crate) fn run(_: &CommandContext, _: &Proxy) -> Result<(), Failure> {
+    pub(crate) fn run(_: &CommandContext, _: &Proxy) -> Result<(), CommandFailure> {
         Err(super::needs_server())
     }
 }
@@ -39,13 +39,13 @@ pub(super) mod config_file {
 pub(super) mod etcd_flags {
     use clap::{ArgMatches, Command};
 
-    use crate::cli::failure::Failure;
+    use crate::cli::failure::CommandFailure;
 
     pub(crate) fn define(program: Command) -> Command {
         program
     }
 
-    pub(crate) fn review(_: &ArgMatches) -> Result<Vec<String>, Failure> {
+    pub(crate) fn review(_: &ArgMatches) -> Result<Vec<String>, CommandFailure> {
         Ok(Vec::new())
     }
 

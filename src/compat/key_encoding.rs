@@ -54,7 +54,7 @@ pub(crate) fn to_wire(path: &str) -> Cow<'_, [u8]> {
 }
 
 /// Whether a key is [`RESERVED`], the directory for the server's own data, or lies below it.
-pub(crate) fn is_own(path: &str) -> bool {
+pub(crate) fn is_reserved_key(path: &str) -> bool {
     is_reserved(path.as_bytes())
 }
 
@@ -112,7 +112,7 @@ mod tests {
     fn round_trip(path: &[u8]) -> String {
         let tree = to_tree(path).into_owned();
         assert_eq!(to_wire(&tree), path, "{tree:?}");
-        assert!(!is_own(&tree) && !tree.contains('\0'), "{tree:?}");
+        assert!(!is_reserved_key(&tree) && !tree.contains('\0'), "{tree:?}");
         tree
     }
 
@@ -137,7 +137,11 @@ mod tests {
         assert_eq!(round_trip(b"/_spinney"), "/_\u{10FF73}pinney");
         assert_eq!(round_trip(b"/_spinney/auth\xff"), "/_\u{10FF73}pinney/auth\u{10FFFF}");
         assert_eq!(round_trip(b"_spinney/auth"), "_\u{10FF73}pinney/auth");
-        assert!(is_own("/_spinney") && is_own("/_spinney/auth") && !is_own("/_spinneyx"));
+        assert!(
+            is_reserved_key("/_spinney")
+                && is_reserved_key("/_spinney/auth")
+                && !is_reserved_key("/_spinneyx")
+        );
     }
 
     proptest! {

@@ -62,12 +62,12 @@ pub(super) struct Admission {
 
 /// Holds the queue memory and the tree space that are reserved for one write. Dropping it releases both.
 #[derive(Default)]
-pub(super) struct Ticket {
+pub(super) struct WriteReservations {
     _queued: Reservation,
     _growth: Reservation,
 }
 
-impl Ticket {
+impl WriteReservations {
     pub(super) fn new(queued: Reservation, growth: Reservation) -> Self {
         Self { _queued: queued, _growth: growth }
     }

@@ -17,21 +17,21 @@ use parking_lot::Mutex;
 use super::ClusterEngine;
 #[cfg(feature = "connect")]
 use super::MirrorEngine;
-use super::admission::{Admission, Reservation, Ticket};
+use super::admission::{Admission, Reservation, WriteReservations};
 use super::clock::Moment;
 use super::guards::{self, GuardedDirectory, Guards};
 #[cfg(feature = "connect")]
 use super::result::pending;
-use super::result::pending::{Answer, Outcome, Pending};
-use super::shared::{Deadline, Help, Shared};
-use super::{BackupFacts, LogStats, StandaloneEngine, StoreConfig};
+use super::result::pending::{Outcome, Pending, WriteAnswer};
+use super::shared::{CallerWork, Deadline, Shared};
+use super::{BackupSummary, LogStats, StandaloneEngine, StoreConfig};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::ids::{LogIndex, Term};
 #[cfg(feature = "connect")]
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::os::calls::Process;
-use crate::base::problem::Problem;
+use crate::base::problem::HealthProblem;
 use crate::consensus::wal::{Disk, Identity};
 #[cfg(feature = "connect")]
 use crate::engine::mirror::protocol::Ask;
@@ -268,23 +268,23 @@ impl Engine {
         &self,
         command: &Command,
         is_submitted: bool,
-    ) -> Result<(Vec<Arc<GuardedDirectory>>, Ticket), Error> {
+    ) -> Result<(Vec<Arc<GuardedDirectory>>, WriteReservations), Error> {
         self.check_process()?;
         let Shared { admission, state, .. } = &*self.shared;
         let queued = if is_submitted { admission.reserve_queue(command)? } else { Reservation::default() };
         let guards = self.guards.concerned(command, state);
         let growth =
             if guards.is_empty() { admission.reserve_growth(command)? } else { Reservation::default() };
-        Ok((guards, Ticket::new(queued, growth)))
+        Ok((guards, WriteReservations::new(queued, growth)))
     }
 
     /// Writes and waits for the result.
-    pub(crate) fn write(&self, command: Command) -> Answer {
+    pub(crate) fn write(&self, command: Command) -> WriteAnswer {
         self.write_until(command, self.deadline())
     }
 
     /// Like [`Engine::write`], but uses the `deadline` of a larger request that this write is part of.
-    pub(super) fn write_until(&self, command: Command, deadline: Deadline) -> Answer {
+    pub(super) fn write_until(&self, command: Command, deadline: Deadline) -> WriteAnswer {
         let (guards, _ticket) = self.admit(&command, false)?;
         if !guards.is_empty() {
             return self.guards.write(command, guards, deadline);
@@ -296,7 +296,7 @@ impl Engine {
             EngineKind::Cluster(engine) => engine.write(&command, deadline),
             #[cfg(feature = "connect")]
             EngineKind::Mirror(engine) => {
-                pending::wait(&*engine.submit(command, Ticket::default(), deadline)?)
+                pending::wait(&*engine.submit(command, WriteReservations::default(), deadline)?)
             }
         }
     }
@@ -307,7 +307,7 @@ impl Engine {
 
     /// Queues a write, with the `deadline` of a larger request that it is part of.
     pub(crate) fn submit_until<T: Outcome>(&self, command: Command, deadline: Deadline) -> Pending<T> {
-        self.submit_with(command, deadline, Help::Driver)
+        self.submit_with(command, deadline, CallerWork::Driver)
     }
 
     /// Queues a write, and leaves all work to the store's threads. Use this while holding a lock.
@@ -315,17 +315,17 @@ impl Engine {
     /// [`Engine::submit`] may run the member's event loop on the calling thread. That wakes other callers,
     /// and so runs application code under the caller's lock.
     pub(crate) fn post<T: Outcome>(&self, command: Command) -> Pending<T> {
-        self.submit_with(command, self.deadline(), Help::None)
+        self.submit_with(command, self.deadline(), CallerWork::None)
     }
 
     /// Performs the write on this thread if that is likely to be quick, and queues it otherwise. This is
     /// meant for server threads, which must not block for long because they also handle other requests.
     #[cfg(feature = "http")]
     pub(crate) fn write_or_submit<T: Outcome>(&self, command: Command) -> Pending<T> {
-        self.submit_with(command, self.deadline(), Help::QuickWrite)
+        self.submit_with(command, self.deadline(), CallerWork::QuickWrite)
     }
 
-    fn submit_with<T: Outcome>(&self, command: Command, deadline: Deadline, help: Help) -> Pending<T> {
+    fn submit_with<T: Outcome>(&self, command: Command, deadline: Deadline, help: CallerWork) -> Pending<T> {
         let (guards, ticket) = match self.admit(&command, true) {
             Ok(admitted) => admitted,
             Err(error) => return Pending::ready(Err(error)),
@@ -336,7 +336,7 @@ impl Engine {
 
         let queued = match (&self.kind, help) {
             #[cfg(feature = "http")]
-            (EngineKind::Standalone(engine), Help::QuickWrite) => {
+            (EngineKind::Standalone(engine), CallerWork::QuickWrite) => {
                 return engine.write_or_submit(command, ticket);
             }
             (EngineKind::Standalone(engine), _) => engine.submit(command, ticket),
@@ -359,9 +359,10 @@ impl Engine {
             #[cfg(feature = "cluster")]
             EngineKind::Cluster(engine) => Some(engine.start_linearizable_read(engine.request_deadline())),
             #[cfg(feature = "connect")]
-            EngineKind::Mirror(engine) => {
-                Some(Pending::new(engine.queue(Ask::Latest, Ticket::default(), None), &self.shared.callbacks))
-            }
+            EngineKind::Mirror(engine) => Some(Pending::new(
+                engine.queue(Ask::Latest, WriteReservations::default(), None),
+                &self.shared.callbacks,
+            )),
         }
     }
 
@@ -379,7 +380,7 @@ impl Engine {
             (EngineKind::Cluster(engine), Some(deadline)) => engine.wait_for_linearizable_read(deadline),
             #[cfg(feature = "connect")]
             (EngineKind::Mirror(engine), _) => {
-                pending::wait(&*engine.queue(Ask::Latest, Ticket::default(), deadline)?).map(drop)
+                pending::wait(&*engine.queue(Ask::Latest, WriteReservations::default(), deadline)?).map(drop)
             }
             _ => Ok(()),
         }
@@ -406,7 +407,7 @@ impl Engine {
 
     /// Returns true if past edits can be looked up now. This is false only for a disconnected mirror, because
     /// a mirror has to ask its member for them.
-    pub(crate) fn reaches_edits(&self) -> bool {
+    pub(crate) fn can_read_edits(&self) -> bool {
         dispatch!(self, _engine => true, mirror => mirror.member_and_age().0.is_some())
     }
 
@@ -481,7 +482,7 @@ impl Engine {
     }
 
     /// State of the log, if there is one, and the problems of this member.
-    pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<Problem>) {
+    pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<HealthProblem>) {
         dispatch!(self, engine => engine.log_status())
     }
 
@@ -500,7 +501,7 @@ impl Engine {
     }
 
     /// Writes a backup of the current content to `writer`.
-    pub(crate) fn backup(&self, writer: impl Write) -> Result<BackupFacts, Error> {
+    pub(crate) fn backup(&self, writer: impl Write) -> Result<BackupSummary, Error> {
         self.check_process()?;
         dispatch!(self, engine => engine.backup(writer), _ => Err(Error::InvalidRequest {
             reason: "a mirror has only a part of the data: take the backup on a member, or with `spinney snapshot save`",

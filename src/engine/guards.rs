@@ -34,10 +34,10 @@ use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use parking_lot::{Mutex, ReentrantMutex, RwLock};
 
 use super::Engine;
-use super::admission::Ticket;
+use super::admission::WriteReservations;
 use super::dispatch::Preview;
 use super::result::callbacks::Callbacks;
-use super::result::pending::{self, Answer, Outcome, Pending, Queued, WriteResult};
+use super::result::pending::{self, Outcome, Pending, Queued, WriteAnswer, WriteResult};
 use super::result::responder::Responder;
 use super::shared::Deadline;
 use crate::base::model::ids::Index;
@@ -120,8 +120,8 @@ struct GuardedWriter {
 
 /// A write that is queued for the thread that validates and stores it, and the sender of its result.
 struct GuardedJob {
-    write: Box<dyn FnOnce(&Engine) -> Answer + Send>,
-    responder: Responder<Answer>,
+    write: Box<dyn FnOnce(&Engine) -> WriteAnswer + Send>,
+    responder: Responder<WriteAnswer>,
 }
 
 impl Guards {
@@ -188,7 +188,7 @@ impl Guards {
         command: Command,
         directories: Vec<Arc<GuardedDirectory>>,
         deadline: Deadline,
-    ) -> Answer {
+    ) -> WriteAnswer {
         let writer = self.worker.lock().as_ref().map(|worker| Arc::clone(&worker.writer));
         let writer = writer.ok_or(Error::Closed)?;
 
@@ -202,7 +202,7 @@ impl Guards {
         }
 
         let write = move |engine: &Engine| write(engine, command, &directories, deadline);
-        pending::wait(&*self.queue(write, Ticket::default())?)
+        pending::wait(&*self.queue(write, WriteReservations::default())?)
     }
 
     /// Queues `command` for a background thread, which stores it if the validation functions of `directories`
@@ -211,7 +211,7 @@ impl Guards {
         &self,
         command: Command,
         directories: Vec<Arc<GuardedDirectory>>,
-        ticket: Ticket,
+        ticket: WriteReservations,
         deadline: Deadline,
     ) -> Pending<T> {
         let write = move |engine: &Engine| write(engine, command, &directories, deadline);
@@ -244,10 +244,14 @@ impl Guards {
             }
             Err(Error::Busy)
         };
-        Pending::new(self.queue(write, Ticket::default()), &self.callbacks)
+        Pending::new(self.queue(write, WriteReservations::default()), &self.callbacks)
     }
 
-    fn queue(&self, write: impl FnOnce(&Engine) -> Answer + Send + 'static, ticket: Ticket) -> Queued {
+    fn queue(
+        &self,
+        write: impl FnOnce(&Engine) -> WriteAnswer + Send + 'static,
+        ticket: WriteReservations,
+    ) -> Queued {
         let worker = self.worker.lock();
         let GuardThread { jobs, writer, .. } = worker.as_ref().ok_or(Error::Closed)?;
         if writer.turn.is_owned_by_current_thread() {
@@ -314,7 +318,7 @@ impl GuardedWriter {
 }
 
 /// Result of a write that a panic has interrupted.
-fn interrupted_by_panic() -> Answer {
+fn interrupted_by_panic() -> WriteAnswer {
     let cause =
         Arc::new(Error::InvalidRequest { reason: "the application's code panicked during the write" });
     Err(Error::Unavailable { may_have_applied: true, cause })
@@ -327,7 +331,7 @@ fn write(
     command: Command,
     directories: &[Arc<GuardedDirectory>],
     deadline: Deadline,
-) -> Answer {
+) -> WriteAnswer {
     if engine.has_passed(deadline) {
         return Err(Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::TimedOut) });
     }

@@ -60,7 +60,7 @@ pub(crate) use dispatch::Engine;
 pub(crate) use guards::{GuardedDirectory, OWN_DIRECTORY, Refusal, VERSION_WITH_UNCHANGED};
 #[cfg(feature = "connect")]
 pub(crate) use mirror::client::{Address, Credentials, MirrorConfig, MirrorEngine};
-pub(crate) use offline::backup::{BackupFacts, read_backup, restore, verify_backup, verify_directory};
+pub(crate) use offline::backup::{BackupSummary, read_backup, restore, verify_backup, verify_directory};
 pub use offline::new_history::{NewHistory, backup_of};
 pub(crate) use offline::recover::RecoverableDirectory;
 pub use offline::restored_index::RESTORE_INDEX_JUMP;

@@ -12,7 +12,7 @@ use super::admission::Admission;
 use super::clock::Clock;
 use super::config::StoreConfig;
 use super::result::callbacks::Callbacks;
-use crate::base::problem::{Problem, ProblemKind};
+use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::consensus::wal::Identity;
 use crate::state::replica::StateMachine;
 
@@ -23,7 +23,7 @@ pub(crate) type Deadline = Option<Instant>;
 /// How much of the engine's work the calling thread may do itself when it submits a write. Doing the work
 /// there saves a hand-over to another thread.
 #[derive(Clone, Copy)]
-pub(super) enum Help {
+pub(super) enum CallerWork {
     /// The calling thread only queues the write.
     None,
     /// In a cluster, the calling thread may run the member's event loop (the driver).
@@ -80,11 +80,11 @@ impl Shared {
     }
 
     /// Returns a problem if the tree has reached `tree_bytes`.
-    pub(super) fn tree_problem(&self) -> Option<Problem> {
+    pub(super) fn tree_problem(&self) -> Option<HealthProblem> {
         if self.state.tree_bytes() < self.config.tree_bytes {
             return None;
         }
         let text = "the tree is full (setting `tree_bytes`): only deletes are accepted";
-        Some(Problem::new(ProblemKind::TreeFull, text))
+        Some(HealthProblem::new(ProblemKind::TreeFull, text))
     }
 }

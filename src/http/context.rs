@@ -52,7 +52,7 @@ pub(crate) struct ServerInfo {
     pub(crate) peer_urls: Vec<String>,
     /// Rewrites a message so that it refers to configuration options by the names that the user knows, such
     /// as command-line flags. With `None`, messages keep the names of the library's builder methods.
-    pub(crate) name_settings: Option<fn(&str) -> String>,
+    pub(crate) rename_options: Option<fn(&str) -> String>,
     /// Writes a line to the log of the program that runs the server. `None` if that program keeps no log.
     pub(crate) log: Option<fn(&str)>,
     /// True if the server serves the web page at `/ui/`.
@@ -91,7 +91,7 @@ pub(crate) struct ApiContext {
     backup_permits: Arc<Semaphore>,
     status_permits: Arc<Semaphore>,
     /// Set once the store's index was seen to be above 0, so that later requests can skip the initialization
-    /// in [`Self::wait_until_begun`].
+    /// in [`Self::ensure_store_initialized`].
     has_begun: AtomicBool,
 }
 
@@ -226,7 +226,7 @@ impl ApiContext {
 
     /// If the store is new, advances its index with [`Command::begin`] and waits for that, so that no client
     /// sees index 0. If the initialization fails, the next call tries again.
-    pub(crate) async fn wait_until_begun(&self) {
+    pub(crate) async fn ensure_store_initialized(&self) {
         if self.has_begun.load(Ordering::Relaxed) {
             return;
         }
@@ -251,7 +251,7 @@ impl ApiContext {
     /// Reserves room for one more open watch. Fails with status 503 if the server's limit is reached.
     pub(crate) fn watch_permit(&self) -> Result<WatchPermit, ApiError> {
         Arc::clone(&self.watch_permits).try_acquire_owned().map_err(|_| {
-            ApiError::bad_request(300, "too many watches are waiting")
+            ApiError::without_index(300, "too many watches are waiting")
                 .with_status(StatusCode::SERVICE_UNAVAILABLE)
         })
     }
@@ -279,25 +279,25 @@ impl ApiContext {
     /// Reserves room for sending one more backup. Fails with status 503 if [`BACKUPS_MAX`] are in progress.
     pub(crate) fn backup_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         Arc::clone(&self.backup_permits).try_acquire_owned().map_err(|_| {
-            ApiError::bad_request(300, format!("{BACKUPS_MAX} backups are being sent already"))
+            ApiError::without_index(300, format!("{BACKUPS_MAX} backups are being sent already"))
                 .with_status(StatusCode::SERVICE_UNAVAILABLE)
         })
     }
 
     /// Rewrites `message` so that it refers to configuration options by the names that the user knows, such
-    /// as command-line flags. See [`ServerInfo::name_settings`].
-    pub(crate) fn name_settings(&self, message: &str) -> String {
-        self.info.name_settings.map_or_else(|| message.to_owned(), |name_settings| name_settings(message))
+    /// as command-line flags. See [`ServerInfo::rename_options`].
+    pub(crate) fn rename_options(&self, message: &str) -> String {
+        self.info.rename_options.map_or_else(|| message.to_owned(), |rename_options| rename_options(message))
     }
 
-    /// Rewrites the names of configuration options in the cause of `error`, as [`Self::name_settings`] does.
+    /// Rewrites the names of configuration options in the cause of `error`, as [`Self::rename_options`] does.
     /// Errors with a code below 200 stay unchanged, because their cause can contain the user's keys or
     /// values.
-    pub(crate) fn name_settings_in(&self, mut error: ApiError) -> ApiError {
+    pub(crate) fn rename_options_in(&self, mut error: ApiError) -> ApiError {
         if error.code >= 200
             && let Ok(cause) = str::from_utf8(&error.cause)
         {
-            error.cause = self.name_settings(cause).into();
+            error.cause = self.rename_options(cause).into();
         }
         error
     }

@@ -20,7 +20,7 @@ use crate::http::transport::certificate_user::CertificateUser;
 use crate::http::transport::connection::Handler;
 use crate::http::transport::hosts::HostWhitelist;
 #[cfg(feature = "v3")]
-use crate::http::transport::memory::Account;
+use crate::http::transport::memory::RequestMemory;
 use crate::http::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
 use crate::http::transport::request_body;
 use crate::http::transport::response::{self, ApiResponse};
@@ -65,19 +65,19 @@ impl Handler for ApiRouter {
             Route::Keys(_) => context.memory().meter(&mut body, FORM_EXPANSION),
             // Only the v3 handler knows whether the gRPC method takes an endless stream as its body.
             #[cfg(feature = "v3")]
-            Route::V3 => Account::default(),
+            Route::V3 => RequestMemory::default(),
             _ => context.memory().meter(&mut body, JSON_EXPANSION),
         };
 
         let response = if is_unlisted && !is_open {
             let message =
                 "web pages of other sites may use this path only if setting `cors` lists them by name";
-            response::message(StatusCode::FORBIDDEN, context.name_settings(message))
+            response::message(StatusCode::FORBIDDEN, context.rename_options(message))
         } else if parts.method == Method::OPTIONS {
             Response::new(Body::empty())
         } else if !cors.allows(&parts) {
             let message = "web pages of this origin may not change anything here (setting `cors`)";
-            response::message(StatusCode::FORBIDDEN, context.name_settings(message))
+            response::message(StatusCode::FORBIDDEN, context.rename_options(message))
         } else {
             dispatch(context, &parts, route, &mut body, load).await
         };
@@ -86,7 +86,7 @@ impl Handler for ApiRouter {
         let is_reusable = request_body::discard(body, context.limits()).await;
         let response = context.memory().admit(&parts.method, account, response).await;
         let mut response =
-            response.unwrap_or_else(|full| context.name_settings_in(full.into()).into_response());
+            response.unwrap_or_else(|full| context.rename_options_in(full.into()).into_response());
         if !is_reusable {
             response.headers_mut().insert(CONNECTION, CLOSE);
         }
@@ -100,7 +100,7 @@ impl Handler for ApiRouter {
 
     fn refuse_host(&self, request: &Request<Body>) -> Option<ApiResponse> {
         let refusal =
-            self.hosts.refusal(request, || self.context.name_settings("setting `host_whitelist`"))?;
+            self.hosts.refusal(request, || self.context.rename_options("setting `host_whitelist`"))?;
         self.context.request_metrics().count(request.method(), refusal.status());
         Some(refusal)
     }
@@ -119,7 +119,7 @@ async fn dispatch(
     load: Load,
 ) -> ApiResponse {
     if route.shows_indexes() {
-        context.wait_until_begun().await;
+        context.ensure_store_initialized().await;
     }
     match route {
         Route::Keys(key) => keys::handle(context, parts, key, body, load).await,

@@ -242,7 +242,7 @@ impl StartupGate {
     }
 
     fn unavailable(&self) -> ApiResponse {
-        ApiError::bad_request(300, self.why_not_ready())
+        ApiError::without_index(300, self.why_not_ready())
             .with_status(StatusCode::SERVICE_UNAVAILABLE)
             .into_response()
     }

@@ -146,7 +146,7 @@ impl DataSummary {
 /// to a memory snapshot, the leader continues in the same term, so only the timestamps of single entries
 /// differ. The log may also reach further back than the [`TermHistory`] in a summary.
 #[must_use]
-pub fn disputes_log(replica: &Replica, other: &DataSummary) -> bool {
+pub fn log_proves_fork(replica: &Replica, other: &DataSummary) -> bool {
     let raft = replica.raft();
     if other.cluster != replica.identity().cluster {
         return false;

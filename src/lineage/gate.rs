@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::conflict::{DataSummary, disputes_log};
+use super::conflict::{DataSummary, log_proves_fork};
 use super::profile::Profile;
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::{MemberId, Term};
@@ -167,7 +167,7 @@ impl Gate {
 
         // Remember a fork for as long as the connection lasts, because the entries that prove it may be
         // compacted later.
-        if !peer.is_log_disputed && disputes_log(replica, &greeting.profile.data) {
+        if !peer.is_log_disputed && log_proves_fork(replica, &greeting.profile.data) {
             peer.is_log_disputed = true;
             peer.is_greeting_due = true;
         }

@@ -52,7 +52,7 @@ mod stop_reason;
 mod targets;
 mod wait_reason;
 
-pub use conflict::{Conflict, DataSummary, disputes_log};
+pub use conflict::{Conflict, DataSummary, log_proves_fork};
 pub use decide::{Decision, decide};
 pub use founders::{founder_replies, founder_reply};
 pub use gate::{Gate, Greeting};

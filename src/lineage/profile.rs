@@ -37,7 +37,7 @@ pub struct Profile {
     /// A summary of the member's data, to detect conflicts.
     pub data: DataSummary,
     /// True if the sender or the receiver of this profile has found, with
-    /// [`disputes_log`](super::disputes_log), that their logs have diverged.
+    /// [`log_proves_fork`](super::log_proves_fork), that their logs have diverged.
     pub is_log_disputed: bool,
     /// If the member has stopped because a restored or recovered cluster replaced its own, the lineage of
     /// that new cluster. Its peers then stop as well, even if they cannot reach the new cluster themselves.

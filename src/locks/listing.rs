@@ -10,10 +10,10 @@ use crate::base::node::leased::is_leased;
 
 /// One row of the listing: a holder or waiter of a lock, or another key that a process keeps alive.
 #[derive(Debug, Serialize)]
-pub(crate) struct Entry {
+pub(crate) struct LockListEntry {
     /// Directory of the lock, or the registered key.
     pub(crate) key: Key,
-    pub(crate) state: State,
+    pub(crate) state: LockRole,
     /// The lock mode: `exclusive`, `shared` or `permit-of-N`. It is `None` for a registration.
     pub(crate) mode: Option<String>,
     pub(crate) token: Option<Index>,
@@ -27,10 +27,10 @@ pub(crate) struct Entry {
     pub(crate) file: Node,
 }
 
-/// Whether an [`Entry`] holds a lock, waits for one, or is a registered key.
+/// Whether an [`LockListEntry`] holds a lock, waits for one, or is a registered key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum State {
+pub(crate) enum LockRole {
     Holds,
     Waits,
     Registered,
@@ -39,16 +39,16 @@ pub(crate) enum State {
 /// Returns all lock holders, waiters and registrations at and below `node`, skipping hidden directories. The
 /// entries of each lock are in queue order.
 #[cfg(feature = "client")]
-pub(crate) fn list(node: &Node, now: Timestamp) -> Vec<Entry> {
+pub(crate) fn list(node: &Node, now: Timestamp) -> Vec<LockListEntry> {
     std::iter::once(node).chain(node.descendants()).flat_map(|node| at(node, now)).collect()
 }
 
 /// Returns the entries for `node` alone, without recursing: one entry if it is a registered file, or its
 /// holders and waiters if it is the directory of a lock.
-pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<Entry> {
-    let entry = |node: &Node| Entry {
+pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<LockListEntry> {
+    let entry = |node: &Node| LockListEntry {
         key: node.key().clone(),
-        state: State::Registered,
+        state: LockRole::Registered,
         mode: None,
         token: None,
         value: String::from_utf8_lossy(node.value()).into_owned(),
@@ -69,9 +69,9 @@ pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<Entry> {
         // The queue is first come, first served, so everyone behind a waiter is waiting too.
         holds = holds
             && queue::blockers(node.key(), &queue[..position], contender.mode).is_ok_and(<[_]>::is_empty);
-        entries.push(Entry {
+        entries.push(LockListEntry {
             key: node.key().clone(),
-            state: if holds { State::Holds } else { State::Waits },
+            state: if holds { LockRole::Holds } else { LockRole::Waits },
             mode: Some(contender.mode.to_string()),
             token: Some(contender.token),
             value: String::from_utf8_lossy(&contender.value).into_owned(),

@@ -12,7 +12,7 @@ use super::ledger::{LeaseKind, Target};
 use super::{Loss, TTL_DEFAULT, leases, queue};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
-use crate::base::node::leased::{self, Mode};
+use crate::base::node::leased::{self, LockMode};
 use crate::error::Error;
 use crate::state::watch::Watch;
 use crate::store::{IntoValue, Store, Transaction, View, Waiter};
@@ -130,26 +130,26 @@ impl LockBuilder {
     }
 
     /// Validates the options, and returns the lock's directory and the requested mode.
-    fn check(&self) -> Result<(Key, Mode), Error> {
+    fn check(&self) -> Result<(Key, LockMode), Error> {
         let key = super::parse(&self.key)?;
         self.store.engine().check_mirrored(&key)?;
         let refuse = |reason: &str| Error::InvalidLock { key: Some(key.clone()), reason: reason.to_owned() };
         let mode = match (self.permits, self.is_shared) {
-            (None, false) => Mode::Exclusive,
-            (None, true) => Mode::Shared,
+            (None, false) => LockMode::Exclusive,
+            (None, true) => LockMode::Shared,
             (Some(_), true) => {
                 return Err(refuse("a semaphore cannot be shared: raise its number of permits"));
             }
             (Some(0), false) => return Err(refuse("a semaphore needs at least one permit")),
-            (Some(permits), false) => Mode::Permit(permits),
+            (Some(permits), false) => LockMode::Permit(permits),
         };
         Ok((key, mode))
     }
 
     /// Joins the queue of `lock` by creating a leased, sequentially named key in its directory.
-    async fn enter(&self, lock: &Key, mode: Mode) -> Result<QueuePlace, Error> {
+    async fn enter(&self, lock: &Key, mode: LockMode) -> Result<QueuePlace, Error> {
         let lease = Lease::start(&self.store, self.ttl, LeaseKind::Contender, Some(lock))?;
-        let value = leased::encode(mode, new_id(self.store.now()), &self.value);
+        let value = leased::encode_contender(mode, new_id(self.store.now()), &self.value);
         let key = match lease.write(Target::InOrder(lock.clone()), value.clone()).await {
             Ok(change) => change.key().clone(),
             Err(error @ Error::Unavailable { may_have_applied: true, .. }) => {
@@ -163,7 +163,7 @@ impl LockBuilder {
             Err(error) => return Err(error),
         };
 
-        let (token, ..) = leased::decode(key.name(), &value).expect("the key is a contender");
+        let (token, ..) = leased::decode_contender(key.name(), &value).expect("the key is a contender");
         Ok(QueuePlace { lease, key, token, value })
     }
 }
@@ -187,7 +187,7 @@ struct QueuePlace {
 impl QueuePlace {
     /// Returns the keys ahead in the queue that this entry must wait for. An empty list means that it holds
     /// the lock.
-    fn blockers(&self, view: &View, lock: &Key, mode: Mode) -> Result<Vec<Key>, Error> {
+    fn blockers(&self, view: &View, lock: &Key, mode: LockMode) -> Result<Vec<Key>, Error> {
         let queue = queue::read(view, lock);
         let Some(position) = queue.iter().position(|contender| contender.key == self.key) else {
             let loss = self.lease.status().loss.unwrap_or(Loss::Expired);

@@ -14,7 +14,7 @@
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::base::node::leased::{Mode, decode};
+use crate::base::node::leased::{LockMode, decode_contender};
 use crate::error::Error;
 use crate::store::View;
 
@@ -30,7 +30,7 @@ pub(super) const ID_TIME_MASK: u64 = (1 << 44) - 1;
 pub(super) struct Contender {
     pub(super) key: Key,
     pub(super) token: Index,
-    pub(super) mode: Mode,
+    pub(super) mode: LockMode,
     /// The label that the contender has chosen to identify itself, such as a host name.
     pub(super) value: Vec<u8>,
 }
@@ -39,7 +39,7 @@ impl Contender {
     /// Parses `node` as an entry of a lock's queue. Returns `None` if it is any other node, including a copy
     /// of a former entry.
     pub(super) fn read(node: &Node) -> Option<Self> {
-        let (token, mode, value) = decode(node.name(), node.value())?;
+        let (token, mode, value) = decode_contender(node.name(), node.value())?;
         // A real entry is named after its own creation index, whereas a copy was created at another index.
         if token != node.created() {
             return None;
@@ -56,7 +56,7 @@ pub(super) fn read(view: &View, lock: &Key) -> Vec<Contender> {
 
 /// Checks that the key `lock` is used for nothing but locks. Other locks may be below it.
 pub(super) fn check(view: &View, lock: &Key) -> Result<(), Error> {
-    let is_other = |node: &&Node| !node.is_dir() && decode(node.name(), node.value()).is_none();
+    let is_other = |node: &&Node| !node.is_dir() && decode_contender(node.name(), node.value()).is_none();
     let reason = match view.get(lock) {
         Ok(directory) if directory.is_dir() => match directory.descendants().find(is_other) {
             Some(node) => {
@@ -79,7 +79,7 @@ pub(super) fn check(view: &View, lock: &Key) -> Result<(), Error> {
 pub(super) fn blockers<'a>(
     lock: &Key,
     before: &'a [Contender],
-    mode: Mode,
+    mode: LockMode,
 ) -> Result<&'a [Contender], Error> {
     if let Some(other) = before.iter().find(|contender| !contender.mode.fits(mode)) {
         let reason = format!("it is {}, not {}", other.mode.describe(), mode.describe());
@@ -90,17 +90,19 @@ pub(super) fn blockers<'a>(
     Ok(match mode {
         // Wait only for the direct predecessor. That may be a waiter that gives up, so the caller must read
         // the queue again when it disappears.
-        Mode::Exclusive => last(before.len().min(1)),
-        Mode::Shared => match before.iter().rposition(|contender| contender.mode == Mode::Exclusive) {
-            Some(position) => &before[position..=position],
-            None => &[],
-        },
-        Mode::Permit(permits) if before.len() < permits as usize => &[],
-        Mode::Permit(permits) => last(permits as usize),
+        LockMode::Exclusive => last(before.len().min(1)),
+        LockMode::Shared => {
+            match before.iter().rposition(|contender| contender.mode == LockMode::Exclusive) {
+                Some(position) => &before[position..=position],
+                None => &[],
+            }
+        }
+        LockMode::Permit(permits) if before.len() < permits as usize => &[],
+        LockMode::Permit(permits) => last(permits as usize),
     })
 }
 
-impl Mode {
+impl LockMode {
     /// Whether contenders with both modes can be in one queue.
     fn fits(self, other: Self) -> bool {
         match (self, other) {
@@ -121,12 +123,12 @@ impl Mode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::node::leased::encode;
+    use crate::base::node::leased::encode_contender;
     use crate::store::Store;
 
     /// Returns the tokens that a contender with `mode` waits for, if the entries ahead of it use the modes in
     /// `before`. Those entries get the tokens 1, 2, 3 and so on.
-    fn waits_for(before: &[Mode], mode: Mode) -> Vec<u64> {
+    fn waits_for(before: &[LockMode], mode: LockMode) -> Vec<u64> {
         let queue: Vec<Contender> = (1..)
             .zip(before)
             .map(|(token, &mode)| {
@@ -141,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_contender_watches_only_what_it_waits_for() {
-        use Mode::{Exclusive, Permit, Shared};
+        use LockMode::{Exclusive, Permit, Shared};
 
         let none = [0_u64; 0];
         assert_eq!(waits_for(&[], Exclusive), none);
@@ -162,10 +164,11 @@ mod tests {
     fn a_contender_is_read_as_it_was_written() {
         let store = Store::in_memory();
         for (mode, value) in
-            [(Mode::Exclusive, &b""[..]), (Mode::Shared, b"a\nb"), (Mode::Permit(7), b"\xff")]
+            [(LockMode::Exclusive, &b""[..]), (LockMode::Shared, b"a\nb"), (LockMode::Permit(7), b"\xff")]
         {
             let lock = Key::parse("/locks/a").unwrap();
-            let index = store.create_in_order(&lock, encode(mode, u128::MAX - 1, value)).unwrap().index();
+            let index =
+                store.create_in_order(&lock, encode_contender(mode, u128::MAX - 1, value)).unwrap().index();
             let queue = read(&store.view(), &lock);
             let [contender] = &queue[..] else { panic!("{queue:?}") };
             assert_eq!((contender.token, contender.mode), (index, mode));

@@ -58,9 +58,9 @@ pub struct BackupInfo {
     pub files: usize,
 }
 
-impl From<engine::BackupFacts> for BackupInfo {
-    fn from(facts: engine::BackupFacts) -> Self {
-        let engine::BackupFacts { identity, meta, files } = facts;
+impl From<engine::BackupSummary> for BackupInfo {
+    fn from(facts: engine::BackupSummary) -> Self {
+        let engine::BackupSummary { identity, meta, files } = facts;
         Self { cluster: identity.cluster, index: meta.index, time: meta.time, files }
     }
 }

@@ -96,8 +96,8 @@ impl Cluster {
     }
 
     /// Time since the current leader was elected, as far as this member knows.
-    pub(crate) fn leader_for(&self) -> Duration {
-        self.engine.leader_for()
+    pub(crate) fn time_since_election(&self) -> Duration {
+        self.engine.time_since_election()
     }
 
     /// Whether this member is the leader.

@@ -18,7 +18,7 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
 use crate::state::tree::{Command, undo, undo_edits};
-use crate::state::watch::{Filter, Recorded};
+use crate::state::watch::{Filter, UndoableHistory};
 use revert::Revert;
 
 /// Maximum number of attempts that [`Store::revert`] makes while other writers keep changing the directory.
@@ -103,7 +103,7 @@ impl Store {
         let key = parse(key.as_ref())?;
         self.engine().check_mirrored(&key)?;
         let recent = self.recorded_changes(&key, true);
-        let edits = if self.engine().reaches_edits() {
+        let edits = if self.engine().can_read_edits() {
             self.edits(&key).wait().unwrap_or_default()
         } else {
             Vec::new()
@@ -166,7 +166,7 @@ impl Store {
         let found = self.earlier(key, index);
         #[cfg(feature = "connect")]
         if let (Err(Error::HistoryGone { .. }), Some(mirror)) = (&found, self.engine().mirror())
-            && self.engine().reaches_edits()
+            && self.engine().can_read_edits()
         {
             return mirror.node_at(key.clone(), index).await;
         }
@@ -210,7 +210,7 @@ impl Store {
 
     /// Returns a view of the current tree, and the changes that led to it from the index `from` on. Changes
     /// that the watch history has already dropped are missing.
-    pub(crate) fn view_with_history(&self, from: Index) -> (View, Recorded) {
+    pub(crate) fn view_with_history(&self, from: Index) -> (View, UndoableHistory) {
         let view = self.view();
         let state = self.engine().state();
         let mut recorded = state.recorded(from);

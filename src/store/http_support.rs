@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::state::tree::{
     self, Check, Command, OperationRef, Signature, Signed, TreeError, VERSION_WITH_SIGNATURES,
 };
-use crate::state::watch::{Past, Watch, WatchRequest};
+use crate::state::watch::{HistoryExcerpt, Watch, WatchRequest};
 
 /// A node, together with the store's index and time when it was read.
 pub(crate) struct ReadResult {
@@ -141,7 +141,7 @@ impl Store {
 
     /// Checks all size limits of a command that another process, such as a mirror, has built. Such a command
     /// has not passed the checks in this store's request builders.
-    pub(crate) fn limit_foreign(&self, command: &Command) -> Result<(), Error> {
+    pub(crate) fn check_foreign_limits(&self, command: &Command) -> Result<(), Error> {
         self.limits().operations(command)?;
         if command.transaction().is_some() {
             self.limits().transaction(command)?;
@@ -181,7 +181,7 @@ impl Store {
     }
 
     /// Returns the newest change of the history whose index is at most `index`.
-    pub(crate) fn newest_until(&self, index: Index) -> Past {
+    pub(crate) fn newest_until(&self, index: Index) -> HistoryExcerpt {
         self.engine().state().newest_until(index)
     }
 
@@ -190,7 +190,7 @@ impl Store {
     }
 
     /// Returns up to `count` changes of the history from `index` on.
-    pub(crate) fn past(&self, index: Index, count: usize) -> Past {
+    pub(crate) fn past(&self, index: Index, count: usize) -> HistoryExcerpt {
         self.engine().state().past(index, count)
     }
 

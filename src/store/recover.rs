@@ -84,7 +84,7 @@ impl Store {
 
 impl ClusterRecovery {
     fn new(directory: engine::RecoverableDirectory) -> Self {
-        let engine::BackupFacts { identity, meta, files } = directory.summary();
+        let engine::BackupSummary { identity, meta, files } = directory.summary();
         let membership = directory.membership();
         let contact = |member| membership.contacts.get(&member).cloned().unwrap_or_default();
         let lost = |id| {

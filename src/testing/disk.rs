@@ -174,8 +174,8 @@ impl Region for MemberFile<Box<dyn Region>> {
         self.file.owns_blocks()
     }
 
-    fn moves_pages(&self) -> bool {
-        self.file.moves_pages()
+    fn is_copy_on_write(&self) -> bool {
+        self.file.is_copy_on_write()
     }
 
     fn is_removed(&self) -> bool {

@@ -11,9 +11,9 @@ use super::reloading::{LoadedTls, Reloading, UsedFor};
 /// The proxy's TLS settings for connections to members. If the certificate files are replaced, new
 /// connections use the new certificates.
 #[derive(Clone)]
-pub(crate) struct MemberTls(Arc<Reloading<TlsClient>>);
+pub(crate) struct ProxyTls(Arc<Reloading<TlsClient>>);
 
-impl MemberTls {
+impl ProxyTls {
     /// Reads the trusted CAs from `ca_file`, and the proxy's certificate and private key from the paths in
     /// `own`. `log` is called when the files are later reloaded, or turn out to be invalid.
     pub(crate) fn new(
@@ -43,8 +43,8 @@ fn read(ca_file: Option<&Path>, own: Option<(&Path, &Path)>) -> io::Result<Loade
     Ok(LoadedTls::new(client, chain, None, trusted))
 }
 
-impl fmt::Debug for MemberTls {
+impl fmt::Debug for ProxyTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MemberTls").finish_non_exhaustive()
+        f.debug_struct("ProxyTls").finish_non_exhaustive()
     }
 }

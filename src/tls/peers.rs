@@ -24,7 +24,7 @@ use super::reloading::{CONNECTION_INTERVAL, LoadedTls, REPORT_INTERVAL, Reloadin
 use super::session::TlsSession;
 use super::{provider, server_name, system_cas, verifier};
 use crate::base::model::ids::Timestamp;
-use crate::base::problem::{Problem, ProblemKind};
+use crate::base::problem::{HealthProblem, ProblemKind};
 
 /// The fixed start of an Ed25519 private key in PKCS#8. Appending the 32 bytes of a key completes the
 /// encoding.
@@ -170,27 +170,27 @@ impl PeerTls {
     }
 
     /// Describes the problem if other members refuse this member's certificate, or if a certificate in use expires soon.
-    pub(crate) fn certificate_problem(&self) -> Option<Problem> {
+    pub(crate) fn certificate_problem(&self) -> Option<HealthProblem> {
         let file = shown(self.0.configs.file()?);
         // Members rarely open new connections, so check here too whether the files have been replaced.
         let loaded = self.reloaded(REPORT_INTERVAL);
         if let Some(why) = loaded.config.why_rejected {
             let text = format!("other members refuse the certificate in {file}: {why}");
-            return Some(Problem::new(ProblemKind::CertificateRefused, text).about(file));
+            return Some(HealthProblem::new(ProblemKind::CertificateRefused, text).about(file));
         }
         loaded.validity.problem()
     }
 
     /// Returns the paths of this member's certificate file and CA file, each with its earliest expiry time.
-    pub(crate) fn certificate_ends(&self) -> Vec<(String, Timestamp)> {
-        self.0.configs.current().validity.ends()
+    pub(crate) fn certificate_expiries(&self) -> Vec<(String, Timestamp)> {
+        self.0.configs.current().validity.expiries()
     }
 
     /// Returns the current configurations. Reloads the certificate files first if they were last checked at
     /// least `interval` ago.
     fn reloaded(&self, interval: Duration) -> Arc<LoadedTls<PeerConfigs>> {
         let configs = &self.0.configs;
-        if configs.is_check_due(interval) {
+        if configs.claim_check(interval) {
             configs.reload_or_report();
         }
         configs.current()

@@ -118,7 +118,7 @@ impl<C> Reloading<C> {
 
     /// Returns true if the files were last checked at least `interval` ago. The caller should then reload
     /// them. Returning true restarts the interval, so that only one caller does so.
-    pub(crate) fn is_check_due(&self, interval: Duration) -> bool {
+    pub(crate) fn claim_check(&self, interval: Duration) -> bool {
         let mut state = self.state.lock();
         let is_due = state.checked.elapsed() >= interval;
         if is_due {

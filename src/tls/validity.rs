@@ -19,7 +19,7 @@ use super::pem::shown;
 use super::subject::common_name_in;
 use super::verifier::timestamp;
 use crate::base::model::ids::Timestamp;
-use crate::base::problem::{Problem, ProblemKind};
+use crate::base::problem::{HealthProblem, ProblemKind};
 
 /// How long before a certificate expires the warning starts. Short-lived certificates get a shorter warning
 /// period: see [`RENEWAL_PART`].
@@ -90,17 +90,17 @@ impl Validity {
 
     /// Returns a problem if a certificate has expired or expires soon. If that applies to several, it
     /// describes the one with the earliest expiry time.
-    pub(crate) fn problem(&self) -> Option<Problem> {
+    pub(crate) fn problem(&self) -> Option<HealthProblem> {
         self.problem_at(timestamp(UnixTime::now()))
     }
 
     /// Returns the path of each certificate file, with the earliest expiry time of the certificates in use
     /// from it.
-    pub(crate) fn ends(&self) -> Vec<(String, Timestamp)> {
+    pub(crate) fn expiries(&self) -> Vec<(String, Timestamp)> {
         self.ends_at(timestamp(UnixTime::now()))
     }
 
-    fn problem_at(&self, now: Timestamp) -> Option<Problem> {
+    fn problem_at(&self, now: Timestamp) -> Option<HealthProblem> {
         let due = self.in_use(now).filter(|dates| dates.is_due(now));
         due.min_by_key(|dates| dates.end).map(|dates| dates.describe(now))
     }
@@ -143,7 +143,7 @@ impl CertificateDates {
         now.after(warning_period) > self.end
     }
 
-    fn describe(&self, now: Timestamp) -> Problem {
+    fn describe(&self, now: Timestamp) -> HealthProblem {
         let Self { file, role, name, end, .. } = self;
         let owner = match role {
             CertificateRole::Own => String::new(),
@@ -158,7 +158,7 @@ impl CertificateDates {
         let text = format!(
             "the certificate in {file}{owner} {expires} at {end}: replace the file; no restart is needed"
         );
-        Problem::new(kind, text).about(format_args!("{file}{owner}"))
+        HealthProblem::new(kind, text).about(format_args!("{file}{owner}"))
     }
 }
 

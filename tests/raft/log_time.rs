@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::replicas::Replicas;
 use spinney::MemberId;
 use spinney::internals::raft::{Envelope, Message, Role};
-use spinney::internals::replica::{Answer, Input, ReplicaConfig};
+use spinney::internals::replica::{CallerAnswer, Input, ReplicaConfig};
 
 const FIRST: MemberId = MemberId::new(1);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -88,7 +88,7 @@ fn a_write_succeeds_at_a_member_that_gets_late_messages_of_a_new_leader() {
     replicas.pass(100);
     assert_eq!(ahead_ms(&replicas, FIRST), 0);
     let answer = &replicas.member(FIRST).answers[&token];
-    assert!(matches!(answer, Answer::Written { .. }), "{answer:?}");
+    assert!(matches!(answer, CallerAnswer::Written { .. }), "{answer:?}");
 }
 
 /// The entry may be one of an earlier leader whose clock was ahead, and the next leader may not have it.

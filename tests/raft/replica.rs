@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::replicas::{Replicas, VALUE_BYTES, key_of};
 use spinney::internals::raft::{self, Change, Envelope, Message, ProposalError, Request};
 use spinney::internals::replica::{
-    Answer, BackgroundJob, Input, JobResult, Replica, ReplicaConfig, StartMode,
+    BackgroundJob, CallerAnswer, Input, JobResult, Replica, ReplicaConfig, StartMode,
 };
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, SnapshotReader, WalConfig, WalError};
 use spinney::{LogIndex, MemberId, Term};
@@ -85,7 +85,7 @@ fn a_snapshot_that_cannot_be_renamed_is_sent_again_and_a_read_waits_for_it() {
     replicas.pass(400);
     assert_eq!(replicas.applied(learner), replicas.applied(LEADER));
     let answer = replicas.member(learner).answers.get(&token);
-    assert!(matches!(answer, Some(Answer::Readable)), "{answer:?}");
+    assert!(matches!(answer, Some(CallerAnswer::Readable)), "{answer:?}");
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn a_read_that_waits_for_a_snapshot_is_refused_when_nothing_can_be_written() {
     assert_eq!(it.replica.applied().index, LogIndex::default());
     let answer = it.answers.get(&token);
     assert!(
-        matches!(answer, Some(Answer::Refused(ProposalError::Stopped))),
+        matches!(answer, Some(CallerAnswer::Refused(ProposalError::Stopped))),
         "the answer is {answer:?} from an empty tree"
     );
 }
@@ -133,7 +133,7 @@ fn a_read_that_waits_for_an_unreadable_entry_is_refused() {
     assert!(matches!(it.failure.as_deref(), Some(WalError::Damaged { .. })), "{:?}", it.failure);
     let answer = it.answers.get(&token);
     assert!(
-        matches!(answer, Some(Answer::Refused(ProposalError::Stopped))),
+        matches!(answer, Some(CallerAnswer::Refused(ProposalError::Stopped))),
         "the answer is {answer:?} without the entry"
     );
 }
@@ -295,7 +295,9 @@ fn the_only_member_that_is_left_answers_each_caller_with_its_own_write() {
 
     for token in tokens {
         let answer = replicas.member(LEADER).answers.get(&token);
-        let Some(Answer::Written { result: Ok(changes), .. }) = answer else { panic!("{token}: {answer:?}") };
+        let Some(CallerAnswer::Written { result: Ok(changes), .. }) = answer else {
+            panic!("{token}: {answer:?}")
+        };
         assert_eq!(changes[0].key(), &key_of(token), "the answer to {token}");
     }
 }
@@ -312,7 +314,10 @@ fn a_batch_of_proposals_may_be_larger_than_a_log_record() {
         replicas.pass(100);
         for token in tokens {
             let answer = replicas.member(member).answers.get(&token);
-            assert!(matches!(answer, Some(Answer::Written { result: Ok(_), .. })), "{member}: {answer:?}");
+            assert!(
+                matches!(answer, Some(CallerAnswer::Written { result: Ok(_), .. })),
+                "{member}: {answer:?}"
+            );
         }
     }
 }

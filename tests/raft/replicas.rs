@@ -8,7 +8,8 @@ use spinney::internals::codec;
 use spinney::internals::entry::{MemberAddresses, Membership};
 use spinney::internals::raft::{Change, Envelope, Request};
 use spinney::internals::replica::{
-    Answer, BackgroundJob, ClockReading, Input, Output, Proposal, Replica, ReplicaConfig, StartMode, SyncJob,
+    BackgroundJob, CallerAnswer, ClockReading, Input, Output, Proposal, Replica, ReplicaConfig, StartMode,
+    SyncJob,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::internals::wal::{Disk, Identity, SimulatedDisk, WalError};
@@ -24,7 +25,7 @@ pub(crate) struct Member {
     pub(crate) replica: Replica,
     pub(crate) disk: SimulatedDisk,
     /// Answers by the token of the call.
-    pub(crate) answers: BTreeMap<u64, Answer>,
+    pub(crate) answers: BTreeMap<u64, CallerAnswer>,
     /// Error after which the replica has stopped writing.
     pub(crate) failure: Option<Arc<WalError>>,
     /// Name of the jobs that wait until the test runs them.

@@ -220,7 +220,7 @@ fn membership() -> Membership {
 #[test]
 fn sessions() {
     let mut sessions = AppliedProposals::default();
-    sessions.follow(&membership());
+    sessions.set_membership(&membership());
     sessions.admit(Some(ProposalId { member: MemberId::new(2), boot: BootId::new(300), sequence: 1 }));
     assert_golden(&sessions, "0301000002fb2c0101fd00000000010000000000");
 }

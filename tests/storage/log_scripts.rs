@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use goldenscript::ArgumentConsumer;
 use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Payload};
-use spinney::internals::wal::{Disk, Recovery, Reserve, SimulatedDisk, Wal, WalConfig};
+use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, Wal, WalConfig, WriteClass};
 use spinney::{ClusterId, Identity, LogIndex, MemberId, Term, Timestamp, WalError};
 
 use crate::support::scripts::play_all;
@@ -73,7 +73,7 @@ impl Runner {
 
     fn fill(&mut self, records: usize) -> Outcome {
         for _ in 0..records {
-            let room = self.wal()?.ensure_space(1010, Reserve::Ordinary);
+            let room = self.wal()?.ensure_space(1010, WriteClass::Ordinary);
             if room.is_err() {
                 return Ok(output(room));
             }
@@ -100,7 +100,7 @@ impl Runner {
         if let Some(mark) = recovery.snapshot_mark() {
             out += &format!("a snapshot covers entries up to {}\n", mark.index);
         }
-        if let Some((path, offset)) = recovery.torn() {
+        if let Some((path, offset)) = recovery.torn_write() {
             out += &format!("torn at {}:{offset}\n", path.display());
         }
         let first = recovery.first_index();
@@ -131,7 +131,7 @@ impl Runner {
     fn run_jobs(&mut self) {
         if let Some(wal) = &mut self.wal {
             for _ in 0..8 {
-                match wal.spare_wanted() {
+                match wal.next_spare_job() {
                     Some(job) => drop(job.run()),
                     None => return,
                 }

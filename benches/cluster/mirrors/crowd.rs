@@ -11,8 +11,8 @@ use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 use socket2::SockRef;
 use spinney::internals::mirror::{
-    self, Ask, Changes, ConnectionId, FRAME_BYTES_MAX, Followed, Hello, PATH, Position, Prefixes, Report,
-    Request, ToMember, ToMirror, UPGRADE,
+    self, Ask, Changes, ConnectionId, FRAME_BYTES_MAX, Hello, PATH, Position, Prefixes, Report,
+    ReportedSettings, Request, ToMember, ToMirror, UPGRADE,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::{Index, Key, Timestamp};
@@ -285,7 +285,7 @@ impl Mirror {
 
     fn report(&mut self) -> Result<()> {
         let index = self.position.ok_or("a mirror has no position")?.index;
-        let state = Some(Followed { index, problem: None, has_guard: true, keys: Vec::new() });
+        let state = Some(ReportedSettings { index, problem: None, has_guard: true, keys: Vec::new() });
         self.send(&ToMember::Report(Report { directory: Key::parse(SETTINGS)?, state }))
     }
 

@@ -9,8 +9,8 @@
 //!   member │ boot │ applied        next proposal: applied + 1 of this boot, or 1 of a newer boot
 //! ```
 //! The table is part of the replicated state, so snapshots contain it. The code that applies the log calls
-//! [`AppliedProposals::admit`] before each command, and [`AppliedProposals::follow`] for each membership
-//! change.
+//! [`AppliedProposals::admit`] before each command, and [`AppliedProposals::set_membership`] for each
+//! membership change.
 
 use std::collections::BTreeMap;
 
@@ -67,7 +67,7 @@ impl AppliedProposals {
 
     /// Starts tracking the new members in `membership`, and forgets the removed ones. Forgetting them is safe
     /// because member ids are never reused.
-    pub fn follow(&mut self, membership: &Membership) {
+    pub fn set_membership(&mut self, membership: &Membership) {
         self.rows.retain(|member, _| membership.contains(*member));
         for member in membership.members() {
             self.rows.entry(member).or_default();
@@ -125,7 +125,7 @@ mod tests {
 
     fn proposals_of(members: &[u64]) -> AppliedProposals {
         let mut applied_proposals = AppliedProposals::default();
-        applied_proposals.follow(&membership(members));
+        applied_proposals.set_membership(&membership(members));
         applied_proposals
     }
 
@@ -168,7 +168,7 @@ mod tests {
     fn proposals_of_removed_and_unknown_members_are_refused() {
         let mut applied_proposals = proposals_of(&[1, 2]);
         assert_eq!(applied_proposals.admit(proposal_id(3, 1, 1)), DedupResult::Refused);
-        applied_proposals.follow(&membership(&[1, 3]));
+        applied_proposals.set_membership(&membership(&[1, 3]));
         assert_eq!(applied_proposals.admit(proposal_id(2, 1, 1)), DedupResult::Refused);
         assert_eq!(applied_proposals.admit(proposal_id(3, 1, 1)), DedupResult::Fresh);
     }

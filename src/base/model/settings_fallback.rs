@@ -21,19 +21,19 @@ pub struct FallbackQuestion {
     pub problem: Problem,
     /// If the asking process is a mirror, the earlier versions of the settings that it has cached and could
     /// start with, each identified by its store index. Empty for a member, which has no cache.
-    pub cached: Vec<Standing>,
+    pub cached: Vec<SettingsProgress>,
 }
 
 /// Which state of a settings directory a process is using, and why it is not using a newer one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct SettingsProgress {
     /// A store index at which the directory contained the values that the process is using.
     pub active: Index,
     /// Why the process does not apply newer content, or `None` if nothing is wrong.
     pub problem: Option<Problem>,
 }
 
-impl Standing {
+impl SettingsProgress {
     /// If the process has refused newer settings from the store, returns the reason. A problem with its local
     /// settings file is not returned. Such a problem is recognized by its index, which is not greater than
     /// `active`.

@@ -31,12 +31,12 @@ pub(crate) fn is_renewed(has_ttl: bool, created: u64, modified: u64) -> bool {
 /// Whether the name and value of a file are in the format that represents a holder or waiter of a lock. A
 /// copy of such a file matches, too.
 pub(crate) fn is_contender(name: &str, value: &[u8]) -> bool {
-    decode(name, value).is_some()
+    decode_contender(name, value).is_some()
 }
 
 /// The way in which a process holds a lock, or wants to hold it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mode {
+pub(crate) enum LockMode {
     /// Nobody else may hold the lock at the same time.
     Exclusive,
     /// Other shared holders may hold the lock at the same time.
@@ -47,7 +47,7 @@ pub(crate) enum Mode {
 
 /// Encodes the value of the key that a process creates to queue for a lock. The random `id` lets the process
 /// find its key again if the response to its write is lost.
-pub(crate) fn encode(mode: Mode, id: u128, value: &[u8]) -> Vec<u8> {
+pub(crate) fn encode_contender(mode: LockMode, id: u128, value: &[u8]) -> Vec<u8> {
     let mut bytes = format!("{mode} {id:032x}\n").into_bytes();
     bytes.extend_from_slice(value);
     bytes
@@ -55,7 +55,7 @@ pub(crate) fn encode(mode: Mode, id: u128, value: &[u8]) -> Vec<u8> {
 
 /// Decodes the file of a lock's holder or waiter. Returns the fencing token, which is the index in the file's
 /// name, the lock mode, and the holder's own value. Returns `None` if the file is not in this format.
-pub(crate) fn decode<'a>(name: &str, bytes: &'a [u8]) -> Option<(Index, Mode, &'a [u8])> {
+pub(crate) fn decode_contender<'a>(name: &str, bytes: &'a [u8]) -> Option<(Index, LockMode, &'a [u8])> {
     if name.len() != 20 {
         return None;
     }
@@ -65,10 +65,10 @@ pub(crate) fn decode<'a>(name: &str, bytes: &'a [u8]) -> Option<(Index, Mode, &'
     let end = bytes.iter().position(|byte| *byte == b'\n')?;
     let (mode, id) = std::str::from_utf8(&bytes[..end]).ok()?.split_once(' ')?;
     u128::from_str_radix(id, 16).ok()?;
-    Some((Index::new(token), Mode::parse(mode)?, &bytes[end + 1..]))
+    Some((Index::new(token), LockMode::parse(mode)?, &bytes[end + 1..]))
 }
 
-impl Mode {
+impl LockMode {
     fn parse(text: &str) -> Option<Self> {
         match text {
             "exclusive" => Some(Self::Exclusive),
@@ -78,7 +78,7 @@ impl Mode {
     }
 }
 
-impl fmt::Display for Mode {
+impl fmt::Display for LockMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exclusive => f.write_str("exclusive"),

@@ -30,7 +30,7 @@ pub(crate) struct MappedFile {
     map: Option<MmapRaw>,
     file: Arc<File>,
     length: usize,
-    moves_pages: bool,
+    is_copy_on_write: bool,
 }
 
 impl MappedFile {
@@ -39,10 +39,10 @@ impl MappedFile {
         let length = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
         let map = MmapOptions::new().len(length).map_raw_read_only(&file).ok();
         #[cfg(target_os = "linux")]
-        let moves_pages = !linux::writes_in_place(&file);
+        let is_copy_on_write = !linux::writes_in_place(&file);
         #[cfg(not(target_os = "linux"))]
-        let moves_pages = true;
-        Ok(Self { map, file: Arc::new(file), length, moves_pages })
+        let is_copy_on_write = true;
+        Ok(Self { map, file: Arc::new(file), length, is_copy_on_write })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -86,8 +86,8 @@ impl MappedFile {
 
     /// Returns whether the file system may allocate new blocks when a page is overwritten (copy-on-write). If
     /// so, even an overwrite can fail on a full disk.
-    pub(crate) fn moves_pages(&self) -> bool {
-        self.moves_pages
+    pub(crate) fn is_copy_on_write(&self) -> bool {
+        self.is_copy_on_write
     }
 
     /// Returns whether the file is fully allocated on disk, and shares no blocks with a copy such as a

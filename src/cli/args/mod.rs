@@ -18,7 +18,7 @@ use clap::{Args, Parser};
 
 pub(crate) use commands::{
     AuthCommand, Backup, ClusterHealth, Command, Completions, Diff, Directory, Edit, ExecWatch, Export, Get,
-    GrantRole, History, Import, ImportMode, Key, Ls, MemberCommand, Mk, Proxy, Recover, Revert, Rm,
+    GrantRole, History, Import, ImportMode, Ls, MemberCommand, Mk, Proxy, Recover, Revert, Rm, Rmdir,
     RoleCommand, Set, Settings, SnapshotCommand, SnapshotRestore, TextFormat, Tree, Update, UserCommand,
     Watch, env_prefix,
 };

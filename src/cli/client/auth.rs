@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::cluster::Cluster;
+use super::cluster::ClusterClient;
 use super::deadline::Deadline;
 use super::error::ClientError;
 use super::members::null_as_empty;
@@ -113,7 +113,7 @@ struct Message {
     message: String,
 }
 
-impl Cluster {
+impl ClusterClient {
     pub(crate) fn enable_auth(&self, enable: bool, deadline: Deadline) -> Result<(), ClientError> {
         let method = if enable { "PUT" } else { "DELETE" };
         let reply = self.send(&Request::new(method, "/v2/auth/enable"), deadline)?;

@@ -12,7 +12,7 @@ use super::transport::Transport;
 use super::verdict::Writes;
 
 /// A client of a cluster. It knows the URLs of the servers (the endpoints), and tries them in turn.
-pub(crate) struct Cluster {
+pub(crate) struct ClusterClient {
     transport: Box<Transport>,
     endpoints: RefCell<Vec<Endpoint>>,
     /// The position in `endpoints` of the server that responded last. The next request tries that server
@@ -20,12 +20,12 @@ pub(crate) struct Cluster {
     pinned: Cell<usize>,
     /// The text of `--message`. It is sent with each write of keys, and appears in the history of edits.
     pub(crate) note: Option<String>,
-    /// A summary of the successful writes since the last [`Cluster::take_writes`]. The command uses it to ask
-    /// whether programs have accepted their changed settings.
+    /// A summary of the successful writes since the last [`ClusterClient::take_writes`]. The command uses it
+    /// to ask whether programs have accepted their changed settings.
     writes: RefCell<Writes>,
 }
 
-impl Cluster {
+impl ClusterClient {
     pub(crate) fn new(transport: Transport, endpoints: Vec<Endpoint>, note: Option<String>) -> Self {
         transport.trust(&endpoints);
         Self {
@@ -123,12 +123,12 @@ impl Cluster {
             let endpoint = &endpoints[(self.pinned.get() + step) % endpoints.len()];
 
             // Discard whatever an earlier attempt has written.
-            let emptied = file.set_len(0).and_then(|()| file.rewind()).map_err(ClientError::Unwritten);
+            let emptied = file.set_len(0).and_then(|()| file.rewind()).map_err(ClientError::FileWrite);
             let result = emptied.and_then(|()| self.transport.download(endpoint, request, file));
 
             let is_permanent = match &result {
                 Ok(reply) => reply.status < 500,
-                Err(error) => matches!(error, ClientError::Unwritten(_)),
+                Err(error) => matches!(error, ClientError::FileWrite(_)),
             };
             let error = match result {
                 Ok(Reply { status: 200, .. }) => return Ok(()),

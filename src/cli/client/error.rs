@@ -41,7 +41,7 @@ pub(crate) enum ClientError {
         why: Option<String>,
     },
     /// Writing a downloaded response to the local file failed.
-    Unwritten(io::Error),
+    FileWrite(io::Error),
     /// The server sent more redirections than allowed.
     TooManyRedirects,
     /// The response has no body.
@@ -176,7 +176,7 @@ impl fmt::Display for ClientError {
                 let reason = reason.and_then(|status| status.canonical_reason()).unwrap_or_default();
                 write!(f, "client: etcd member {endpoint} returns server error [{reason}]")
             }
-            Self::Unwritten(error) => error.fmt(f),
+            Self::FileWrite(error) => error.fmt(f),
             Self::TooManyRedirects => f.write_str("client: too many redirects"),
             Self::EmptyBody => f.write_str("client: response body is empty"),
             Self::InvalidJson => f.write_str(

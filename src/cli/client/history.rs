@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::cluster::{self, Cluster};
+use super::cluster::{self, ClusterClient};
 use super::deadline::Deadline;
 use super::error::ClientError;
-use super::keys::{Answer, Node, answer, path_in};
+use super::keys::{KeysResponse, ResponseNode, answer, path_in};
 use super::request::{Reply, Request};
 
 /// The past changes of a key, as far back as the server has kept them.
@@ -37,9 +37,9 @@ pub(crate) struct RecordedEdit {
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct RecordedChange {
     pub(crate) action: String,
-    pub(crate) node: Node,
+    pub(crate) node: ResponseNode,
     #[serde(default, rename = "prevNode", skip_serializing_if = "Option::is_none")]
-    pub(crate) prev_node: Option<Node>,
+    pub(crate) prev_node: Option<ResponseNode>,
     /// When the change was made, in RFC 3339 format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) time: Option<String>,
@@ -53,7 +53,7 @@ pub(crate) struct Reverted {
     pub(crate) changes: Vec<RecordedChange>,
 }
 
-impl Cluster {
+impl ClusterClient {
     /// Fetches the history of `key`, and of the keys below it if `recursive` is true.
     ///
     /// If `edits` is true, the changes are grouped into edits, and include hidden keys, because a revert
@@ -78,7 +78,7 @@ impl Cluster {
         recursive: bool,
         index: u64,
         deadline: Deadline,
-    ) -> Result<Answer, ClientError> {
+    ) -> Result<KeysResponse, ClientError> {
         let request = Request::new("GET", path_in("/spinney/v1/history", key));
         let reply = self.send(&request.query(format!("index={index}&recursive={recursive}")), deadline)?;
         if reply.status == 200 { answer(reply) } else { Err(refusal(&reply)) }

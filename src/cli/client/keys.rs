@@ -4,7 +4,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use super::cluster::Cluster;
+use super::cluster::ClusterClient;
 use super::deadline::Deadline;
 use super::error::ClientError;
 use super::request::{Reply, Request};
@@ -13,12 +13,12 @@ use crate::compat::url::{encode_form, escape_query};
 
 /// A successful response of the keys API. With `-o json`, the command prints this structure.
 #[derive(Debug, Deserialize, Serialize)]
-pub(crate) struct Answer {
+pub(crate) struct KeysResponse {
     #[serde(default)]
     pub(crate) action: String,
-    pub(crate) node: Node,
+    pub(crate) node: ResponseNode,
     #[serde(default, rename = "prevNode")]
-    pub(crate) prev_node: Option<Node>,
+    pub(crate) prev_node: Option<ResponseNode>,
     /// True if the server confirms that it has included hidden keys. etcd ignores the request for them, so
     /// this is false in its responses.
     #[serde(default, rename(deserialize = "hidden"), skip_serializing)]
@@ -31,7 +31,7 @@ pub(crate) struct Answer {
 /// A file or directory in a response. The fields are declared in the order in which etcdctl prints them.
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Node {
+pub(crate) struct ResponseNode {
     pub(crate) key: String,
     #[serde(skip_serializing_if = "is_false")]
     pub(crate) dir: bool,
@@ -81,7 +81,7 @@ struct RawNode<'a> {
     leased: bool,
 }
 
-impl Node {
+impl ResponseNode {
     /// Returns the remaining TTL in seconds; `None` for a key without one.
     pub(crate) fn seconds_left(&self) -> Option<u64> {
         // An expired key may still exist for a moment with a TTL of 0, so report at least one second.
@@ -124,7 +124,7 @@ impl Node {
     }
 }
 
-impl<'de> Deserialize<'de> for Node {
+impl<'de> Deserialize<'de> for ResponseNode {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let json = <&RawValue>::deserialize(deserializer)?;
         Self::parse(json.get()).map_err(D::Error::custom)
@@ -154,7 +154,7 @@ fn is_zero(number: &i64) -> bool {
     *number == 0
 }
 
-fn null_if_empty<S: Serializer>(nodes: &[Node], serializer: S) -> Result<S::Ok, S::Error> {
+fn null_if_empty<S: Serializer>(nodes: &[ResponseNode], serializer: S) -> Result<S::Ok, S::Error> {
     if nodes.is_empty() { serializer.serialize_none() } else { serializer.serialize_some(nodes) }
 }
 
@@ -214,8 +214,8 @@ pub(crate) struct Remove<'a> {
     pub(crate) prev_index: u64,
 }
 
-impl Cluster {
-    pub(crate) fn get(&self, get: &Get<'_>, deadline: Deadline) -> Result<Answer, ClientError> {
+impl ClusterClient {
+    pub(crate) fn get(&self, get: &Get<'_>, deadline: Deadline) -> Result<KeysResponse, ClientError> {
         let Get { key, recursive, sorted, quorum, hidden, at } = *get;
         if let Some(index) = at {
             return self.get_at(key, recursive, index, deadline);
@@ -225,7 +225,7 @@ impl Cluster {
         self.ask(&Request::new("GET", path(key)).query(query), deadline)
     }
 
-    pub(crate) fn put(&self, put: &Put<'_>, deadline: Deadline) -> Result<Answer, ClientError> {
+    pub(crate) fn put(&self, put: &Put<'_>, deadline: Deadline) -> Result<KeysResponse, ClientError> {
         let mut fields = Vec::new();
         if let Some(value) = put.value {
             fields.push(("value", value));
@@ -260,7 +260,11 @@ impl Cluster {
         self.ask(&request.once(put.exist == Exist::No).edit(), deadline)
     }
 
-    pub(crate) fn remove(&self, remove: &Remove<'_>, deadline: Deadline) -> Result<Answer, ClientError> {
+    pub(crate) fn remove(
+        &self,
+        remove: &Remove<'_>,
+        deadline: Deadline,
+    ) -> Result<KeysResponse, ClientError> {
         let mut query = conditions(remove.prev_value, remove.prev_index);
         if remove.recursive {
             query.push("recursive=true".to_owned());
@@ -279,14 +283,14 @@ impl Cluster {
         self.note.as_ref().map(|note| format!("note={}", escape_query(note.as_bytes())))
     }
 
-    fn ask(&self, request: &Request, deadline: Deadline) -> Result<Answer, ClientError> {
+    fn ask(&self, request: &Request, deadline: Deadline) -> Result<KeysResponse, ClientError> {
         answer(self.send(request, deadline)?)
     }
 }
 
 /// Watches a key by long polling: each request waits for one change.
 pub(crate) struct Watcher<'a> {
-    cluster: &'a Cluster,
+    cluster: &'a ClusterClient,
     key: &'a [u8],
     recursive: bool,
     /// The lowest index of a change that the next request accepts. Zero waits for the first change after the
@@ -296,13 +300,13 @@ pub(crate) struct Watcher<'a> {
 
 impl<'a> Watcher<'a> {
     /// Watches `key` from the first change after `index`, or from now on if `index` is 0.
-    pub(crate) fn new(cluster: &'a Cluster, key: &'a [u8], recursive: bool, index: u64) -> Self {
+    pub(crate) fn new(cluster: &'a ClusterClient, key: &'a [u8], recursive: bool, index: u64) -> Self {
         let wait_index = if index == 0 { 0 } else { index.saturating_add(1) };
         Self { cluster, key, recursive, wait_index }
     }
 
     /// Waits for the next change, without a timeout.
-    pub(crate) fn next(&mut self) -> Result<Answer, ClientError> {
+    pub(crate) fn next(&mut self) -> Result<KeysResponse, ClientError> {
         loop {
             let query = format!("recursive={}&wait=true&waitIndex={}", self.recursive, self.wait_index);
             let request = Request::new("GET", path(self.key)).query(query).wait();
@@ -342,12 +346,13 @@ pub(super) fn path_in(api: &str, key: &[u8]) -> Vec<u8> {
 }
 
 /// Parses a response of the keys API into its result or its error.
-pub(super) fn answer(reply: Reply) -> Result<Answer, ClientError> {
+pub(super) fn answer(reply: Reply) -> Result<KeysResponse, ClientError> {
     match reply.status {
         200 | 201 if reply.body.is_empty() => Err(ClientError::EmptyBody),
         200 | 201 => {
-            let answer: Answer = serde_json::from_slice(&reply.body).map_err(|_| ClientError::InvalidJson)?;
-            Ok(Answer { index: reply.index.unwrap_or_default(), ..answer })
+            let answer: KeysResponse =
+                serde_json::from_slice(&reply.body).map_err(|_| ClientError::InvalidJson)?;
+            Ok(KeysResponse { index: reply.index.unwrap_or_default(), ..answer })
         }
         _ => match serde_json::from_slice(&reply.body) {
             Ok(refusal) => Err(ClientError::Refused(refusal)),
@@ -362,7 +367,7 @@ mod tests {
 
     #[test]
     fn invalid_bytes_differ_from_replacement_characters() {
-        let node = |json: &str| Node::parse(json).unwrap();
+        let node = |json: &str| ResponseNode::parse(json).unwrap();
         let damaged = node(r#"{"key":"/Z\ufffdrich","value":"Z\\\ufffdrich"}"#);
         assert!(damaged.is_key_damaged && damaged.is_value_damaged);
         assert_eq!(damaged.value, "Z\\\u{fffd}rich");
@@ -379,12 +384,12 @@ mod tests {
             format!(r#"{{"action":"get","node":{open}{{"value":"x"}}{}}}"#, "]}".repeat(levels))
         };
         let check = move || {
-            let answer: Answer = serde_json::from_str(&nest(KEY_PARTS_MAX)).unwrap();
+            let answer: KeysResponse = serde_json::from_str(&nest(KEY_PARTS_MAX)).unwrap();
             assert_eq!(
                 std::iter::successors(Some(&answer.node), |node| node.nodes.first()).count(),
                 KEY_PARTS_MAX + 1
             );
-            assert!(serde_json::from_str::<Answer>(&nest(KEY_PARTS_MAX + 1)).is_err());
+            assert!(serde_json::from_str::<KeysResponse>(&nest(KEY_PARTS_MAX + 1)).is_err());
         };
         // Run the check with a stack of 8 MiB, the size that the program's main thread gets.
         std::thread::Builder::new().stack_size(8 << 20).spawn(check).unwrap().join().unwrap();

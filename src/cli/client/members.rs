@@ -3,7 +3,7 @@
 use serde::{Deserialize, Deserializer};
 use serde_json::json;
 
-use super::cluster::Cluster;
+use super::cluster::ClusterClient;
 use super::deadline::Deadline;
 use super::error::ClientError;
 use super::request::Request;
@@ -49,7 +49,7 @@ struct Message {
     message: String,
 }
 
-impl Cluster {
+impl ClusterClient {
     pub(crate) fn members(&self, deadline: Deadline) -> Result<Vec<Member>, ClientError> {
         self.list_members(&Request::new("GET", "/v2/members"), deadline)
     }

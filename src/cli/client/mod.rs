@@ -1,6 +1,6 @@
 //! The blocking HTTP client with which commands call etcd's v2 API and Spinney's own routes.
 //!
-//! An *endpoint* is the URL of one server. [`Cluster`] offers a method for each API call, and tries the
+//! An *endpoint* is the URL of one server. [`ClusterClient`] offers a method for each API call, and tries the
 //! endpoints in turn until one responds. Start reading at [`keys`], and follow a request down the layers:
 //!
 //! ```text
@@ -35,14 +35,14 @@ mod transport;
 mod verdict;
 
 pub(crate) use auth::Access;
-pub(crate) use cluster::Cluster;
+pub(crate) use cluster::ClusterClient;
 pub(crate) use deadline::Deadline;
 #[cfg(feature = "cli")]
 pub(crate) use endpoint::with_brackets;
 pub(crate) use endpoint::{Credentials, Endpoint};
 pub(crate) use error::{ClientError, ConnectionFault, Refusal};
 pub(crate) use history::{History, RecordedChange};
-pub(crate) use keys::{Answer, Exist, Get, Node, Put, Remove, Watcher};
+pub(crate) use keys::{Exist, Get, KeysResponse, Put, Remove, ResponseNode, Watcher};
 pub(crate) use members::Member;
 pub(crate) use request::Request;
 pub(crate) use tls::TlsFiles;

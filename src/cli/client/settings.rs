@@ -1,6 +1,6 @@
 //! Client of `/spinney/v1/settings`, which etcd does not have.
 
-use super::cluster::Cluster;
+use super::cluster::ClusterClient;
 use super::deadline::Deadline;
 use super::error::ClientError;
 use super::history::parse;
@@ -8,7 +8,7 @@ use super::keys::path_in;
 use super::request::Request;
 use crate::settings::{Outline, Overview};
 
-impl Cluster {
+impl ClusterClient {
     /// Returns, for each running program that reads its settings from `dir`, which edit it has applied or
     /// refused.
     pub(crate) fn settings(&self, dir: &[u8], deadline: Deadline) -> Result<Overview, ClientError> {

@@ -171,7 +171,7 @@ impl Transport {
                 let Some(frame) = frame.map_err(|_| broken(received, &"nothing more came"))? else { break };
                 let frame = frame.map_err(|error| broken(received, &explain(endpoint, &error)))?;
                 if let Some(data) = frame.data_ref() {
-                    out.write_all(data).map_err(ClientError::Unwritten)?;
+                    out.write_all(data).map_err(ClientError::FileWrite)?;
                     received += data.len();
                 }
             }

@@ -8,7 +8,7 @@ use hyper::HeaderMap;
 use hyper::header::HeaderName;
 use serde::Deserialize;
 
-use super::cluster::Cluster;
+use super::cluster::ClusterClient;
 use super::deadline::Deadline;
 use super::error::ClientError;
 use super::history::{Reverted, parse};
@@ -85,7 +85,7 @@ pub(crate) struct VerdictReply {
     pub(crate) is_incomplete: bool,
 }
 
-impl Cluster {
+impl ClusterClient {
     /// Asks whether the programs whose settings are affected by `changes` at or below `key` have applied
     /// them. The server waits up to 2 seconds for those programs to report.
     pub(crate) fn verdicts(

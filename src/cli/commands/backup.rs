@@ -4,7 +4,7 @@ use std::io::{BufReader, BufWriter, Seek as _, Write as _};
 use std::path::Path;
 
 use crate::cli::args::Backup;
-use crate::cli::failure::{Failure, explain};
+use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::output::count;
 use crate::cli::transfer::backend::not_a_data_directory;
 use crate::cli::transfer::reject_etcd_directory;
@@ -12,9 +12,9 @@ use crate::consensus::wal::WalError;
 use crate::error::Error;
 use crate::store::{BackupInfo, Store};
 
-pub(crate) fn run(backup: &Backup) -> Result<(), Failure> {
+pub(crate) fn run(backup: &Backup) -> Result<(), CommandFailure> {
     if backup.wal_dir.is_some() || backup.backup_wal_dir.is_some() {
-        return Err(Failure::plain(
+        return Err(CommandFailure::plain(
             "--wal-dir and --backup-wal-dir are not supported: the log is part of the data directory",
         ));
     }
@@ -23,11 +23,11 @@ pub(crate) fn run(backup: &Backup) -> Result<(), Failure> {
     reject_etcd_directory(from)?;
 
     let (info, warnings) = copy(from, to).map_err(|error| match error {
-        Error::Log(WalError::InUse { .. }) => Failure::plain(format_args!(
+        Error::Log(WalError::InUse { .. }) => CommandFailure::plain(format_args!(
             "{}; use `spinney snapshot save` for a running server",
             explain(&error)
         )),
-        _ => not_a_data_directory(&error).unwrap_or_else(|| Failure::plain(explain(&error))),
+        _ => not_a_data_directory(&error).unwrap_or_else(|| CommandFailure::plain(explain(&error))),
     })?;
 
     for warning in &warnings {
@@ -40,9 +40,9 @@ pub(crate) fn run(backup: &Backup) -> Result<(), Failure> {
     Ok(())
 }
 
-fn directory<'a>(flag: &str, path: &'a Path) -> Result<&'a Path, Failure> {
+fn directory<'a>(flag: &str, path: &'a Path) -> Result<&'a Path, CommandFailure> {
     if path.as_os_str().is_empty() {
-        return Err(Failure::plain(format_args!("--{flag} is missing")));
+        return Err(CommandFailure::plain(format_args!("--{flag} is missing")));
     }
     Ok(path)
 }

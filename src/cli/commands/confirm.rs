@@ -2,19 +2,19 @@
 
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 
 /// Asks `question` on the terminal. Fails unless the answer is yes.
-pub(super) fn confirm(question: &str) -> Result<(), Failure> {
+pub(super) fn confirm(question: &str) -> Result<(), CommandFailure> {
     if !io::stdin().is_terminal() {
-        return Err(Failure::plain(
+        return Err(CommandFailure::plain(
             "nothing was changed: there is no terminal to ask for confirmation; use --yes to go ahead",
         ));
     }
 
     let mut out = io::stdout();
     write!(out, "{question} [y/N] ").and_then(|()| out.flush()).map_err(|error| {
-        Failure::plain(format_args!(
+        CommandFailure::plain(format_args!(
             "nothing was changed: cannot ask for confirmation: {error}; use --yes to go ahead"
         ))
     })?;
@@ -27,6 +27,6 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     if matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes") {
         Ok(())
     } else {
-        Err(Failure::plain("nothing was changed"))
+        Err(CommandFailure::plain("nothing was changed"))
     }
 }

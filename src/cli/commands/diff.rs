@@ -7,9 +7,9 @@ use anstyle::AnsiColor;
 
 use super::history::at_index_failure;
 use crate::cli::args::Diff;
-use crate::cli::client::{Get, Node};
+use crate::cli::client::{Get, ResponseNode};
 use crate::cli::context::CommandContext;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 use crate::cli::secrets::Mask;
 use crate::cli::terminal;
 use crate::settings::REDACTED;
@@ -21,7 +21,7 @@ enum DiffLeaf {
     EmptyDirectory,
 }
 
-pub(crate) fn run(context: &CommandContext, diff: &Diff) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, diff: &Diff) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = diff.key.as_encoded_bytes();
     let state = |at: Option<u64>| {
@@ -72,7 +72,7 @@ pub(crate) fn run(context: &CommandContext, diff: &Diff) -> Result<(), Failure> 
 }
 
 /// Returns the values and empty directories at and below `root`, by key. Those with a TTL are left out.
-fn flatten(root: Node) -> BTreeMap<String, DiffLeaf> {
+fn flatten(root: ResponseNode) -> BTreeMap<String, DiffLeaf> {
     let mut values = BTreeMap::new();
     let mut stack = vec![root];
     while let Some(mut node) = stack.pop() {

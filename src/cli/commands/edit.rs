@@ -11,15 +11,15 @@ use tempfile::TempPath;
 
 use super::confirm::confirm;
 use crate::cli::args::Edit;
-use crate::cli::client::{ClientError, Exist, Get, Node, Put};
+use crate::cli::client::{ClientError, Exist, Get, Put, ResponseNode};
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{Failure, exit};
+use crate::cli::failure::{CommandFailure, exit};
 use crate::cli::interrupt;
 use crate::cli::output::after_change;
 use crate::cli::terminal;
 use crate::cli::verdict::{self, Undo, VerdictFailure};
 
-pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = edit.key.as_encoded_bytes();
     let shown = edit.key.to_string_lossy();
@@ -28,14 +28,14 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
     let get = Get { key, quorum: true, ..Get::default() };
     let mut before = match cluster.get(&get, context.deadline()) {
         Ok(answer) if answer.node.dir => {
-            return Err(Failure::plain(format_args!(
+            return Err(CommandFailure::plain(format_args!(
                 "{shown} is a directory; use `spinney export` and `spinney import`"
             )));
         }
         // The server has replaced the bytes that are not UTF-8 with U+FFFD. Writing that text back would
         // corrupt the value.
         Ok(answer) if answer.node.is_value_damaged => {
-            return Err(Failure::plain(format_args!(
+            return Err(CommandFailure::plain(format_args!(
                 "nothing was changed: the value of {shown} is not UTF-8; use `spinney set {shown} < FILE` to replace it"
             )));
         }
@@ -43,12 +43,12 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
         // Code 100 is "Key not found". The user then starts with an empty text, and saving it creates the
         // key.
         Err(error) if error.code() == Some(100) => None,
-        Err(error) => return Err(Failure::server(&error)),
+        Err(error) => return Err(CommandFailure::server(&error)),
     };
 
     let value = before.as_ref().map(|node| node.value.clone()).unwrap_or_default();
     let file = write_temp_file(&value)
-        .map_err(|error| Failure::plain(format_args!("cannot write a temporary file: {error}")))?;
+        .map_err(|error| CommandFailure::plain(format_args!("cannot write a temporary file: {error}")))?;
 
     // Each iteration opens the editor once. It repeats if the value is rejected and the user wants to fix it.
     loop {
@@ -56,8 +56,8 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
         open_editor(&file)?;
         interrupt::explain(format!("{shown} may be unchanged: the edited text is in {}", file.display()))?;
 
-        let after =
-            fs::read(&file).map_err(|error| Failure::plain(format_args!("{}: {error}", file.display())))?;
+        let after = fs::read(&file)
+            .map_err(|error| CommandFailure::plain(format_args!("{}: {error}", file.display())))?;
         let after = without_added_newline(&value, &after);
         if after == value.as_bytes() && before.is_some() {
             writeln!(io::stdout(), "{shown} is unchanged")?;
@@ -66,14 +66,14 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
         if after.is_empty() && before.is_none() {
             // The user closed the editor without typing anything, perhaps because the key was mistyped. Do
             // not create the key.
-            return Err(Failure::plain(format_args!(
+            return Err(CommandFailure::plain(format_args!(
                 "nothing was changed: {shown} does not exist, and the text is empty; use `spinney set {shown} ''` for an empty \
                  value"
             )));
         }
         if str::from_utf8(after).is_err() {
             let kept = keep(file);
-            return Err(Failure::plain(format_args!(
+            return Err(CommandFailure::plain(format_args!(
                 "{shown} was not changed: the text is not UTF-8. The edited text is in {kept}"
             )));
         }
@@ -82,7 +82,7 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
         let answer = match cluster.put(&put, context.deadline()) {
             Ok(answer) => answer,
             Err(error) => {
-                show(&Failure::server(&error));
+                show(&CommandFailure::server(&error));
                 if is_refused(&error) && wants_to_edit_again() {
                     continue;
                 }
@@ -103,7 +103,7 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), Failure> 
         show(&failure);
         if !is_taken_back || !wants_to_edit_again() {
             let text = format!("The edited text is in {}", keep(file));
-            return Err(Failure::with_code(text, failure.code()));
+            return Err(CommandFailure::with_code(text, failure.code()));
         }
 
         // The rejected edit was rolled back, which gave the old value a new index. The next compare-and-swap
@@ -125,7 +125,7 @@ fn is_refused(error: &ClientError) -> bool {
 }
 
 /// Prints `failure` at once, so that the user can read it before deciding whether to edit the text again.
-fn show(failure: &Failure) {
+fn show(failure: &CommandFailure) {
     // Continue if stderr is closed, because the edited text still has to be kept.
     let _ = io::stderr().write_all(failure.text().as_bytes());
 }
@@ -137,14 +137,14 @@ fn wants_to_edit_again() -> bool {
 
 /// Builds the message that follows the `error` of a failed write. Keeps the temporary `file` and names it in
 /// the message, so that the user does not lose the edited text.
-fn write_failure(shown: &str, file: TempPath, error: &ClientError) -> Failure {
+fn write_failure(shown: &str, file: TempPath, error: &ClientError) -> CommandFailure {
     let kept = keep(file);
     // These codes are etcd's "Compare failed" and "Key already exists".
     let is_conflict = matches!(error.code(), Some(101 | 105));
     let reason = if is_conflict { ": another client has changed it meanwhile" } else { "" };
     let state = if error.is_unconfirmed() { "may be unchanged" } else { "was not changed" };
     let text = format!("{shown} {state}{reason}. The edited text is in {kept}");
-    Failure::with_code(text, exit::SERVER_ERROR)
+    CommandFailure::with_code(text, exit::SERVER_ERROR)
 }
 
 /// Prevents the temporary file with the edited text from being deleted, and returns its path for a message.
@@ -154,7 +154,7 @@ fn keep(file: TempPath) -> String {
 
 /// Builds a write that keeps the key's TTL, and fails if another client has changed the key since it was read
 /// as `before`. If `before` is `None`, the key must still not exist.
-fn conditional_put<'a>(key: &'a [u8], value: &'a [u8], before: Option<&Node>) -> Put<'a> {
+fn conditional_put<'a>(key: &'a [u8], value: &'a [u8], before: Option<&ResponseNode>) -> Put<'a> {
     let put = Put { key, value: Some(value), ..Put::default() };
     match before {
         Some(node) => Put { prev_index: node.modified_index, ttl: node.ttl, ..put },
@@ -170,10 +170,10 @@ fn write_temp_file(value: &str) -> io::Result<TempPath> {
 }
 
 /// Runs the editor and waits until it ends.
-fn open_editor(file: &Path) -> Result<(), Failure> {
+fn open_editor(file: &Path) -> Result<(), CommandFailure> {
     let editor = ["VISUAL", "EDITOR"].iter().filter_map(env::var_os).find(|editor| !editor.is_empty());
     if editor.is_none() && !io::stdin().is_terminal() {
-        return Err(Failure::plain(
+        return Err(CommandFailure::plain(
             "nothing was changed: there is no terminal for vi; set $EDITOR, or write the value with `spinney set`",
         ));
     }
@@ -186,12 +186,13 @@ fn open_editor(file: &Path) -> Result<(), Failure> {
     script.push(" \"$1\"");
 
     let status = Command::new("sh").arg("-c").arg(script).arg("sh").arg(file).status();
-    let status = status.map_err(|error| Failure::plain(format_args!("cannot run the editor: {error}")))?;
+    let status =
+        status.map_err(|error| CommandFailure::plain(format_args!("cannot run the editor: {error}")))?;
     if status.success() {
         return Ok(());
     }
     let editor = editor.to_string_lossy();
-    Err(Failure::plain(format_args!("nothing was changed: the editor {editor} failed ({status})")))
+    Err(CommandFailure::plain(format_args!("nothing was changed: the editor {editor} failed ({status})")))
 }
 
 /// Removes the final line break that many editors add, if the original value did not end with one. The line

@@ -13,19 +13,19 @@ use rustix::process::{Pid, kill_process_group};
 use super::write::index;
 use crate::base::os::threads::spawn;
 use crate::cli::args::ExecWatch;
-use crate::cli::client::{Answer, Watcher};
+use crate::cli::client::{KeysResponse, Watcher};
 use crate::cli::context::{self, CommandContext};
-use crate::cli::failure::{Failure, exit};
+use crate::cli::failure::{CommandFailure, exit};
 use crate::cli::signals::{self, Signal};
 
 /// When `exec-watch` exits, the programs that it started get this long to react to SIGTERM before they are
 /// killed.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) fn run(context: &CommandContext, watch: &ExecWatch) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, watch: &ExecWatch) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     if watch.program.is_empty() {
-        return Err(Failure::arguments("key and command to exec required"));
+        return Err(CommandFailure::arguments("key and command to exec required"));
     }
     let key = context::key(watch.key.as_ref())?;
 
@@ -49,7 +49,7 @@ pub(crate) fn run(context: &CommandContext, watch: &ExecWatch) -> Result<(), Fai
                     break failure;
                 }
             }
-            Err(error) => break Failure::server(&error),
+            Err(error) => break CommandFailure::server(&error),
         }
     };
     programs.end();
@@ -67,7 +67,7 @@ struct Programs {
 impl Programs {
     /// Starts `program` with the change in its environment variables, and does not wait for it. So the next
     /// change may start another instance while this one is still running.
-    fn start(self: &Arc<Self>, program: &[OsString], answer: &Answer) -> Result<(), Failure> {
+    fn start(self: &Arc<Self>, program: &[OsString], answer: &KeysResponse) -> Result<(), CommandFailure> {
         let (name, arguments) = program.split_first().expect("`run` has checked that there is a program");
         let mut running = self.running.lock();
         let child = Command::new(name)
@@ -87,13 +87,13 @@ impl Programs {
             };
             // etcdctl prints no line break here.
             eprint!("fork/exec {}: {why}", name.to_string_lossy());
-            Failure::silent(exit::BAD_ARGUMENTS)
+            CommandFailure::silent(exit::BAD_ARGUMENTS)
         })?;
 
         running.push(Pid::from_child(&child));
         let programs = Arc::clone(self);
         let wait = move || programs.wait_for(child);
-        spawn("spinney-exec", wait).map_err(Failure::plain)?;
+        spawn("spinney-exec", wait).map_err(CommandFailure::plain)?;
         Ok(())
     }
 

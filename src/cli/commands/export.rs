@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 
 use crate::cli::args::{Export, TextFormat};
 use crate::cli::context::CommandContext;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 use crate::cli::output::count;
 use crate::cli::terminal::{self, list};
 use crate::cli::transfer::backend::{Backend, StoredSubtree};
@@ -14,20 +14,22 @@ use crate::cli::transfer::formats::{self, Metadata, Variables};
 use crate::compat::url::clean_path;
 use crate::state::tree::v3::ESCAPE;
 
-pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), CommandFailure> {
     let key = normalize_key(&export.key)?;
     let shown = terminal::name(&key);
     if export.env_prefix.is_some() && export.format != TextFormat::Env {
-        return Err(Failure::plain("--env-prefix is for .env files; remove it, or set --format env"));
+        return Err(CommandFailure::plain("--env-prefix is for .env files; remove it, or set --format env"));
     }
 
     let backend = Backend::open_read_only(context, export.data_dir.as_deref())?;
     let StoredSubtree { node, index, has_hidden } = backend.read(&key, true)?;
     let Some(node) = node else {
-        return Err(Failure::plain(format_args!("{shown} does not exist")));
+        return Err(CommandFailure::plain(format_args!("{shown} does not exist")));
     };
     if !node.is_dir() {
-        return Err(Failure::plain(format_args!("{shown} is a value, not a directory; use `spinney get`")));
+        return Err(CommandFailure::plain(format_args!(
+            "{shown} is a value, not a directory; use `spinney get`"
+        )));
     }
 
     let mut exporter = Exporter {
@@ -40,10 +42,10 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Failu
         metadata: Metadata { index: Some(index), ..Metadata::default() },
         omitted: OmittedKeys::default(),
     };
-    let document = exporter.document(node).ok_or_else(|| Failure::plain("the key is not UTF-8"))?;
+    let document = exporter.document(node).ok_or_else(|| CommandFailure::plain("the key is not UTF-8"))?;
     let Exporter { metadata, omitted, .. } = exporter;
-    let (text, notes) =
-        format_file(export, &key, &document, &metadata).map_err(|error| Failure::plain(error.at(&key)))?;
+    let (text, notes) = format_file(export, &key, &document, &metadata)
+        .map_err(|error| CommandFailure::plain(error.at(&key)))?;
     io::stdout().write_all(text.as_bytes())?;
 
     // Tell the user what the file lacks. This goes to stderr, so that it does not end up in the file.
@@ -118,9 +120,9 @@ fn format_file(
 }
 
 /// Normalises a key from the command line: resolves `.` and `..`, and removes a trailing slash.
-pub(super) fn normalize_key(argument: &std::ffi::OsStr) -> Result<String, Failure> {
+pub(super) fn normalize_key(argument: &std::ffi::OsStr) -> Result<String, CommandFailure> {
     let Some(argument) = argument.to_str() else {
-        return Err(Failure::plain("the key is not UTF-8"));
+        return Err(CommandFailure::plain("the key is not UTF-8"));
     };
     let clean = String::from_utf8(clean_path(argument.as_bytes()).into_owned())
         .expect("UTF-8 that is split at slashes stays UTF-8");
@@ -130,9 +132,9 @@ pub(super) fn normalize_key(argument: &std::ffi::OsStr) -> Result<String, Failur
 
 /// Rejects an empty key, for commands that change everything below a directory. An empty argument usually
 /// comes from an unset variable in a script, and would otherwise select the whole store.
-pub(super) fn reject_empty_key(argument: &std::ffi::OsStr) -> Result<(), Failure> {
+pub(super) fn reject_empty_key(argument: &std::ffi::OsStr) -> Result<(), CommandFailure> {
     if argument.is_empty() {
-        return Err(Failure::plain("nothing was changed: the key is empty; use / for all keys"));
+        return Err(CommandFailure::plain("nothing was changed: the key is empty; use / for all keys"));
     }
     Ok(())
 }

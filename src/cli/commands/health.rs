@@ -13,14 +13,14 @@ use super::compare::{ServerStatus, differences, different_clusters, full_logs, n
 use crate::cli::args::ClusterHealth;
 use crate::cli::client::{ClientError, Deadline, Endpoint, Member, Request, Transport};
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{Failure, exit};
+use crate::cli::failure::{CommandFailure, exit};
 use crate::cli::interrupt;
 
 /// If the members disagree, wait this long before comparing them again. It is enough for a healthy member to
 /// apply the log entries that the others have applied already.
 const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 
-pub(crate) fn run(context: &CommandContext, health: &ClusterHealth) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, health: &ClusterHealth) -> Result<(), CommandFailure> {
     if health.forever {
         interrupt::exit_cleanly()?;
     }
@@ -32,7 +32,7 @@ pub(crate) fn run(context: &CommandContext, health: &ClusterHealth) -> Result<()
         Ok(members) => members,
         Err(error) => {
             writeln!(io::stdout(), "cluster may be unhealthy: failed to list members")?;
-            return Err(Failure::server(&error));
+            return Err(CommandFailure::server(&error));
         }
     };
 
@@ -52,7 +52,11 @@ pub(crate) fn run(context: &CommandContext, health: &ClusterHealth) -> Result<()
         let mut out = io::stdout().lock();
         writeln!(out, "cluster is {verdict}")?;
         if !health.forever {
-            return if verdict == "healthy" { Ok(()) } else { Err(Failure::silent(exit::NOT_HEALTHY)) };
+            return if verdict == "healthy" {
+                Ok(())
+            } else {
+                Err(CommandFailure::silent(exit::NOT_HEALTHY))
+            };
         }
 
         writeln!(out, "\nnext check after 10 second...\n")?;
@@ -63,7 +67,11 @@ pub(crate) fn run(context: &CommandContext, health: &ClusterHealth) -> Result<()
 }
 
 /// Checks each member. Returns the number of healthy ones, and adds the URL of each that responded to `urls`.
-fn check_all(transport: &Transport, members: &[Member], urls: &mut Vec<String>) -> Result<usize, Failure> {
+fn check_all(
+    transport: &Transport,
+    members: &[Member],
+    urls: &mut Vec<String>,
+) -> Result<usize, CommandFailure> {
     let mut healthy = 0;
     for member in members {
         healthy += usize::from(check(transport, member, urls)?);
@@ -73,7 +81,7 @@ fn check_all(transport: &Transport, members: &[Member], urls: &mut Vec<String>) 
 
 /// Tries each URL of `member` until one responds, and adds that URL to `urls`. Prints the result, and returns
 /// whether the member is healthy.
-fn check(transport: &Transport, member: &Member, urls: &mut Vec<String>) -> Result<bool, Failure> {
+fn check(transport: &Transport, member: &Member, urls: &mut Vec<String>) -> Result<bool, CommandFailure> {
     let mut out = io::stdout().lock();
     let Member { id, client_urls, .. } = member;
     if client_urls.is_empty() {
@@ -121,7 +129,7 @@ fn unhealthy_reason(transport: &Transport, url: &str) -> Result<Option<String>, 
 }
 
 /// Compares the statuses of the servers at `urls`, and prints any problems. Returns true if there are none.
-fn compare(transport: &Transport, urls: &[String]) -> Result<bool, Failure> {
+fn compare(transport: &Transport, urls: &[String]) -> Result<bool, CommandFailure> {
     let mut servers = statuses(transport, urls);
     let mut lines = different_clusters(&servers);
     if !differences(&servers, &servers).is_empty() {

@@ -13,7 +13,7 @@ use super::export::reject_empty_key;
 use crate::cli::args::{History, Revert};
 use crate::cli::client::{self, ClientError, Get, RecordedChange};
 use crate::cli::context::CommandContext;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format, after_change, count};
 use crate::cli::secrets::Mask;
 use crate::cli::terminal;
@@ -22,18 +22,18 @@ use crate::cli::verdict::{self, Undo};
 /// Style of indexes and times.
 const DIMMED: Style = Style::new().dimmed();
 
-pub(crate) fn history(context: &CommandContext, history: &History) -> Result<(), Failure> {
+pub(crate) fn history(context: &CommandContext, history: &History) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = history.key.as_encoded_bytes();
     let mask = Mask::new(context, &cluster, key)?;
-    let read = |edits| -> Result<_, Failure> {
+    let read = |edits| -> Result<_, CommandFailure> {
         let found = match cluster.history(key, true, edits, context.deadline()) {
             // Code 110 means that permission was denied. The user may be allowed to read the key itself but
             // not the keys below it, so retry without recursion.
             Err(error) if error.code() == Some(110) => cluster.history(key, false, edits, context.deadline()),
             found => found,
         };
-        let mut found = found.map_err(|error| Failure::server(&error))?;
+        let mut found = found.map_err(|error| CommandFailure::server(&error))?;
         redact_secrets(
             &mask,
             found.edits.iter_mut().flat_map(|edit| &mut edit.changes).chain(&mut found.changes),
@@ -75,7 +75,7 @@ pub(crate) fn history(context: &CommandContext, history: &History) -> Result<(),
     Ok(())
 }
 
-pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Failure> {
+pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), CommandFailure> {
     reject_empty_key(&revert.key)?;
     let cluster = context.cluster()?;
     let mask = Mask::new(context, &cluster, revert.key.as_encoded_bytes())?;
@@ -89,7 +89,7 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Fa
             return failure;
         }
         let text = format!("{}The change may have been made; `spinney history` shows it.", failure.text());
-        Failure::with_code(text, failure.code())
+        CommandFailure::with_code(text, failure.code())
     })?;
     redact_secrets(&mask, reverted.changes.iter_mut());
 
@@ -121,8 +121,8 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Fa
 
 /// Builds the error message for a request that asked for `key` at an earlier index. If that index is not in
 /// the server's history, the message explains how to list the available ones.
-pub(super) fn at_index_failure(error: &ClientError, key: &OsStr) -> Failure {
-    let failure = Failure::server(error);
+pub(super) fn at_index_failure(error: &ClientError, key: &OsStr) -> CommandFailure {
+    let failure = CommandFailure::server(error);
 
     // These codes are etcd's "Invalid field" and "The event in requested index is outdated and cleared".
     if !matches!(error.code(), Some(209 | 401)) {
@@ -130,16 +130,16 @@ pub(super) fn at_index_failure(error: &ClientError, key: &OsStr) -> Failure {
     }
     let key = key.to_string_lossy();
     let text = format!("{}`spinney history {}` shows the indexes", failure.text(), terminal::name(&key));
-    Failure::with_code(text, failure.code())
+    CommandFailure::with_code(text, failure.code())
 }
 
 /// Redacts the old and new values in `changes` for the keys that are secrets.
 fn redact_secrets<'a>(mask: &Mask, changes: impl Iterator<Item = &'a mut RecordedChange>) {
     for change in changes {
         if let Some(previous) = &mut change.prev_node {
-            mask.node(previous);
+            mask.redact(previous);
         }
-        mask.node(&mut change.node);
+        mask.redact(&mut change.node);
     }
 }
 

@@ -10,7 +10,7 @@ use super::confirm::confirm;
 use super::export::{normalize_key, reject_empty_key};
 use crate::cli::args::{Import, ImportMode};
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{Failure, exit};
+use crate::cli::failure::{CommandFailure, exit};
 use crate::cli::output::{after_change, before_change, count};
 use crate::cli::terminal;
 use crate::cli::transfer::apply::{ApplyOptions, IndexChange, apply, check, transactions};
@@ -48,7 +48,7 @@ pub(super) struct ImportSource {
     pub(super) adapts_names: bool,
 }
 
-pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), CommandFailure> {
     reject_empty_key(&import.key)?;
     let key = normalize_key(&import.key)?;
     let FileContent { document, metadata, notes, doubt, scope, has_variable_names } = read(import, &key)?;
@@ -64,7 +64,7 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Failu
                 "after a failed export"
             };
             let notes: String = notes.iter().map(|note| format!("{note}\n")).collect();
-            return Err(Failure::plain(format_args!(
+            return Err(CommandFailure::plain(format_args!(
                 "{notes}nothing was changed: {file} is empty, as {like}; use --complete to import it as an empty directory"
             )));
         }
@@ -92,7 +92,7 @@ pub(super) fn import_source(
     mut wanted: Document,
     source: ImportSource,
     mode: &ImportMode,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let ImportSource {
         mut lifetimes,
         index: source_index,
@@ -130,7 +130,7 @@ pub(super) fn import_source(
     let stale = if changes_renewed || source_index > Some(index) { BTreeSet::new() } else { renewed };
     let rules =
         ImportRules { prune, lifetimes, copies_store: source_index.is_some(), changes_renewed, stale };
-    let plan = ImportPlan::new(key, current.as_ref(), &wanted, rules).map_err(Failure::plain)?;
+    let plan = ImportPlan::new(key, current.as_ref(), &wanted, rules).map_err(CommandFailure::plain)?;
 
     // The store's index must reach the index of the source, and any index in the name of an in-order key.
     // `to` is `None` if it is high enough already.
@@ -179,7 +179,7 @@ pub(super) fn import_source(
     // A dry run reports through its exit status whether the store differs from the file.
     if plan.steps.is_empty() && to.is_none() {
         return if dry_run && !left_behind.is_empty() {
-            Err(Failure::silent(exit::BAD_ARGUMENTS))
+            Err(CommandFailure::silent(exit::BAD_ARGUMENTS))
         } else {
             Ok(())
         };
@@ -190,7 +190,7 @@ pub(super) fn import_source(
         check_doubt(&plan, doubt, file)?;
     }
     if dry_run {
-        return Err(Failure::silent(exit::BAD_ARGUMENTS));
+        return Err(CommandFailure::silent(exit::BAD_ARGUMENTS));
     }
 
     if !yes {
@@ -210,7 +210,7 @@ fn apply_and_report(
     plan: &ImportPlan,
     options: ApplyOptions,
     index_change: IndexChange,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     // An import that fails halfway may have changed settings already. So hold back its error, and still ask
     // whether the programs that use those settings accept them.
     let applied = apply(backend, &plan.steps, options, index_change);
@@ -237,7 +237,7 @@ fn apply_and_report(
 }
 
 /// Fails if `file`, which looks incomplete, would cause keys to be removed or values to be emptied.
-fn check_doubt(plan: &ImportPlan, doubt: Doubt, file: &Path) -> Result<(), Failure> {
+fn check_doubt(plan: &ImportPlan, doubt: Doubt, file: &Path) -> Result<(), CommandFailure> {
     let (loss, why) = match doubt {
         Doubt::Keys(why) | Doubt::Values(why) if plan.removals() > 0 => {
             (format!("--prune would remove {}", count(plan.removals(), "key", "keys")), why)
@@ -247,7 +247,7 @@ fn check_doubt(plan: &ImportPlan, doubt: Doubt, file: &Path) -> Result<(), Failu
         }
         _ => return Ok(()),
     };
-    Err(Failure::plain(format_args!(
+    Err(CommandFailure::plain(format_args!(
         "nothing was changed: {loss}, but {} may be incomplete: {why}; use --complete if it is complete",
         shown(file)
     )))
@@ -259,9 +259,9 @@ fn shown(file: &Path) -> path::Display<'_> {
 }
 
 /// Reads and parses the file to import, or stdin if the file name is `-`.
-fn read(import: &Import, key: &str) -> Result<FileContent, Failure> {
+fn read(import: &Import, key: &str) -> Result<FileContent, CommandFailure> {
     let path = import.file.as_path();
-    let wrong = |what: String| Failure::plain(format_args!("{}: {what}", shown(path)));
+    let wrong = |what: String| CommandFailure::plain(format_args!("{}: {what}", shown(path)));
     let is_stdin = path == Path::new("-");
     if !is_stdin {
         check_path(path, &import.key).map_err(wrong)?;
@@ -350,7 +350,7 @@ fn add_hidden(
     key: &str,
     wanted: &Document,
     current: &mut StoredNode,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let (Document::Directory(children), StoredContent::Directory(nodes)) = (wanted, &mut current.content)
     else {
         return Ok(());

@@ -6,13 +6,13 @@ use std::task::Poll;
 
 use crate::cli::args;
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{Failure, exit, explain};
+use crate::cli::failure::{CommandFailure, exit, explain};
 use crate::cli::output::{self, Format};
 use crate::cli::terminal;
-use crate::cli::wrap::{Ending, Order, Plan, RETRY_PAUSE, Wrapper, note, now};
+use crate::cli::wrap::{CommandExit, Order, RETRY_PAUSE, TimeLimits, Wrapper, note, now};
 use crate::error::ErrorKind;
 use crate::locks::Lock;
-use crate::locks::listing::{self, State};
+use crate::locks::listing::{self, LockRole};
 use crate::store::{Store, Waiter};
 
 /// If the lock cannot be renewed, the command receives SIGTERM shortly before the lock expires. That margin
@@ -20,12 +20,12 @@ use crate::store::{Store, Waiter};
 /// command.
 const MARGIN_DIVISOR: u32 = 5;
 
-pub(crate) fn run(context: &CommandContext, flags: &args::Lock) -> Result<Ending, Failure> {
+pub(crate) fn run(context: &CommandContext, flags: &args::Lock) -> Result<CommandExit, CommandFailure> {
     let store = context.mirror(&[&flags.key])?;
     let mut wrapper = Wrapper::new(context, &flags.supervision)?;
     let ending = match acquire(&store, &mut wrapper, flags) {
         Ok(Some(lock)) => hold(&store, &mut wrapper, flags, &lock),
-        Ok(None) => Ok(wrapper.stopped_by.map_or(Ending::Code(exit::LOCK_BUSY), Ending::Signal)),
+        Ok(None) => Ok(wrapper.stopped_by.map_or(CommandExit::Code(exit::LOCK_BUSY), CommandExit::Signal)),
         Err(failure) => Err(failure),
     };
     store.close_after_releases();
@@ -34,7 +34,7 @@ pub(crate) fn run(context: &CommandContext, flags: &args::Lock) -> Result<Ending
 
 /// Waits until the lock is acquired, and retries after transient errors. Returns `None` if a signal
 /// interrupts the wait, or if `--try` was given and the lock is taken.
-fn acquire(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock) -> Result<Option<Lock>, Failure> {
+fn acquire(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock) -> Result<Option<Lock>, CommandFailure> {
     let lock = match flags.permits {
         Some(permits) => store.semaphore(&flags.key, permits.get()),
         None if flags.shared => store.lock(&flags.key).shared(),
@@ -65,12 +65,21 @@ fn acquire(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock) -> Result<O
 
 /// Runs the command while `lock` is held, and returns how it ended. The supervisor process that runs the
 /// command is told regularly until when the lock is guaranteed, so that it can stop the command in time.
-fn hold(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock, lock: &Lock) -> Result<Ending, Failure> {
+fn hold(
+    store: &Store,
+    wrapper: &mut Wrapper,
+    flags: &args::Lock,
+    lock: &Lock,
+) -> Result<CommandExit, CommandFailure> {
     // Read the clock first. If the process is paused between the two calls, the deadline then comes out too
     // early, which is safe, rather than too late.
     let deadline = || now() + lock.remaining();
     let token = [("SPINNEY_LOCK_TOKEN".to_owned(), lock.token().to_string().into())].into();
-    let plan = Plan { deadline: Some(deadline()), margin: flags.ttl / MARGIN_DIVISOR, ..Plan::default() };
+    let plan = TimeLimits {
+        deadline: Some(deadline()),
+        margin: flags.ttl / MARGIN_DIVISOR,
+        ..TimeLimits::default()
+    };
     let job = wrapper.start(&token, plan)?;
 
     let mut lost = Some(lock.lost());
@@ -88,14 +97,14 @@ fn hold(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock, lock: &Lock) -
         wrapper.report(store);
 
         let Some(ending) = job.ending()? else { continue };
-        if ending == Ending::Expired {
+        if ending == CommandExit::Expired {
             note(format_args!("stopped the command: the lock {} has expired or was deleted", flags.key));
         }
         return Ok(ending);
     }
 }
 
-pub(crate) fn list(context: &CommandContext, flags: &args::Locks) -> Result<(), Failure> {
+pub(crate) fn list(context: &CommandContext, flags: &args::Locks) -> Result<(), CommandFailure> {
     let store = context.mirror(&[&flags.dir])?;
     let entries = match store.latest().wait()?.get(&flags.dir) {
         // A lock's directory is deleted when its last holder releases it, so a missing directory means no
@@ -113,7 +122,7 @@ pub(crate) fn list(context: &CommandContext, flags: &args::Locks) -> Result<(), 
     for entry in entries {
         let key = terminal::name(&entry.key);
         let value = terminal::excerpt(entry.value.as_bytes());
-        let state = if entry.state == State::Holds { "holds" } else { "waits" };
+        let state = if entry.state == LockRole::Holds { "holds" } else { "waits" };
         let age = entry.age_ms.map(|age| format!("  age {} s", age / 1000)).unwrap_or_default();
         match entry.mode.zip(entry.token) {
             Some((mode, token)) => writeln!(out, "{key}  {state}  {mode}  token {token}{age}  {value}")?,

@@ -5,11 +5,11 @@ use std::io::{self, Write as _};
 use crate::cli::args::MemberCommand;
 use crate::cli::client::Member;
 use crate::cli::context::CommandContext;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 use crate::cli::terminal;
 use crate::compat::strconv::quote;
 
-pub(crate) fn run(context: &CommandContext, command: &MemberCommand) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, command: &MemberCommand) -> Result<(), CommandFailure> {
     match command {
         MemberCommand::List { roles, names } => list(context, &names.names, *roles),
         MemberCommand::Add(names) => add(context, &names.names),
@@ -19,9 +19,9 @@ pub(crate) fn run(context: &CommandContext, command: &MemberCommand) -> Result<(
     }
 }
 
-fn list(context: &CommandContext, names: &[String], with_roles: bool) -> Result<(), Failure> {
+fn list(context: &CommandContext, names: &[String], with_roles: bool) -> Result<(), CommandFailure> {
     if !names.is_empty() {
-        return Err(Failure::plain("No arguments accepted"));
+        return Err(CommandFailure::plain("No arguments accepted"));
     }
 
     let members = if with_roles { members_with_roles(context)? } else { members_with_leader(context)? };
@@ -46,12 +46,13 @@ fn list(context: &CommandContext, names: &[String], with_roles: bool) -> Result<
 }
 
 /// Fetches the members and their leader with the same requests as etcdctl. Fails if there is no leader.
-fn members_with_leader(context: &CommandContext) -> Result<Vec<Member>, Failure> {
+fn members_with_leader(context: &CommandContext) -> Result<Vec<Member>, CommandFailure> {
     let cluster = context.cluster()?;
     let deadline = context.deadline();
-    let mut members = cluster.members(deadline).map_err(Failure::plain)?;
+    let mut members = cluster.members(deadline).map_err(CommandFailure::plain)?;
     let leader = cluster.leader(deadline);
-    let leader = leader.map_err(|error| Failure::plain(format_args!("Failed to get leader:  {error}")))?;
+    let leader =
+        leader.map_err(|error| CommandFailure::plain(format_args!("Failed to get leader:  {error}")))?;
     for member in &mut members {
         member.is_leader = member.id == leader.id;
     }
@@ -60,14 +61,14 @@ fn members_with_leader(context: &CommandContext) -> Result<Vec<Member>, Failure>
 
 /// Fetches the members with their roles. An operator needs these most when the majority is lost, so this
 /// sends no other request: a member that has restarted without a majority would not answer it.
-fn members_with_roles(context: &CommandContext) -> Result<Vec<Member>, Failure> {
-    context.cluster_as_given()?.members_with_roles(context.deadline()).map_err(Failure::plain)
+fn members_with_roles(context: &CommandContext) -> Result<Vec<Member>, CommandFailure> {
+    context.cluster_as_given()?.members_with_roles(context.deadline()).map_err(CommandFailure::plain)
 }
 
 /// Returns the text that `--roles` appends to the line of a member.
-fn role_fields(member: &Member) -> Result<String, Failure> {
+fn role_fields(member: &Member) -> Result<String, CommandFailure> {
     let Some(is_voter) = member.is_voter else {
-        return Err(Failure::plain(
+        return Err(CommandFailure::plain(
             "The server does not report roles: upgrade it to Spinney 0.4, or omit --roles",
         ));
     };
@@ -75,19 +76,19 @@ fn role_fields(member: &Member) -> Result<String, Failure> {
     Ok(format!(" role={role} isReachable={}", member.is_reachable))
 }
 
-fn add(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
+fn add(context: &CommandContext, names: &[String]) -> Result<(), CommandFailure> {
     let [name, url] = names else {
-        return Err(Failure::plain("Provide a name and a single member peerURL"));
+        return Err(CommandFailure::plain("Provide a name and a single member peerURL"));
     };
 
     let cluster = context.cluster()?;
     let deadline = context.deadline();
-    let added = cluster.add_member(url, deadline).map_err(Failure::plain)?;
+    let added = cluster.add_member(url, deadline).map_err(CommandFailure::plain)?;
     let mut out = io::stdout().lock();
     writeln!(out, "Added member named {name} with ID {} to cluster", added.id)?;
 
     // Print the environment variables with which to start the new member.
-    let members = cluster.members(deadline).map_err(Failure::plain)?;
+    let members = cluster.members(deadline).map_err(CommandFailure::plain)?;
     let urls = members.iter().flat_map(|member| {
         let name = if member.id == added.id { name } else { &member.name };
         member.peer_urls.iter().map(move |url| format!("{name}={url}"))
@@ -99,9 +100,9 @@ fn add(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
-fn remove(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
+fn remove(context: &CommandContext, names: &[String]) -> Result<(), CommandFailure> {
     let [wanted] = names else {
-        return Err(Failure::plain("Provide a single member ID"));
+        return Err(CommandFailure::plain("Provide a single member ID"));
     };
 
     let cluster = context.cluster()?;
@@ -112,7 +113,7 @@ fn remove(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
         members = cluster.members_with_roles(deadline);
     }
     let members = members.map_err(|error| {
-        Failure::plain(format_args!("Error while verifying ID against known members: {error}"))
+        CommandFailure::plain(format_args!("Error while verifying ID against known members: {error}"))
     })?;
     let Some(id) = find_id(&members, wanted) else {
         let mut message = format!("Couldn't find a member in the cluster with an ID of {wanted}.");
@@ -124,27 +125,27 @@ fn remove(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
             let labels: Vec<_> = members.iter().map(label).collect();
             message += &format!("\nThe members are: {}", terminal::list(&labels));
         }
-        return Err(Failure::plain(message));
+        return Err(CommandFailure::plain(message));
     };
 
     if let Err(error) = cluster.remove_member(id, deadline) {
         // etcdctl prints no line break here.
         eprint!("Received an error trying to remove member {id}: {error}");
-        return Err(Failure::silent(1));
+        return Err(CommandFailure::silent(1));
     }
     writeln!(io::stdout(), "Removed member {id} from cluster")?;
     Ok(())
 }
 
-fn update(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
+fn update(context: &CommandContext, names: &[String]) -> Result<(), CommandFailure> {
     let [id, urls] = names else {
-        return Err(Failure::plain(
+        return Err(CommandFailure::plain(
             "Provide an ID and a list of comma separated peerURL (0xabcd http://example.com,http://example1.com)",
         ));
     };
     let cluster = context.cluster()?;
     let urls: Vec<_> = urls.split(',').collect();
-    cluster.update_member(id, &urls, context.deadline()).map_err(Failure::plain)?;
+    cluster.update_member(id, &urls, context.deadline()).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "Updated member with ID {id} in cluster")?;
     Ok(())
 }
@@ -163,13 +164,13 @@ fn find_id<'a>(members: &'a [Member], wanted: &str) -> Option<&'a str> {
     }
 }
 
-pub(crate) fn transfer(context: &CommandContext, names: &[String]) -> Result<(), Failure> {
+pub(crate) fn transfer(context: &CommandContext, names: &[String]) -> Result<(), CommandFailure> {
     let successor = match names {
         [] => None,
         [member] => Some(member.as_str()),
-        _ => return Err(Failure::plain("Provide at most one member, by its ID or name")),
+        _ => return Err(CommandFailure::plain("Provide at most one member, by its ID or name")),
     };
-    let leader = context.cluster()?.transfer(successor, context.deadline()).map_err(Failure::plain)?;
+    let leader = context.cluster()?.transfer(successor, context.deadline()).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "Member {} ({}) leads the cluster", leader.id, leader.name)?;
     Ok(())
 }

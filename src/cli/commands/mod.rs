@@ -1,7 +1,7 @@
 //! The subcommands of the `spinney` program, except for `serve`.
 //!
 //! `cli/args/` defines their flags, and `cli/mod.rs` calls one function here for each subcommand. Most take a
-//! `CommandContext`, which holds the global flags and connects to the servers. They return a `Failure`
+//! `CommandContext`, which holds the global flags and connects to the servers. They return a `CommandFailure`
 //! with the message and exit status to report. Subcommands that also exist in etcdctl imitate its output.
 //!
 //! | purpose | modules |

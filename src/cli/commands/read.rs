@@ -5,28 +5,28 @@ use std::io::{self, IsTerminal as _, Write};
 
 use super::history::at_index_failure;
 use crate::cli::args::{Get, Ls};
-use crate::cli::client::{self, Node};
+use crate::cli::client::{self, ResponseNode};
 use crate::cli::context::{self, CommandContext};
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format};
 use crate::cli::terminal;
 
-pub(crate) fn get(context: &CommandContext, get: &Get) -> Result<(), Failure> {
+pub(crate) fn get(context: &CommandContext, get: &Get) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = context::key(get.key.as_ref())?;
     let request =
         client::Get { key, sorted: get.sort, quorum: get.quorum, at: get.at, ..client::Get::default() };
     let answer = cluster.get(&request, context.deadline()).map_err(|error| match (get.at, &get.key) {
         (Some(_), Some(key)) => at_index_failure(&error, key),
-        _ => Failure::server(&error),
+        _ => CommandFailure::server(&error),
     })?;
     if answer.node.dir {
-        return Err(Failure::plain(format_args!("{}: is a directory", answer.node.key)));
+        return Err(CommandFailure::plain(format_args!("{}: is a directory", answer.node.key)));
     }
     Ok(output::show(&mut io::stdout().lock(), &answer, &context.format)?)
 }
 
-pub(crate) fn ls(context: &CommandContext, ls: &Ls) -> Result<(), Failure> {
+pub(crate) fn ls(context: &CommandContext, ls: &Ls) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = ls.key.as_ref().map_or(&b"/"[..], |key| key.as_encoded_bytes());
     let request = client::Get {
@@ -36,7 +36,7 @@ pub(crate) fn ls(context: &CommandContext, ls: &Ls) -> Result<(), Failure> {
         quorum: ls.quorum,
         ..client::Get::default()
     };
-    let answer = cluster.get(&request, context.deadline()).map_err(|error| Failure::server(&error))?;
+    let answer = cluster.get(&request, context.deadline()).map_err(|error| CommandFailure::server(&error))?;
 
     let mut out = io::BufWriter::new(io::stdout().lock());
     if context.format == Format::Simple {
@@ -54,7 +54,12 @@ pub(crate) fn ls(context: &CommandContext, ls: &Ls) -> Result<(), Failure> {
 }
 
 /// Prints the keys below `node`, each directory before its children. `shown` escapes the keys for a terminal.
-fn list(out: &mut impl Write, node: &Node, slash: bool, shown: fn(&str) -> Cow<'_, str>) -> io::Result<()> {
+fn list(
+    out: &mut impl Write,
+    node: &ResponseNode,
+    slash: bool,
+    shown: fn(&str) -> Cow<'_, str>,
+) -> io::Result<()> {
     for child in &node.nodes {
         let end = if child.dir && slash { "/" } else { "" };
         writeln!(out, "{}{end}", shown(&child.key))?;

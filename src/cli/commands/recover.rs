@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::confirm::confirm;
 use crate::cli::args::Recover;
-use crate::cli::failure::{Failure, exit, explain};
+use crate::cli::failure::{CommandFailure, exit, explain};
 use crate::cli::output::{after_change, before_change, count};
 use crate::cli::transfer::backend::not_a_data_directory;
 use crate::store::{BackupInfo, ClusterRecovery, Store};
@@ -15,9 +15,9 @@ use crate::store::{BackupInfo, ClusterRecovery, Store};
 /// Maximum time to connect to an address of another member.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(crate) fn run(recover: &Recover) -> Result<(), Failure> {
+pub(crate) fn run(recover: &Recover) -> Result<(), CommandFailure> {
     let path = &recover.directory;
-    let failed = |error| Failure::plain(explain(&error));
+    let failed = |error| CommandFailure::plain(explain(&error));
     let recovery = Store::recover_cluster(path)
         .map_err(|error| not_a_data_directory(&error).unwrap_or_else(|| failed(error)))?;
     let mut out = anstream::stdout();
@@ -36,7 +36,7 @@ pub(crate) fn run(recover: &Recover) -> Result<(), Failure> {
     }
 
     if recover.dry_run {
-        return Err(Failure::silent(exit::BAD_ARGUMENTS));
+        return Err(CommandFailure::silent(exit::BAD_ARGUMENTS));
     }
     if !recover.yes {
         confirm("Make a new cluster of this member alone?")?;

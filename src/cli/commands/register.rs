@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use crate::cli::args::Register;
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{Failure, explain};
-use crate::cli::wrap::{Ending, Job, Plan, RETRY_PAUSE, Wrapper, note, now};
+use crate::cli::failure::{CommandFailure, explain};
+use crate::cli::wrap::{CommandExit, Job, RETRY_PAUSE, TimeLimits, Wrapper, note, now};
 use crate::error::ErrorKind::Unavailable;
 use crate::locks::{Loss, Registration};
 use crate::store::{Store, Waiter};
 
-pub(crate) fn run(context: &CommandContext, flags: &Register) -> Result<Ending, Failure> {
+pub(crate) fn run(context: &CommandContext, flags: &Register) -> Result<CommandExit, CommandFailure> {
     let mut store = context.mirror(&[&flags.key])?;
     // Take a lease and drop it at once, so that a TTL that is too short is rejected before the command
     // starts.
@@ -25,12 +25,16 @@ pub(crate) fn run(context: &CommandContext, flags: &Register) -> Result<Ending, 
 
 /// Starts the command, if there is one, and keeps the key registered until the command ends. Without a
 /// command, it runs until a signal arrives.
-fn keep_registered(context: &CommandContext, store: &mut Store, flags: &Register) -> Result<Ending, Failure> {
+fn keep_registered(
+    context: &CommandContext,
+    store: &mut Store,
+    flags: &Register,
+) -> Result<CommandExit, CommandFailure> {
     let mut wrapper = Wrapper::new(context, &flags.supervision)?;
     let job = if flags.supervision.command.is_empty() {
         None
     } else {
-        Some(wrapper.start(&[].into(), Plan::default())?)
+        Some(wrapper.start(&[].into(), TimeLimits::default())?)
     };
 
     let mut check = HealthCheck { running: None, next_at: now(), has_passed: None };
@@ -59,7 +63,7 @@ fn keep_registered(context: &CommandContext, store: &mut Store, flags: &Register
         wrapper.wait(job.as_ref(), Some(wake_at));
         let ending = match &job {
             Some(job) => job.ending()?,
-            None => wrapper.stopped_by.map(Ending::Signal),
+            None => wrapper.stopped_by.map(CommandExit::Signal),
         };
         if let Some(ending) = ending {
             return Ok(ending);
@@ -92,7 +96,7 @@ impl Claim {
         store: &Store,
         flags: &Register,
         first: bool,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, CommandFailure> {
         let Register { key, value, ttl, .. } = flags;
         let later = now() + RETRY_PAUSE;
         loop {
@@ -133,11 +137,11 @@ struct HealthCheck {
 impl HealthCheck {
     /// Collects the result of a finished check, and starts the next check if it is due. Returns the time at
     /// which to call this again, or `None` if an earlier check is still running or none is configured.
-    fn advance(&mut self, wrapper: &Wrapper, flags: &Register) -> Result<Option<Duration>, Failure> {
+    fn advance(&mut self, wrapper: &Wrapper, flags: &Register) -> Result<Option<Duration>, CommandFailure> {
         let Some(text) = &flags.check else { return Ok(None) };
         if let Some(job) = &self.running {
             let Some(ending) = job.ending()? else { return Ok(None) };
-            let has_passed = Some(ending == Ending::Code(0));
+            let has_passed = Some(ending == CommandExit::Code(0));
             if has_passed == Some(false) && self.has_passed != has_passed {
                 note(format_args!("the check has failed; {} is not registered until it passes", flags.key));
             }
@@ -150,7 +154,7 @@ impl HealthCheck {
         let words = ["/bin/sh".into(), "-c".into(), text.clone()];
         let mut command = wrapper.command(&words[0])?;
         command.stdin(Stdio::null()).stdout(Stdio::null());
-        let plan = Plan { deadline: Some(now() + flags.ttl), ..Plan::default() };
+        let plan = TimeLimits { deadline: Some(now() + flags.ttl), ..TimeLimits::default() };
         // If the check cannot be started, for example because the machine has run out of processes, keep the
         // previous result and retry later. A healthy service thus stays registered.
         self.running = Job::start(command, &words, plan).map_err(note).ok();

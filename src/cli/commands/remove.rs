@@ -3,14 +3,14 @@
 use std::io;
 
 use super::write::index;
-use crate::cli::args::{Key, Rm};
+use crate::cli::args::{Rm, Rmdir};
 use crate::cli::client::Remove;
 use crate::cli::context::{self, CommandContext};
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format};
 use crate::cli::verdict::{self, Undo};
 
-pub(crate) fn rm(context: &CommandContext, rm: &Rm) -> Result<(), Failure> {
+pub(crate) fn rm(context: &CommandContext, rm: &Rm) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let remove = Remove {
         key: context::key(rm.key.as_ref())?,
@@ -22,7 +22,7 @@ pub(crate) fn rm(context: &CommandContext, rm: &Rm) -> Result<(), Failure> {
     remove_node(context, &cluster, &remove)
 }
 
-pub(crate) fn rmdir(context: &CommandContext, key: &Key) -> Result<(), Failure> {
+pub(crate) fn rmdir(context: &CommandContext, key: &Rmdir) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let remove = Remove { key: context::key(key.key.as_ref())?, dir: true, ..Remove::default() };
     remove_node(context, &cluster, &remove)
@@ -31,10 +31,11 @@ pub(crate) fn rmdir(context: &CommandContext, key: &Key) -> Result<(), Failure> 
 /// Sends the request and prints the response.
 fn remove_node(
     context: &CommandContext,
-    cluster: &crate::cli::client::Cluster,
+    cluster: &crate::cli::client::ClusterClient,
     remove: &Remove<'_>,
-) -> Result<(), Failure> {
-    let answer = cluster.remove(remove, context.deadline()).map_err(|error| Failure::server(&error))?;
+) -> Result<(), CommandFailure> {
+    let answer =
+        cluster.remove(remove, context.deadline()).map_err(|error| CommandFailure::server(&error))?;
     let print = || {
         // A directory has no value to print.
         if answer.node.dir && context.format == Format::Simple {

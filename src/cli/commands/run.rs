@@ -7,18 +7,20 @@ use std::task::Poll;
 
 use crate::cli::args::{OnChange, Run};
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{Failure, explain};
+use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::transfer::formats::default_prefix;
-use crate::cli::wrap::{self, Ending, Order, Plan, RETRY_PAUSE, Wrapper, note, now, variables};
+use crate::cli::wrap::{self, CommandExit, Order, RETRY_PAUSE, TimeLimits, Wrapper, note, now, variables};
 use crate::store::{Store, parse};
 
-pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<Ending, Failure> {
+pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<CommandExit, CommandFailure> {
     let [dir] = &run.env[..] else {
-        return Err(Failure::plain("--env takes one directory; for another directory, nest a second `run`"));
+        return Err(CommandFailure::plain(
+            "--env takes one directory; for another directory, nest a second `run`",
+        ));
     };
     let dir = parse(dir)?;
     let Some(prefix) = run.prefix.clone().or_else(|| default_prefix(&dir)) else {
-        return Err(Failure::plain(format_args!(
+        return Err(CommandFailure::plain(format_args!(
             "the name of {dir} cannot be used as a prefix for variables; set --prefix"
         )));
     };
@@ -32,7 +34,7 @@ pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<Ending, Failure
     // Wait until the leader confirms that the mirrored keys are current. A server without a leader may have
     // sent stale ones.
     store.latest().wait()?;
-    let mut variables = read(&store).map_err(Failure::plain)?;
+    let mut variables = read(&store).map_err(CommandFailure::plain)?;
 
     let words = &run.supervision.command;
     let Some(on_change) = run.on_change else {
@@ -45,7 +47,7 @@ pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<Ending, Failure
 
     let mut wrapper = Wrapper::new(context, &run.supervision)?;
     let mut debounce = run.quiet.debounce();
-    let mut job = wrapper.start(&variables, Plan::default())?;
+    let mut job = wrapper.start(&variables, TimeLimits::default())?;
     let mut is_restarting = false;
     loop {
         wrapper.report(&store);
@@ -61,7 +63,7 @@ pub(crate) fn run(context: &CommandContext, run: &Run) -> Result<Ending, Failure
                 // Read the keys again, so that changes made while the old command was shutting down do not
                 // cause a second restart.
                 variables = read(&store).unwrap_or(variables);
-                job = wrapper.start(&variables, Plan::default())?;
+                job = wrapper.start(&variables, TimeLimits::default())?;
                 is_restarting = false;
             }
             Some(ending) => return Ok(ending),

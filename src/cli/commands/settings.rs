@@ -9,15 +9,15 @@ use std::io::{self, Write as _};
 use crate::base::model::key::Key;
 use crate::cli::args::Settings;
 use crate::cli::context::CommandContext;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format};
 use crate::cli::terminal;
 use crate::settings::Overview;
 
-pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let found = cluster.settings(settings.dir.as_encoded_bytes(), context.deadline());
-    let found = found.map_err(|error| Failure::server(&error))?;
+    let found = found.map_err(|error| CommandFailure::server(&error))?;
 
     let mut out = io::BufWriter::new(anstream::stdout().lock());
     if context.format == Format::Json {
@@ -32,7 +32,7 @@ pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), F
         let hint = format!("; replicas report only while they run, and have used {}", terminal::list(&known));
         let dir = terminal::name(&dir);
         let hint = if known.is_empty() { "" } else { &hint };
-        return Err(Failure::plain(format_args!("no member has settings in {dir}{hint}")));
+        return Err(CommandFailure::plain(format_args!("no member has settings in {dir}{hint}")));
     }
 
     for member in &found.members {

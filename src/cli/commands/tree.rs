@@ -6,9 +6,9 @@ use anstyle::{AnsiColor, Style};
 
 use super::history::at_index_failure;
 use crate::cli::args::Tree;
-use crate::cli::client::{Get, Node};
+use crate::cli::client::{Get, ResponseNode};
 use crate::cli::context::CommandContext;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format, count};
 use crate::cli::secrets::Mask;
 use crate::cli::terminal;
@@ -19,7 +19,7 @@ const DIRECTORY: Style = AnsiColor::Blue.on_default().bold();
 /// The style of the tree's branch lines, and of annotations such as TTLs.
 const DIMMED: Style = Style::new().dimmed();
 
-pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = tree.key.as_encoded_bytes();
     let get = Get { key, recursive: true, sorted: true, hidden: true, at: tree.at, ..Get::default() };
@@ -32,7 +32,7 @@ pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), Failure> 
     let mask = &Mask::new(context, &cluster, key)?;
     let mut out = io::BufWriter::new(anstream::stdout().lock());
     if context.format == Format::Json {
-        mask.node(&mut answer.node);
+        mask.redact(&mut answer.node);
         prune(&mut answer.node, tree.depth, tree.keys_only);
         writeln!(out, "{}", output::json(&answer))?;
         return Ok(out.flush()?);
@@ -58,7 +58,7 @@ pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), Failure> 
 
 /// Removes the hidden nodes below `node`, whose names begin with `_`. Keeps nodes whose name begins with `_`
 /// only because it encodes a key of the v3 API. Returns whether anything was removed.
-fn remove_hidden(node: &mut Node) -> bool {
+fn remove_hidden(node: &mut ResponseNode) -> bool {
     let before = node.nodes.len();
     node.nodes.retain(|child| {
         let is_hidden = child.key.rsplit('/').next().is_some_and(|name| name.starts_with('_'));
@@ -73,7 +73,7 @@ fn remove_hidden(node: &mut Node) -> bool {
 
 /// Applies the display options to JSON output: removes the nodes more than `depth` levels below `node`, and
 /// clears all values if `keys_only` is set.
-fn prune(node: &mut Node, depth: Option<usize>, keys_only: bool) {
+fn prune(node: &mut ResponseNode, depth: Option<usize>, keys_only: bool) {
     if keys_only {
         node.value.clear();
     }
@@ -96,7 +96,7 @@ struct Drawing<'a, W> {
 
 impl<W: Write> Drawing<'_, W> {
     /// Draws the children of `node`, on lines that start with `margin`.
-    fn children(&mut self, node: &Node, margin: &str, level: usize) -> io::Result<()> {
+    fn children(&mut self, node: &ResponseNode, margin: &str, level: usize) -> io::Result<()> {
         let mut children = node.nodes.iter().peekable();
         while let Some(child) = children.next() {
             let is_last = children.peek().is_none();
@@ -124,7 +124,13 @@ impl<W: Write> Drawing<'_, W> {
 
 /// Prints one line for a node, with its name, value and remaining TTL. If the v3 API knows the node under a
 /// different key, that key is shown as well.
-fn describe(out: &mut impl Write, node: &Node, name: &str, tree: &Tree, mask: &Mask) -> io::Result<()> {
+fn describe(
+    out: &mut impl Write,
+    node: &ResponseNode,
+    name: &str,
+    tree: &Tree,
+    mask: &Mask,
+) -> io::Result<()> {
     let name = terminal::name(name);
     if node.dir {
         let slash = if name == "/" { "" } else { "/" };

@@ -3,15 +3,15 @@
 use std::io::{self, Write as _};
 
 use crate::cli::args::UserCommand;
-use crate::cli::client::{ClientError, Cluster, Deadline};
+use crate::cli::client::{ClientError, ClusterClient, Deadline};
 use crate::cli::context::{self, CommandContext};
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 
-pub(crate) fn run(context: &CommandContext, command: &UserCommand) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, command: &UserCommand) -> Result<(), CommandFailure> {
     match command {
         UserCommand::Add(names) => add(context, name(&names.names)?),
         UserCommand::Get(names) => get(context, name(&names.names)?),
-        UserCommand::List(names) => list(context, &names.names, Cluster::users),
+        UserCommand::List(names) => list(context, &names.names, ClusterClient::users),
         UserCommand::Remove(names) => remove(context, name(&names.names)?),
         UserCommand::Grant(grant) => change_roles(context, &grant.names, &grant.roles, true),
         UserCommand::Revoke(grant) => change_roles(context, &grant.names, &grant.roles, false),
@@ -19,25 +19,25 @@ pub(crate) fn run(context: &CommandContext, command: &UserCommand) -> Result<(),
     }
 }
 
-fn name(names: &[String]) -> Result<&str, Failure> {
+fn name(names: &[String]) -> Result<&str, CommandFailure> {
     match names {
         [name] => Ok(name),
-        _ => Err(Failure::plain("Please provide a username")),
+        _ => Err(CommandFailure::plain("Please provide a username")),
     }
 }
 
-fn add(context: &CommandContext, argument: &str) -> Result<(), Failure> {
+fn add(context: &CommandContext, argument: &str) -> Result<(), CommandFailure> {
     let cluster = context.cluster_for_auth()?;
     let deadline = context.deadline();
     let (user, password) = context::user_and_password(argument, "New password: ").map_err(password_error)?;
-    cluster.add_user(&user, &password, deadline).map_err(Failure::plain)?;
+    cluster.add_user(&user, &password, deadline).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "User {user} created")?;
     Ok(())
 }
 
-fn get(context: &CommandContext, user: &str) -> Result<(), Failure> {
+fn get(context: &CommandContext, user: &str) -> Result<(), CommandFailure> {
     let cluster = context.cluster_for_auth()?;
-    let (user, roles) = cluster.user(user, context.deadline()).map_err(Failure::plain)?;
+    let (user, roles) = cluster.user(user, context.deadline()).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "User: {user}\nRoles: {roles}")?;
     Ok(())
 }
@@ -46,22 +46,22 @@ fn get(context: &CommandContext, user: &str) -> Result<(), Failure> {
 pub(super) fn list(
     context: &CommandContext,
     arguments: &[String],
-    read: fn(&Cluster, Deadline) -> Result<Vec<String>, ClientError>,
-) -> Result<(), Failure> {
+    read: fn(&ClusterClient, Deadline) -> Result<Vec<String>, ClientError>,
+) -> Result<(), CommandFailure> {
     if !arguments.is_empty() {
-        return Err(Failure::plain("No arguments accepted"));
+        return Err(CommandFailure::plain("No arguments accepted"));
     }
     let cluster = context.cluster_for_auth()?;
     let mut out = io::stdout().lock();
-    for name in read(&cluster, context.deadline()).map_err(Failure::plain)? {
+    for name in read(&cluster, context.deadline()).map_err(CommandFailure::plain)? {
         writeln!(out, "{name}")?;
     }
     Ok(())
 }
 
-fn remove(context: &CommandContext, user: &str) -> Result<(), Failure> {
+fn remove(context: &CommandContext, user: &str) -> Result<(), CommandFailure> {
     let cluster = context.cluster_for_auth()?;
-    cluster.remove_user(user, context.deadline()).map_err(Failure::plain)?;
+    cluster.remove_user(user, context.deadline()).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "User {user} removed")?;
     Ok(())
 }
@@ -71,26 +71,26 @@ fn change_roles(
     names: &[String],
     roles: &[String],
     grant: bool,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     if roles.is_empty() {
-        return Err(Failure::plain("No roles specified; please use `--roles`"));
+        return Err(CommandFailure::plain("No roles specified; please use `--roles`"));
     }
     let user = name(names)?;
     let cluster = context.cluster_for_auth()?;
-    cluster.grant_user(user, roles, grant, context.deadline()).map_err(Failure::plain)?;
+    cluster.grant_user(user, roles, grant, context.deadline()).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "User {user} updated")?;
     Ok(())
 }
 
-fn change_password(context: &CommandContext, user: &str) -> Result<(), Failure> {
+fn change_password(context: &CommandContext, user: &str) -> Result<(), CommandFailure> {
     let cluster = context.cluster_for_auth()?;
     let deadline = context.deadline();
     let password = context::ask_password("New password: ").map_err(password_error)?;
-    cluster.change_password(user, &password, deadline).map_err(Failure::plain)?;
+    cluster.change_password(user, &password, deadline).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "Password updated")?;
     Ok(())
 }
 
-fn password_error(error: io::Error) -> Failure {
-    Failure::plain(format_args!("Error reading password: {error}"))
+fn password_error(error: io::Error) -> CommandFailure {
+    CommandFailure::plain(format_args!("Error reading password: {error}"))
 }

@@ -6,18 +6,18 @@ use super::write::index;
 use crate::cli::args::Watch;
 use crate::cli::client::Watcher;
 use crate::cli::context::{self, CommandContext};
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 use crate::cli::interrupt;
 use crate::cli::output;
 
-pub(crate) fn run(context: &CommandContext, watch: &Watch) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, watch: &Watch) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = context::key(watch.key.as_ref())?;
     interrupt::exit_cleanly()?;
 
     let mut watcher = Watcher::new(&cluster, key, watch.recursive, index(watch.after_index));
     loop {
-        let answer = watcher.next().map_err(|error| Failure::server(&error))?;
+        let answer = watcher.next().map_err(|error| CommandFailure::server(&error))?;
         if answer.node.dir {
             continue;
         }

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd as _, AsRawFd as _};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::base::problem::{Problem, ProblemKind};
+use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::http::Limits;
 
 /// Number of file descriptors reserved for log files, snapshots and connections to other members.
@@ -45,7 +45,7 @@ impl Descriptors {
     }
 
     /// Returns a problem to log if no file descriptor is left for another client.
-    pub(super) fn problem(self) -> Option<Problem> {
+    pub(super) fn problem(self) -> Option<HealthProblem> {
         // The system always assigns the lowest free number. So duplicating stderr shows that all descriptors
         // below the new one are in use.
         let next = io::stderr().as_fd().try_clone_to_owned().map(|copy| copy.as_raw_fd());
@@ -59,6 +59,6 @@ impl Descriptors {
              in the systemd unit, or with `ulimit -n`",
             self.for_clients, self.limit
         );
-        Some(Problem::new(ProblemKind::NoDescriptors, text))
+        Some(HealthProblem::new(ProblemKind::NoDescriptors, text))
     }
 }

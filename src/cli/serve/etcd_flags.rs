@@ -5,7 +5,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use crate::cli::args::switch;
 use crate::cli::args::values::unquoted;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 
 /// What the server does when it is given an unsupported flag of etcd. Each variant contains the explanation
 /// for the user.
@@ -238,7 +238,7 @@ pub(crate) fn define(program: Command) -> Command {
 
 /// Looks for unsupported flags of etcd on the command line. Returns a note to log for each flag that is
 /// ignored, or fails if one prevents the start. `switched_off` names the flags that were given as `=false`.
-pub(crate) fn review(serve: &ArgMatches, switched_off: &[String]) -> Result<Vec<String>, Failure> {
+pub(crate) fn review(serve: &ArgMatches, switched_off: &[String]) -> Result<Vec<String>, CommandFailure> {
     let mut notes = Vec::new();
     for (name, has_value, treatment) in FLAGS.iter().chain(OLD_FLAGS).chain(LATER_FLAGS) {
         let value = if *has_value {
@@ -252,7 +252,7 @@ pub(crate) fn review(serve: &ArgMatches, switched_off: &[String]) -> Result<Vec<
             Ignored(why) => notes.push(format!("--{name} is ignored: {why}")),
             RefusedUnless(default, _) if value == *default => {}
             Refused(why) | RefusedUnless(_, why) => {
-                return Err(Failure::plain(format_args!("--{name} is not supported: {why}")));
+                return Err(CommandFailure::plain(format_args!("--{name} is not supported: {why}")));
             }
         }
     }

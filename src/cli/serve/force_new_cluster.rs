@@ -14,7 +14,7 @@ use crate::base::model::codec;
 use crate::base::model::entry::LogPosition;
 use crate::base::model::ids::ClusterId;
 use crate::cli::commands::recover::describe;
-use crate::cli::failure::{Failure, explain};
+use crate::cli::failure::{CommandFailure, explain};
 use crate::consensus::net::{self, Secret};
 use crate::consensus::wal::{Disk, FORCED_FILE, FileDisk, STOP_FILE};
 use crate::engine::Clock;
@@ -26,7 +26,7 @@ const FLAG: &str = "--force-new-cluster";
 
 /// Turns the data directory at `path` into a new cluster of one member, unless an earlier start with
 /// `--force-new-cluster` has already done so.
-pub(super) fn run(path: &Path, membership: Option<&MemberFlags>) -> Result<(), Failure> {
+pub(super) fn run(path: &Path, membership: Option<&MemberFlags>) -> Result<(), CommandFailure> {
     if path.join(FORCED_FILE).exists() {
         log(&format!(
             "note: {FLAG} is ignored: it has recovered {0} at an earlier start; remove the flag; to recover again, run \
@@ -48,11 +48,14 @@ pub(super) fn run(path: &Path, membership: Option<&MemberFlags>) -> Result<(), F
     // Create the marker file that prevents a second recovery. A crash before this is harmless: the next start
     // finds a cluster of one, skips the recovery, and creates the marker.
     let disk = FileDisk::open(path, false)
-        .map_err(|error| Failure::plain(format_args!("{FLAG}: {}", explain(&error))))?;
+        .map_err(|error| CommandFailure::plain(format_args!("{FLAG}: {}", explain(&error))))?;
     let created =
         disk.create(FORCED_FILE).and_then(|mut file| file.sync()).and_then(|()| disk.sync_directory());
     created.map_err(|error| {
-        Failure::plain(format_args!("{FLAG}: cannot create {}: {error}", disk.path(FORCED_FILE).display()))
+        CommandFailure::plain(format_args!(
+            "{FLAG}: cannot create {}: {error}",
+            disk.path(FORCED_FILE).display()
+        ))
     })
 }
 
@@ -66,8 +69,8 @@ pub(super) fn note_flag_removed(path: &Path) {
 
 /// Makes a new cluster of one member from the data directory at `path`, unless it is one already. Fails if
 /// another member answers.
-fn recover(path: &Path, membership: Option<&MemberFlags>) -> Result<(), Failure> {
-    let failed = |error: &Error| Failure::plain(format_args!("{FLAG}: {}", explain(error)));
+fn recover(path: &Path, membership: Option<&MemberFlags>) -> Result<(), CommandFailure> {
+    let failed = |error: &Error| CommandFailure::plain(format_args!("{FLAG}: {}", explain(error)));
     let recovery = match Store::recover_cluster(path) {
         Ok(recovery) => recovery,
         Err(Error::NothingToRecover { is_alone: true, .. }) => {
@@ -76,13 +79,13 @@ fn recover(path: &Path, membership: Option<&MemberFlags>) -> Result<(), Failure>
         }
         Err(error) => {
             let way_out = "to start without recovering, as with an empty directory, remove the flag";
-            return Err(Failure::plain(format_args!("{FLAG}: {}; {way_out}", explain(&error))));
+            return Err(CommandFailure::plain(format_args!("{FLAG}: {}; {way_out}", explain(&error))));
         }
     };
 
     // Make sure that none of the other members is still running.
     let (secret, tls) = match membership {
-        Some(flags) => flags.credentials().map_err(Failure::plain)?,
+        Some(flags) => flags.credentials().map_err(CommandFailure::plain)?,
         None => (None, None),
     };
     let config = net::NetConfig { tls, ..net::NetConfig::new(Clock::instant) };
@@ -91,7 +94,7 @@ fn recover(path: &Path, membership: Option<&MemberFlags>) -> Result<(), Failure>
         match cluster_of(&recovery, member, secret.as_ref(), &config) {
             Some(cluster) if cluster == recovery.cluster => running.push(member.name.as_str()),
             Some(cluster) => {
-                return Err(Failure::plain(format_args!(
+                return Err(CommandFailure::plain(format_args!(
                     "{FLAG} would make a second cluster: {} was recovered or restored, and runs as cluster {cluster}; \
                      join it with an empty directory and --initial-cluster-state existing, or stop it first",
                     member.name
@@ -101,7 +104,7 @@ fn recover(path: &Path, membership: Option<&MemberFlags>) -> Result<(), Failure>
         }
     }
     if !running.is_empty() {
-        return Err(Failure::plain(format_args!(
+        return Err(CommandFailure::plain(format_args!(
             "{FLAG} would split cluster {}, which still runs on {}; remove the flag, or, if the majority is lost, stop \
              the other members first",
             recovery.cluster,

@@ -67,7 +67,7 @@ use tokio::sync::oneshot;
 use crate::base::model::ids::MemberId;
 use crate::base::problem::ProblemKind;
 use crate::cli::args::Serve;
-use crate::cli::failure::{Failure, explain};
+use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::output::count;
 use crate::cli::signals;
 use crate::cli::transfer::reject_etcd_directory;
@@ -86,7 +86,7 @@ use wait_log::WaitLog;
 
 /// Runs the server until SIGTERM or SIGINT, and returns when the requests in progress have finished. `notes`
 /// are remarks from parsing the command line, such as ignored flags, and are logged first.
-pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
+pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure> {
     signals::handle(|signal| {
         log(&format!("{}: stopped before clients were served", signal.name()));
         service_manager::stopping();
@@ -101,14 +101,14 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     for note in notes {
         log(&format!("note: {note}"));
     }
-    let config = ServeConfig::from_flags(serve).map_err(Failure::plain)?;
+    let config = ServeConfig::from_flags(serve).map_err(CommandFailure::plain)?;
     for warning in &config.warnings {
         log(&format!("warning: {warning}"));
     }
 
-    let mut listeners = listen::bind(&config.listen).map_err(Failure::plain)?;
+    let mut listeners = listen::bind(&config.listen).map_err(CommandFailure::plain)?;
     let for_metrics =
-        listen::bind_flag("listen-metrics-urls", &config.listen_metrics).map_err(Failure::plain)?;
+        listen::bind_flag("listen-metrics-urls", &config.listen_metrics).map_err(CommandFailure::plain)?;
     let client_urls = config.advertised(&listeners);
     listen::add_http_listeners(&mut listeners, &config.listen_http);
     let urls = listen::urls_of(&listeners);
@@ -140,7 +140,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), Failure> {
     log_opened(&store, &config);
 
     let server = Server::new(store.clone()).name(config.name.clone()).cors(config.cors.clone()).log(log);
-    let server = server.hosts(config.hosts.clone()).name_settings(store_limits::with_flags).ui(serve.ui);
+    let server = server.hosts(config.hosts.clone()).rename_options(store_limits::with_flags).ui(serve.ui);
     startup.opened(server.limits(limits).client_urls(client_urls).peer_urls(config.peers.urls.clone()));
 
     // The HTTP server handles connections on its own threads. This thread only monitors the member, and waits
@@ -230,7 +230,7 @@ fn leave_cluster(cluster: &Cluster, name: &str) {
 
 /// Closes the store after the HTTP server has stopped. Returns an error, which the program exits with, if the
 /// member had to stop taking part in its cluster, or if writing its log has failed.
-fn shut_down(store: Store, config: &ServeConfig, leave_on_stop: bool) -> Result<(), Failure> {
+fn shut_down(store: Store, config: &ServeConfig, leave_on_stop: bool) -> Result<(), CommandFailure> {
     let index = store.index();
     let exit_reason = store.cluster().and_then(|cluster| exit_reason(&cluster));
     let (_, problems) = store.engine().log_status();
@@ -243,13 +243,13 @@ fn shut_down(store: Store, config: &ServeConfig, leave_on_stop: bool) -> Result<
     drop(store);
 
     if let Some(reason) = exit_reason {
-        return Err(Failure::plain(store_limits::with_flags(&reason.to_string())));
+        return Err(CommandFailure::plain(store_limits::with_flags(&reason.to_string())));
     }
     if let Some(problem) = problems.iter().find(|problem| problem.kind == ProblemKind::LogFailed) {
         let index = index.get();
         let path = config.data_dir.display();
         let failure = &problem.text;
-        return Err(Failure::plain(format_args!(
+        return Err(CommandFailure::plain(format_args!(
             "stopped at index {index}, but {path} may lack the newest writes: {failure}"
         )));
     }
@@ -274,24 +274,26 @@ fn log_addresses(server: &str, urls: &[Url], has_ui: bool) {
 
 /// Makes writes beyond the system's limit for the size of a file (`ulimit -f`) fail like those on a full
 /// disk. Without a handler, the signal SIGXFSZ would end the process without a message.
-fn ignore_file_size_signal() -> Result<(), Failure> {
+fn ignore_file_size_signal() -> Result<(), CommandFailure> {
     let registered = signal_hook::flag::register(SIGXFSZ, Arc::new(AtomicBool::new(false)));
-    registered.map(drop).map_err(|error| Failure::plain(format_args!("cannot handle signals: {error}")))
+    registered
+        .map(drop)
+        .map_err(|error| CommandFailure::plain(format_args!("cannot handle signals: {error}")))
 }
 
-pub(super) fn cannot_serve(error: &io::Error) -> Failure {
-    Failure::plain(format_args!("cannot serve: {error}"))
+pub(super) fn cannot_serve(error: &io::Error) -> CommandFailure {
+    CommandFailure::plain(format_args!("cannot serve: {error}"))
 }
 
 /// Builds a tokio runtime.
-pub(super) fn runtime(mut kind: Builder) -> Result<Runtime, Failure> {
+pub(super) fn runtime(mut kind: Builder) -> Result<Runtime, CommandFailure> {
     let runtime = kind.enable_all().thread_name("spinney-http").build();
-    runtime.map_err(|error| Failure::plain(format_args!("cannot start: {error}")))
+    runtime.map_err(|error| CommandFailure::plain(format_args!("cannot start: {error}")))
 }
 
 /// Returns a future that completes at the next SIGTERM or SIGINT. While it waits, it regularly tells
 /// systemd's watchdog that the process is alive.
-pub(super) fn until_signal() -> Result<impl Future<Output = ()>, Failure> {
+pub(super) fn until_signal() -> Result<impl Future<Output = ()>, CommandFailure> {
     let (sender, mut requested) = oneshot::channel();
     // Ignore a failed send: the receiver is gone if the program is already stopping for another reason.
     signals::handle(|signal| _ = sender.send(signal))?;
@@ -401,7 +403,7 @@ fn open(
     config: &ServeConfig,
     client_urls: &[String],
     wait_log: Arc<WaitLog>,
-) -> Result<Store, Failure> {
+) -> Result<Store, CommandFailure> {
     reject_etcd_directory(&config.data_dir)?;
     if config.force_new_cluster {
         force_new_cluster::run(&config.data_dir, config.peers.membership.as_ref())?;
@@ -411,11 +413,12 @@ fn open(
         Store::builder().dir(&config.data_dir).member(&config.name).durability(config.durability);
     builder = serve.limits.apply(builder, &config.clients, config.peers.membership.is_some());
     if let Some(membership) = &config.peers.membership {
-        builder = membership.build(builder, &config.data_dir, client_urls).map_err(Failure::plain)?;
+        builder = membership.build(builder, &config.data_dir, client_urls).map_err(CommandFailure::plain)?;
     }
     builder = builder.on_wait(move |reason| wait_log.report(Some(reason)));
 
-    let store = builder.start().map_err(|error| Failure::plain(open_error(&config.data_dir, &error)))?;
+    let store =
+        builder.start().map_err(|error| CommandFailure::plain(open_error(&config.data_dir, &error)))?;
     if !config.force_new_cluster {
         force_new_cluster::note_flag_removed(&config.data_dir);
     }

@@ -8,7 +8,7 @@ use super::descriptors::Descriptors;
 use super::log;
 use super::store_limits::with_flags;
 use crate::base::model::ids::Timestamp;
-use crate::base::problem::{Problem, ProblemKind};
+use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::http::Tls;
 use crate::store::Store;
 
@@ -61,7 +61,7 @@ pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors)
 /// Whether a problem is logged without the usual delay. This applies to a peer whose history has diverged,
 /// which means that writes were lost. That is never transient, and the problem disappears as soon as the
 /// operator replaces the peer, so a delayed check could miss it.
-fn is_urgent(problem: &Problem) -> bool {
+fn is_urgent(problem: &HealthProblem) -> bool {
     problem.kind == ProblemKind::PeerForked
 }
 
@@ -105,7 +105,7 @@ struct ProblemLog(Vec<TrackedProblem>);
 
 struct TrackedProblem {
     /// The problem as it was first reported. Its text may change later, but the log uses this one.
-    first: Problem,
+    first: HealthProblem,
     /// When the problem was first found.
     began: Clocks,
     /// Number of consecutive checks with the current value of `is_present`.
@@ -118,7 +118,7 @@ struct TrackedProblem {
 impl ProblemLog {
     /// Compares the problems `found` by the current check with those of earlier checks. Returns a line to log
     /// for each problem that has begun or is resolved.
-    fn update(&mut self, found: Vec<Problem>, now: Clocks) -> Vec<String> {
+    fn update(&mut self, found: Vec<HealthProblem>, now: Clocks) -> Vec<String> {
         let mut lines = Vec::new();
         for problem in &mut self.0 {
             let is_present = found.iter().any(|found| found.is_same(&problem.first));
@@ -184,13 +184,13 @@ mod tests {
 
     #[test]
     fn a_problem_is_logged_when_it_begins_and_when_it_is_resolved() {
-        let stall = |text| Problem::new(ProblemKind::StalledSync, text);
+        let stall = |text| HealthProblem::new(ProblemKind::StalledSync, text);
         // The names differ only in a number.
         let away = |member| {
-            Problem::new(ProblemKind::PeerUnreachable, format!("member {member} is away")).about(member)
+            HealthProblem::new(ProblemKind::PeerUnreachable, format!("member {member} is away")).about(member)
         };
         let mut problem_log = ProblemLog::default();
-        let mut check = |second, problems: &[Problem]| {
+        let mut check = |second, problems: &[HealthProblem]| {
             // The machine's clock is set ahead by an hour after the first seconds.
             let wall = if second < 3 { second } else { 3600 + second };
             problem_log.update(problems.to_vec(), clocks(wall, second))

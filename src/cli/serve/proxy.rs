@@ -12,23 +12,23 @@ use super::{cannot_serve, log, log_addresses, runtime, service_manager, until_si
 use crate::base::model::redact::without_password;
 use crate::cli::args::{Proxy, non_empty};
 use crate::cli::context::CommandContext;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 use crate::http::{HostWhitelist, Limits, ProxyConfig, parse_url, run_proxy};
-use crate::tls::member_tls::MemberTls;
+use crate::tls::member_tls::ProxyTls;
 
-pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), CommandFailure> {
     let buffer_bytes = usize::try_from(proxy.buffer_bytes).unwrap_or(usize::MAX);
     // Each client costs two file descriptors: one for its connection to the proxy, and one for the proxy's
     // connection to a member.
     let limits = Descriptors::raise().limit_connections(Limits { buffer_bytes, ..Limits::default() }, 2);
-    let listen = urls("listen-client-urls", &proxy.listen_client_urls).map_err(Failure::plain)?;
+    let listen = urls("listen-client-urls", &proxy.listen_client_urls).map_err(CommandFailure::plain)?;
     let config = proxy_config(context, proxy, &listen)?;
 
     // Without an https:// listener, --cert-file serves only as the proxy's client certificate towards
     // members.
     let is_tls = listen.iter().any(Url::is_tls);
-    let tls = if is_tls { tls(&proxy.tls, &listen).map_err(Failure::plain)?.0 } else { None };
-    let listeners = listen::bind(&listen).map_err(Failure::plain)?;
+    let tls = if is_tls { tls(&proxy.tls, &listen).map_err(CommandFailure::plain)?.0 } else { None };
+    let listeners = listen::bind(&listen).map_err(CommandFailure::plain)?;
     let kind = if proxy.readonly { "a read-only proxy" } else { "a proxy" };
     let urls = listen::urls_of(&listeners);
     let listeners = listeners.into_iter().map(|listener| listener.into_http(tls.as_ref()));
@@ -45,18 +45,23 @@ pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Failure
 }
 
 /// Validates the flags of `proxy`. `listen` are the proxy's own URLs, which must not be among its endpoints.
-fn proxy_config(context: &CommandContext, proxy: &Proxy, listen: &[Url]) -> Result<ProxyConfig, Failure> {
+fn proxy_config(
+    context: &CommandContext,
+    proxy: &Proxy,
+    listen: &[Url],
+) -> Result<ProxyConfig, CommandFailure> {
     let Some(named) = context.named_endpoints() else {
-        return Err(Failure::plain("--endpoints is missing; set it to client URLs of members"));
+        return Err(CommandFailure::plain("--endpoints is missing; set it to client URLs of members"));
     };
     let tls = tls_client(context, proxy, named.contains("https://"))?;
     let mut endpoints = Vec::new();
     for text in named.split(',').map(str::trim) {
         let url = parse_url(text, tls.is_some());
-        let url = url
-            .map_err(|why| Failure::plain(format_args!("--endpoints {:?}: {why}", without_password(text))))?;
+        let url = url.map_err(|why| {
+            CommandFailure::plain(format_args!("--endpoints {:?}: {why}", without_password(text)))
+        })?;
         if listen.iter().any(|own| own.to_string() == url) {
-            return Err(Failure::plain(format_args!(
+            return Err(CommandFailure::plain(format_args!(
                 "--endpoints {url} is the address of this proxy; set another one with --listen-client-urls"
             )));
         }
@@ -68,7 +73,7 @@ fn proxy_config(context: &CommandContext, proxy: &Proxy, listen: &[Url]) -> Resu
         endpoints,
         tls,
         hosts: HostWhitelist::parse(&proxy.host_whitelist)
-            .map_err(|why| Failure::plain(format_args!("--host-whitelist: {why}")))?,
+            .map_err(|why| CommandFailure::plain(format_args!("--host-whitelist: {why}")))?,
         is_read_only: readonly,
         has_ui: proxy.ui,
         refresh_interval: Duration::from_millis(proxy_refresh_interval),
@@ -83,7 +88,7 @@ fn tls_client(
     context: &CommandContext,
     proxy: &Proxy,
     is_needed: bool,
-) -> Result<Option<MemberTls>, Failure> {
+) -> Result<Option<ProxyTls>, CommandFailure> {
     let ca_file = context.ca_file();
     if ca_file.is_none() && !is_needed {
         return Ok(None);
@@ -91,8 +96,8 @@ fn tls_client(
     let own = match (non_empty(&proxy.tls.cert_file), non_empty(&proxy.tls.key_file)) {
         (Some(certificate), Some(key)) => Some((certificate, key)),
         (None, None) => None,
-        (Some(_), None) => return Err(Failure::plain("--cert-file needs --key-file")),
-        (None, Some(_)) => return Err(Failure::plain("--key-file needs --cert-file")),
+        (Some(_), None) => return Err(CommandFailure::plain("--cert-file needs --key-file")),
+        (None, Some(_)) => return Err(CommandFailure::plain("--key-file needs --cert-file")),
     };
-    MemberTls::new(ca_file, own, log).map(Some).map_err(Failure::plain)
+    ProxyTls::new(ca_file, own, log).map(Some).map_err(CommandFailure::plain)
 }

@@ -5,7 +5,7 @@ use std::slice;
 
 use super::backend::{ApplyError, Backend};
 use super::plan::ImportStep;
-use crate::cli::failure::{Failure, exit};
+use crate::cli::failure::{CommandFailure, exit};
 use crate::cli::interrupt;
 use crate::cli::output::count;
 use crate::cli::terminal;
@@ -61,7 +61,7 @@ pub(crate) fn check(
     backend: &Backend<'_>,
     steps: &[ImportStep],
     options: ApplyOptions,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     // A dry run is a transaction, so it has to stop at the first change that a transaction cannot express.
     // The server validates the remaining changes when they are applied.
     let steps = &steps[..steps.iter().take_while(|step| step.fits_json()).count()];
@@ -95,7 +95,7 @@ pub(crate) fn check(
 
 /// Does a dry run of each change that is too large to share a transaction. If the server rejects the size of
 /// such a value, the import thus fails before it has changed anything.
-fn check_large_values(backend: &Backend<'_>, steps: &[ImportStep]) -> Result<(), Failure> {
+fn check_large_values(backend: &Backend<'_>, steps: &[ImportStep]) -> Result<(), CommandFailure> {
     for step in steps.iter().filter(|step| step.size() > TRANSACTION_BYTES_MAX) {
         // Ignore other errors, because they may go away once the preceding changes have been applied.
         if let Err(error @ ApplyError::ValueTooLarge(_)) = backend.check(slice::from_ref(step), false) {
@@ -125,7 +125,7 @@ pub(crate) fn apply(
     steps: &[ImportStep],
     options: ApplyOptions,
     IndexChange { from, to, ends_history }: IndexChange,
-) -> Result<u64, Failure> {
+) -> Result<u64, CommandFailure> {
     let mut rest = steps;
     let mut bytes_max = options.bytes_max();
     let mut index = from;
@@ -198,12 +198,12 @@ pub(crate) fn apply(
 
 /// Raises the store's index to at least `to`, and returns the new index. Falls back to dummy writes if the
 /// server cannot skip indexes.
-fn raise_index(backend: &Backend<'_>, from: u64, to: u64) -> Result<u64, Failure> {
+fn raise_index(backend: &Backend<'_>, from: u64, to: u64) -> Result<u64, CommandFailure> {
     match backend.apply(&[], false, Some(to)) {
         Err(ApplyError::FixedIndex | ApplyError::NoTransactions) if to - from <= RAISING_WRITES_MAX => {
             backend.write_until(to)
         }
-        Err(ApplyError::FixedIndex | ApplyError::NoTransactions) => Err(Failure::with_code(
+        Err(ApplyError::FixedIndex | ApplyError::NoTransactions) => Err(CommandFailure::with_code(
             format_args!(
                 "the keys were imported, but the index is {from}, lower than {to} in the source, and this server cannot skip \
                  indexes: watchers with an index from the source wait without an error until they read their keys again, and \
@@ -231,11 +231,11 @@ fn batch_len(steps: &[ImportStep], bytes_max: usize) -> usize {
 }
 
 /// Builds the error message for an import that failed after `done` of its `all` changes were applied.
-fn explain(error: ApplyError, done: usize, all: usize) -> Failure {
+fn explain(error: ApplyError, done: usize, all: usize) -> CommandFailure {
     if let ApplyError::Unconfirmed(failure) = &error {
         let text = failure.text().trim_end();
         let rest = all - done;
-        return Failure::with_code(
+        return CommandFailure::with_code(
             format_args!(
                 "{} may have been made, since the server has sent no result: {text}\nRun the same command again to make those \
                  that are missing.",
@@ -271,10 +271,10 @@ fn explain(error: ApplyError, done: usize, all: usize) -> Failure {
 
     let text = text.trim_end();
     if done == 0 {
-        return Failure::with_code(format_args!("nothing was changed: {text}"), code);
+        return CommandFailure::with_code(format_args!("nothing was changed: {text}"), code);
     }
     let done = format!("{done} of {}", count(all, "change was", "changes were"));
-    Failure::with_code(
+    CommandFailure::with_code(
         format_args!("{done} made before this error: {text}\nRun the same command again to make the rest."),
         code,
     )

@@ -35,15 +35,15 @@ pub(crate) enum StoredContent {
     Damaged(String),
 }
 
-impl From<client::Node> for StoredNode {
-    fn from(node: client::Node) -> Self {
+impl From<client::ResponseNode> for StoredNode {
+    fn from(node: client::ResponseNode) -> Self {
         let ttl = node.seconds_left();
         let content = match node {
-            client::Node { dir: true, nodes, .. } => {
+            client::ResponseNode { dir: true, nodes, .. } => {
                 StoredContent::Directory(nodes.into_iter().map(Self::from).collect())
             }
-            client::Node { is_value_damaged: true, value, .. } => StoredContent::Damaged(value),
-            client::Node { value, .. } => StoredContent::Value(value.into_bytes()),
+            client::ResponseNode { is_value_damaged: true, value, .. } => StoredContent::Damaged(value),
+            client::ResponseNode { value, .. } => StoredContent::Value(value.into_bytes()),
         };
         Self {
             key: node.key,
@@ -63,7 +63,7 @@ impl StoredNode {
     /// such as users and roles.
     pub(crate) fn of(node: &node::Node, now: Timestamp, hidden: bool) -> Self {
         let is_included =
-            |child: &&node::Node| !child.is_hidden() || hidden && !key_encoding::is_own(child.key());
+            |child: &&node::Node| !child.is_hidden() || hidden && !key_encoding::is_reserved_key(child.key());
         let children = node.entries().into_iter().flat_map(|children| children.iter()).filter(is_included);
         let key = key_encoding::to_wire(node.key());
         Self {

@@ -25,14 +25,14 @@ pub(super) mod report;
 
 use std::path::Path;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 
 /// Fails if `path` is a data directory of etcd.
-pub(super) fn reject_etcd_directory(path: &Path) -> Result<(), Failure> {
+pub(super) fn reject_etcd_directory(path: &Path) -> Result<(), CommandFailure> {
     if !path.join("member").join("snap").is_dir() {
         return Ok(());
     }
-    Err(Failure::plain(format_args!(
+    Err(CommandFailure::plain(format_args!(
         "{} is a data directory of etcd, which Spinney cannot read; to copy its keys, start etcd with it and use \
          `etcdctl make-mirror` (v3) or `spinney export` and `spinney import` (v2); to restore a backup of Spinney, \
          use `spinney snapshot restore` with another directory",

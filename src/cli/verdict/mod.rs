@@ -14,9 +14,9 @@ mod messages;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use super::client::{ChangeRange, ClientError, Cluster, Deadline, VerdictReply, whole_directory};
+use super::client::{ChangeRange, ClientError, ClusterClient, Deadline, VerdictReply, whole_directory};
 use super::context::CommandContext;
-use super::failure::{Failure, exit};
+use super::failure::{CommandFailure, exit};
 use crate::settings::Verdict;
 
 /// The longest time that the server waits for the replicas before it answers a request for a verdict.
@@ -37,12 +37,12 @@ pub(crate) enum Undo {
 /// Failure of a command after its write has succeeded.
 pub(crate) enum VerdictFailure {
     /// The replicas have refused the edit, and the earlier content is restored.
-    TakenBack(Failure),
+    TakenBack(CommandFailure),
     /// Any other failure. The edit may still be in the store.
-    Other(Failure),
+    Other(CommandFailure),
 }
 
-impl From<VerdictFailure> for Failure {
+impl From<VerdictFailure> for CommandFailure {
     fn from(failure: VerdictFailure) -> Self {
         match failure {
             VerdictFailure::TakenBack(failure) | VerdictFailure::Other(failure) => failure,
@@ -54,10 +54,10 @@ impl From<VerdictFailure> for Failure {
 /// output. If the write changed settings, also reports whether the replicas that use them have applied it.
 pub(crate) fn finish(
     context: &CommandContext,
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     key: &[u8],
     undo: Undo,
-    print_result: impl FnOnce() -> Result<(), Failure>,
+    print_result: impl FnOnce() -> Result<(), CommandFailure>,
 ) -> Result<(), VerdictFailure> {
     // With `--verify`, a refused edit must look like a rejected write, which prints no result. So the result
     // has to wait for the verdict. Without the flag, the edit stays in any case, and the user sees the result
@@ -95,7 +95,7 @@ fn print_to_stderr(line: &str) {
 /// set. Returns the lines to print on stderr.
 fn check_edit(
     context: &CommandContext,
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     key: &[u8],
     undo: Undo,
 ) -> Result<Vec<String>, VerdictFailure> {
@@ -111,7 +111,7 @@ fn check_edit(
         Ok(reply) => reply,
         Err(error) if verify && undo != Undo::Manual => {
             let text = format!("Error:  {}", messages::no_verdict(&error));
-            return Err(VerdictFailure::Other(Failure::with_code(text, exit::SERVER_ERROR)));
+            return Err(VerdictFailure::Other(CommandFailure::with_code(text, exit::SERVER_ERROR)));
         }
         Err(error) => return Ok(vec![format!("warning: {}", messages::no_verdict(&error))]),
     };
@@ -152,7 +152,7 @@ fn check_edit(
 /// request. With a longer timeout, it repeats the request until the verdicts are final or the time is up.
 fn wait_for_verdicts(
     context: &CommandContext,
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     key: &[u8],
     changes: ChangeRange,
 ) -> Result<VerdictReply, ClientError> {
@@ -171,10 +171,10 @@ fn wait_for_verdicts(
 }
 
 /// Reverts a refused edit, and returns the failure with which the command ends.
-fn take_back(context: &CommandContext, cluster: &Cluster, verdict: &Verdict) -> VerdictFailure {
+fn take_back(context: &CommandContext, cluster: &ClusterClient, verdict: &Verdict) -> VerdictFailure {
     let failure = |outcome: &str| {
-        let refusal = Failure::server(&messages::guard_error(verdict));
-        Failure::with_code(format_args!("{}{outcome}", refusal.text()), refusal.code())
+        let refusal = CommandFailure::server(&messages::guard_error(verdict));
+        CommandFailure::with_code(format_args!("{}{outcome}", refusal.text()), refusal.code())
     };
     match cluster.take_back(verdict, context.import_deadline()) {
         Ok(reverted) if reverted.changes.is_empty() => VerdictFailure::Other(failure(

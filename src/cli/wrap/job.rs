@@ -15,9 +15,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize as _;
 
 use super::family::{self, Family};
-use super::{Ending, Order, Plan, supervisor};
+use super::{CommandExit, Order, TimeLimits, supervisor};
 use crate::base::os::calls::unix::group_and_session;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 use crate::cli::output;
 
 /// A command that runs under a supervisor process. Dropping the job stops the command, and blocks until it
@@ -38,7 +38,7 @@ impl Job {
 
     /// Spawns a supervisor that runs `words`, a program and its arguments, within the time limits of `plan`.
     /// `command` must come from [`Job::command`].
-    pub(crate) fn start(mut command: Command, words: &[OsString], plan: Plan) -> io::Result<Self> {
+    pub(crate) fn start(mut command: Command, words: &[OsString], plan: TimeLimits) -> io::Result<Self> {
         let (mut socket, other_end) = UnixStream::pair()?;
         // Clear close-on-exec, so that the supervisor inherits its end of the socket. No other child can
         // inherit it by accident, because only this thread spawns processes.
@@ -67,8 +67,8 @@ impl Job {
     /// Returns how the command ended, or `None` while any of its processes is still running. Does not wait
     /// for the command. Fails if the supervisor was killed. Do not call this again after a result or an
     /// error.
-    pub(crate) fn ending(&self) -> Result<Option<Ending>, Failure> {
-        match Ending::deserialize(&mut serde_json::Deserializer::from_reader(&self.socket)) {
+    pub(crate) fn ending(&self) -> Result<Option<CommandExit>, CommandFailure> {
+        match CommandExit::deserialize(&mut serde_json::Deserializer::from_reader(&self.socket)) {
             Ok(ending) => return Ok(Some(ending)),
             Err(error) if error.io_error_kind() == Some(io::ErrorKind::WouldBlock) => return Ok(None),
             Err(_) => {}
@@ -81,7 +81,7 @@ impl Job {
             thread::sleep(Duration::from_millis(10));
             while family::reap().is_some() {}
         }
-        Err(Failure::plain("the supervisor of the command was killed, so the command was killed, too"))
+        Err(CommandFailure::plain("the supervisor of the command was killed, so the command was killed, too"))
     }
 }
 

@@ -39,14 +39,14 @@ use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 
 use super::args::Supervision;
 use super::context::CommandContext;
-use super::failure::{Failure, exit, with_flags};
+use super::failure::{CommandFailure, exit, with_flags};
 use super::signals::{self, Signal};
 use crate::base::problem::ProblemKind;
 use crate::store::Store;
 use events::{Events, WrapEvent};
 pub(super) use family::reap;
 pub(super) use job::Job;
-pub(super) use supervisor::machine::{Ending, Order, Plan};
+pub(super) use supervisor::machine::{CommandExit, Order, TimeLimits};
 use variables::Variables;
 
 /// How long to wait before retrying a request that failed because the cluster was unavailable.
@@ -68,7 +68,7 @@ pub(super) struct Wrapper<'a> {
 impl<'a> Wrapper<'a> {
     /// Creates the wrapper, and installs its signal handlers. Call this only after connecting to the cluster,
     /// so that a signal such as Ctrl-C still simply ends the process while it connects.
-    pub(super) fn new(context: &'a CommandContext, flags: &'a Supervision) -> Result<Self, Failure> {
+    pub(super) fn new(context: &'a CommandContext, flags: &'a Supervision) -> Result<Self, CommandFailure> {
         // When running as PID 1, the program has installed a handler that exits on SIGINT and SIGTERM.
         // Disable that handler, because the wrapper forwards these signals.
         signals::handle(|_| {})?;
@@ -78,7 +78,7 @@ impl<'a> Wrapper<'a> {
 
     /// Prepares the `Command` for a [`Job`] that will run `program`. Its environment contains the settings
     /// for connecting to the same cluster.
-    pub(super) fn command(&self, program: &OsStr) -> Result<Command, Failure> {
+    pub(super) fn command(&self, program: &OsStr) -> Result<Command, CommandFailure> {
         let mut command = Job::command()?;
         self.context.share_connection(&mut command, self.flags.passes_password_to(program))?;
         Ok(command)
@@ -86,10 +86,10 @@ impl<'a> Wrapper<'a> {
 
     /// Starts the command that the user gave on the command line, with `variables` added to its environment.
     /// `--kill-after` overrides the grace period in `plan`.
-    pub(super) fn start(&self, variables: &Variables, plan: Plan) -> Result<Job, Failure> {
+    pub(super) fn start(&self, variables: &Variables, plan: TimeLimits) -> Result<Job, CommandFailure> {
         let mut command = self.command(&self.flags.command[0])?;
         command.envs(variables);
-        Ok(Job::start(command, &self.flags.command, Plan { grace: self.flags.kill_after, ..plan })?)
+        Ok(Job::start(command, &self.flags.command, TimeLimits { grace: self.flags.kill_after, ..plan })?)
     }
 
     /// Prints a line to stderr when `store` reports a new problem, such as a lost connection, and when it has
@@ -157,21 +157,25 @@ pub(super) fn note(what: impl Display) {
 
 /// Prints that `program` could not be started, and returns the exit code that a shell would use: 127 if it
 /// was not found, and 126 otherwise.
-pub(super) fn cannot_run(program: &OsStr, error: &io::Error) -> Ending {
+pub(super) fn cannot_run(program: &OsStr, error: &io::Error) -> CommandExit {
     note(format_args!("cannot run {}: {error}", program.display()));
-    Ending::Code(if error.kind() == io::ErrorKind::NotFound { exit::NOT_FOUND } else { exit::CANNOT_RUN })
+    CommandExit::Code(if error.kind() == io::ErrorKind::NotFound {
+        exit::NOT_FOUND
+    } else {
+        exit::CANNOT_RUN
+    })
 }
 
 /// Exits this process with a status that reflects how the user's command ended.
-pub(super) fn exit_as(ending: Ending) -> ! {
-    if ending == Ending::Signal(SIGINT) {
+pub(super) fn exit_as(ending: CommandExit) -> ! {
+    if ending == CommandExit::Signal(SIGINT) {
         // Die of SIGINT instead of exiting with a code, because only then does a shell abort the loop from
         // which it called us.
         Signal::Interrupt.end();
     }
     process::exit(match ending {
-        Ending::Code(code) => code.into(),
-        Ending::Signal(signal) => 128 + signal,
-        Ending::Expired => exit::LOCK_LOST.into(),
+        CommandExit::Code(code) => code.into(),
+        CommandExit::Signal(signal) => 128 + signal,
+        CommandExit::Expired => exit::LOCK_LOST.into(),
     })
 }

@@ -8,7 +8,9 @@ use rustix::process::Signal;
 use signal_hook::consts::{SIGKILL, SIGTERM};
 
 use super::debounce::Debounce;
-use super::supervisor::machine::{DETACH_TIME, Ending, Order, Plan, SupervisorMachine, SupervisorStep};
+use super::supervisor::machine::{
+    CommandExit, DETACH_TIME, Order, SupervisorMachine, SupervisorStep, TimeLimits,
+};
 use super::variables;
 use crate::store::Store;
 
@@ -35,7 +37,7 @@ impl Random {
 /// A simulated process. In a list of processes, the first is the command's main process.
 struct Process {
     ends_at: Duration,
-    ending: Ending,
+    ending: CommandExit,
     /// How long the process takes to exit after SIGTERM.
     cleanup: Duration,
 }
@@ -45,21 +47,21 @@ impl Process {
     fn signal(&mut self, ends_at: Duration, signal: i32) {
         if ends_at < self.ends_at {
             self.ends_at = ends_at;
-            self.ending = Ending::Signal(signal);
+            self.ending = CommandExit::Signal(signal);
         }
     }
 }
 
 /// Simulates one random run of a supervisor, and checks the timing of each step. The supervisor always sleeps
 /// as long as its state machine allows. Returns how the command ended, and the last signal sent to it.
-fn supervise(seed: u64) -> (Ending, Option<i32>) {
+fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
     let mut random = Random(seed);
     let deadline = if random.below(4) > 0 { Some(random.time(40)) } else { None };
-    let plan = Plan { grace: random.time(15), deadline, margin: random.time(8) };
+    let plan = TimeLimits { grace: random.time(15), deadline, margin: random.time(8) };
     let mut processes: Vec<_> = (0..=random.below(3))
         .map(|code| Process {
             ends_at: random.time(90),
-            ending: Ending::Code(code as u8),
+            ending: CommandExit::Code(code as u8),
             cleanup: random.time(20),
         })
         .collect();
@@ -101,7 +103,7 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
             stopped_at = stopped_at.min(now + DETACH_TIME);
         }
         if deadline.is_some_and(|deadline| deadline <= now + plan.margin) {
-            expected.get_or_insert(Ending::Expired);
+            expected.get_or_insert(CommandExit::Expired);
             stopped_at = stopped_at.min(now);
         }
         let kill_at = deadline.unwrap_or(NEVER).min(stopped_at + plan.grace);
@@ -171,7 +173,7 @@ fn supervise(seed: u64) -> (Ending, Option<i32>) {
 fn a_supervisor_signals_neither_early_nor_late_and_finishes_last() {
     let first = std::env::var("SPINNEY_SEED").map_or(0, |seed| seed.parse().unwrap());
     let results: Vec<_> = (first..first + 20_000).map(supervise).collect();
-    for ending in [Ending::Code(0), Ending::Expired] {
+    for ending in [CommandExit::Code(0), CommandExit::Expired] {
         for signal in [None, Some(SIGTERM), Some(SIGKILL)] {
             assert!(results.contains(&(ending, signal)), "no seed has {ending:?} after {signal:?}");
         }

@@ -107,7 +107,7 @@ impl NetConfig {
     /// Returns whether the endpoint may listen on an address that other machines can reach. This requires
     /// that it authenticates peers by a secret or by certificates, or that `allow_insecure` is set.
     #[must_use]
-    pub fn may_be_reached(&self, secret: Option<&Secret>) -> bool {
+    pub fn may_listen_beyond_loopback(&self, secret: Option<&Secret>) -> bool {
         secret.is_some() || self.allow_insecure || self.tls.as_ref().is_some_and(PeerTls::authenticates)
     }
 

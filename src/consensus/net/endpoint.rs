@@ -57,7 +57,7 @@ impl Endpoint {
     /// itself.
     ///
     /// Returns [`NetError::Insecure`] when the listener can be reached from other machines, and
-    /// [`NetConfig::may_be_reached`] is false; [`NetError::Setting`] when a setting is invalid;
+    /// [`NetConfig::may_listen_beyond_loopback`] is false; [`NetError::Setting`] when a setting is invalid;
     /// [`NetError::Io`] when the system cannot start a thread or use the listener.
     pub fn start(
         listener: TcpListener,
@@ -67,7 +67,7 @@ impl Endpoint {
         on_events: impl Fn() + Send + Sync + 'static,
     ) -> Result<(Self, Receiver<Event>), NetError> {
         config.check()?;
-        let address = check(&listener, config.may_be_reached(secret.as_ref()))?;
+        let address = check(&listener, config.may_listen_beyond_loopback(secret.as_ref()))?;
         let (events, receiver) = crossbeam_channel::bounded(EVENTS_MAX);
         let shared = Arc::new(EndpointState::new(local, secret, config, events, on_events));
         start_acceptor(&shared, listener)?;
@@ -76,8 +76,9 @@ impl Endpoint {
 
     /// Listens on one more address.
     pub fn also_listen(&mut self, listener: TcpListener) -> Result<(), NetError> {
-        let may_be_reached = self.shared.config.may_be_reached(self.shared.secret.as_ref());
-        let address = check(&listener, may_be_reached)?;
+        let may_listen_beyond_loopback =
+            self.shared.config.may_listen_beyond_loopback(self.shared.secret.as_ref());
+        let address = check(&listener, may_listen_beyond_loopback)?;
         start_acceptor(&self.shared, listener)?;
         self.extra_addresses.push(address);
         Ok(())
@@ -323,15 +324,15 @@ impl Endpoint {
 }
 
 /// Checks that it is safe to use `listener`, and returns its address. An address other than loopback is only
-/// allowed if `may_be_reached` is true.
+/// allowed if `may_listen_beyond_loopback` is true.
 ///
 /// Returns [`NetError::Insecure`] if the address is not allowed, and [`NetError::Io`] if it cannot be
 /// determined.
-pub fn check(listener: &TcpListener, may_be_reached: bool) -> Result<SocketAddr, NetError> {
+pub fn check(listener: &TcpListener, may_listen_beyond_loopback: bool) -> Result<SocketAddr, NetError> {
     let address = listener.local_addr();
     let address =
         address.map_err(|source| NetError::Io { action: "ask for the listener's address", source })?;
-    if may_be_reached || address.ip().to_canonical().is_loopback() {
+    if may_listen_beyond_loopback || address.ip().to_canonical().is_loopback() {
         return Ok(address);
     }
     Err(NetError::Insecure { address })

@@ -12,8 +12,8 @@
 //!   Any message may be dropped, for example if too many wait for a slow connection.
 //! - [`Output::Apply`] and [`Output::ApplyStored`]: the owner applies entries in order. It passes commands
 //!   through [`AppliedProposals::admit`](crate::base::model::dedup::AppliedProposals::admit), and memberships to
-//!   [`AppliedProposals::follow`](crate::base::model::dedup::AppliedProposals::follow). The result need not be durable.
-//!   After a restart, entries are applied again, starting from the last snapshot.
+//!   [`AppliedProposals::set_membership`](crate::base::model::dedup::AppliedProposals::set_membership). The
+//!   result need not be durable. After a restart, entries are applied again, starting from the last snapshot.
 //! - [`Input::Receive`]: the owner delivers a message only if it is addressed to this member and cluster, and
 //!   really comes from the sender that it names. Messages on one connection stay in order. Once a peer has
 //!   reconnected or restarted, messages from its earlier connection are dropped.
@@ -344,7 +344,7 @@ pub enum Role {
 
 /// State that a member has recovered from its snapshot and its log.
 ///
-/// Create it with [`InitialState::found`], [`InitialState::bootstrap`], [`InitialState::join`] or
+/// Create it with [`InitialState::new_cluster`], [`InitialState::bootstrap`], [`InitialState::join`] or
 /// [`InitialState::from_snapshot`]. Then [`InitialState::push`] each later entry of the log, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct InitialState {
@@ -371,14 +371,14 @@ impl InitialState {
     /// Creates the state of a member that forms a new cluster, alone or with others that are given the same
     /// membership.
     #[must_use]
-    pub fn found(membership: Membership) -> Self {
+    pub fn new_cluster(membership: Membership) -> Self {
         Self { memberships: [(LogIndex::default(), membership)].into(), ..Self::default() }
     }
 
     /// Creates the state of an initial member that may have lost its disk. It starts with a bootstrap check.
     #[must_use]
     pub fn bootstrap(membership: Membership) -> Self {
-        Self { needs_check: true, ..Self::found(membership) }
+        Self { needs_check: true, ..Self::new_cluster(membership) }
     }
 
     /// Whether `member` is a voter with an empty disk that must consult the other initial members before it
@@ -392,7 +392,7 @@ impl InitialState {
     /// Creates the state of a member that joins a cluster. It learns everything from the leader.
     #[must_use]
     pub fn join() -> Self {
-        Self::found(Membership::default())
+        Self::new_cluster(Membership::default())
     }
 
     /// Creates the state of a member from its snapshot.

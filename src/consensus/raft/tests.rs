@@ -15,7 +15,7 @@ fn alone(known: InitialState) -> Raft {
 }
 
 fn only_member() -> InitialState {
-    InitialState::found(Membership::alone(ME))
+    InitialState::new_cluster(Membership::alone(ME))
 }
 
 fn step(raft: &mut Raft, now: u64, input: Input) -> Vec<Output> {
@@ -114,7 +114,7 @@ fn a_leader_with_a_failed_disk_steps_down() {
 #[test]
 fn one_vote_of_three_is_no_quorum() {
     let voters = [1, 2, 3].map(MemberId::new).into();
-    let mut raft = alone(InitialState::found(Membership { voters, ..Membership::default() }));
+    let mut raft = alone(InitialState::new_cluster(Membership { voters, ..Membership::default() }));
     step(&mut raft, 10, Input::Campaign);
     assert_eq!(step(&mut raft, 10, Input::Persisted(1)), []);
     assert_eq!(raft.role(), Role::Candidate);
@@ -125,7 +125,8 @@ fn one_vote_of_three_is_no_quorum() {
 #[test]
 fn votes_of_others_do_not_replace_its_own_durable_vote() {
     let voters = [1, 2, 3].map(MemberId::new);
-    let mut raft = alone(InitialState::found(Membership { voters: voters.into(), ..Membership::default() }));
+    let mut raft =
+        alone(InitialState::new_cluster(Membership { voters: voters.into(), ..Membership::default() }));
     step(&mut raft, 10, Input::Campaign);
     let boot = raft.boot();
     for from in &voters[1..] {
@@ -147,7 +148,7 @@ fn leader_of_another() -> Raft {
         contacts: [ME, OTHER].map(|member| (member, MemberAddresses::default())).into(),
         ..Membership::alone(ME)
     };
-    let mut raft = alone(InitialState::found(membership));
+    let mut raft = alone(InitialState::new_cluster(membership));
     step(&mut raft, 10, Input::Campaign);
     step(&mut raft, 10, Input::Persisted(1));
     step(&mut raft, 10, Input::Persisted(2));

@@ -68,7 +68,7 @@ impl ActiveSegment {
     /// where overwriting takes new space, and to erase what a failed write has left.
     pub(super) fn reserve_space(&mut self, payload_bytes: usize) -> io::Result<()> {
         let upto = self.end + record::size_of(payload_bytes) as u32;
-        let needs_zeros = upto > self.reserved && (self.dirty_until != 0 || self.region.moves_pages());
+        let needs_zeros = upto > self.reserved && (self.dirty_until != 0 || self.region.is_copy_on_write());
         if !needs_zeros {
             return Ok(());
         }

@@ -13,7 +13,7 @@ use super::recovery::{Recovery, Repair};
 use super::segment::{self, EmptySegment, Identity, Position, RECORDS_START, name_of};
 use super::segment_content::Segment;
 use super::segment_pool::{SegmentAllocator, SegmentPool, SpareJob};
-use super::space::Reserve;
+use super::space::WriteClass;
 use super::state::LogState;
 use super::sync::{DurablePosition, Syncer, UnsyncedSegment, sync_all};
 use crate::base::model::entry::{EntryId, HardState, LogAppend};
@@ -184,7 +184,7 @@ impl Wal {
         let payload_bytes = self.buffer.len() - record::HEADER_BYTES;
         self.check_size(payload_bytes)?;
 
-        self.reserve_space(payload_bytes, Reserve::Freeing)?;
+        self.reserve_space(payload_bytes, WriteClass::Freeing)?;
         if !self.active.fits(payload_bytes) {
             self.activate_spare(watermark)?;
             // Switching segments has used the buffer for the opening record.
@@ -257,7 +257,7 @@ impl Wal {
     ///
     /// After a job has failed, the next call returns a retry at once, so the caller has to pause between
     /// attempts.
-    pub fn spare_wanted(&mut self) -> Option<SpareJob> {
+    pub fn next_spare_job(&mut self) -> Option<SpareJob> {
         self.release_segments();
         self.pool.job()
     }
@@ -266,7 +266,7 @@ impl Wal {
     /// and the record that announces the snapshot (its mark) must already be appended.
     ///
     /// Once that record is durable, segments that contain only such entries are recycled or removed by the
-    /// jobs that [`Wal::spare_wanted`] returns.
+    /// jobs that [`Wal::next_spare_job`] returns.
     pub fn release(&mut self, upto: LogIndex) {
         // Commit hints at the end of the log may stay unsynced until the next write, so the release must not
         // wait for them to become durable.

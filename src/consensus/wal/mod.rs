@@ -106,7 +106,7 @@ pub use snapshot::{
     remove_snapshot, remove_snapshots_before, snapshot_path, snapshots, write_snapshot,
 };
 pub use snapshot_receiver::{SnapshotReceiver, install_snapshot, read_snapshot_part};
-pub use space::Reserve;
+pub use space::WriteClass;
 pub use sync::Syncer;
 
 /// Name of the file in the data directory that records why the member has stopped permanently.

@@ -133,7 +133,7 @@ impl Recovery {
 
     /// If the log ends with an incomplete (torn) write, returns its file and offset. [`Recovery::into_wal`]
     /// will erase that write.
-    pub fn torn(&self) -> Option<(PathBuf, u64)> {
+    pub fn torn_write(&self) -> Option<(PathBuf, u64)> {
         let found = self.found.as_ref()?;
         if !found.tail.torn {
             return None;

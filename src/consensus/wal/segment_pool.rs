@@ -338,7 +338,7 @@ impl SegmentPool {
         };
 
         // The file is preallocated, so only a copy-on-write file system needs more space to overwrite it.
-        if !region.moves_pages() {
+        if !region.is_copy_on_write() {
             return Ok(());
         }
         let end = RECORDS_START as usize + bytes;

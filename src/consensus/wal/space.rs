@@ -10,7 +10,7 @@ use super::segment_pool::WaitMode;
 
 /// Says whether a write may use the space that the log holds in reserve for when the disk is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reserve {
+pub enum WriteClass {
     /// A write that adds data. It is refused when only the reserved space is left.
     Ordinary,
     /// A write that frees space, or that the cluster needs to make progress: a delete, an expiry, or a new
@@ -24,7 +24,7 @@ impl Wal {
     /// creating it.
     ///
     /// Fails with [`WalError::NoSpace`], [`WalError::TooLarge`] or [`WalError::Poisoned`].
-    pub fn ensure_space(&mut self, payload_bytes: usize, reserve: Reserve) -> Result<(), WalError> {
+    pub fn ensure_space(&mut self, payload_bytes: usize, reserve: WriteClass) -> Result<(), WalError> {
         self.durable.watermark()?;
         self.check_size(payload_bytes)?;
 
@@ -44,8 +44,8 @@ impl Wal {
     /// Like [`Wal::ensure_space`], but does not wait for a new segment to be created.
     ///
     /// Returns true if the record can be appended now. Returns false if the caller should retry after the job
-    /// from [`Wal::spare_wanted`] has created a segment. That job may have been handed out already.
-    pub fn try_ensure_space(&mut self, payload_bytes: usize, reserve: Reserve) -> Result<bool, WalError> {
+    /// from [`Wal::next_spare_job`] has created a segment. That job may have been handed out already.
+    pub fn try_ensure_space(&mut self, payload_bytes: usize, reserve: WriteClass) -> Result<bool, WalError> {
         self.durable.watermark()?;
         self.check_size(payload_bytes)?;
 
@@ -54,7 +54,7 @@ impl Wal {
         // As long as a new spare can be expected, every write waits for it instead of using the reserve. That
         // keeps half a segment free for records that are appended without this check, such as votes.
         let expects_spare = !self.pool.has_failed();
-        let treated_as = if expects_spare { Reserve::Ordinary } else { reserve };
+        let treated_as = if expects_spare { WriteClass::Ordinary } else { reserve };
         if self.has_spares_for(payload_bytes, treated_as) {
             self.check_disk_space(payload_bytes, reserve)?;
             return Ok(true);
@@ -67,7 +67,7 @@ impl Wal {
 
     /// Reserves disk space for a record, and fails only if the disk is full. Other errors are ignored here,
     /// because [`Wal::append`] reports them.
-    fn check_disk_space(&mut self, payload_bytes: usize, reserve: Reserve) -> Result<(), WalError> {
+    fn check_disk_space(&mut self, payload_bytes: usize, reserve: WriteClass) -> Result<(), WalError> {
         match self.reserve_space(payload_bytes, reserve) {
             Err(full @ WalError::NoSpace { .. }) => Err(full),
             _ => Ok(()),
@@ -75,15 +75,19 @@ impl Wal {
     }
 
     /// Reserves disk space for a record with `payload_bytes` of payload, in the active segment or the next
-    /// one. If the disk is full and `reserve` is [`Reserve::Freeing`], spare segments are deleted to make
+    /// one. If the disk is full and `reserve` is [`WriteClass::Freeing`], spare segments are deleted to make
     /// room.
-    pub(super) fn reserve_space(&mut self, payload_bytes: usize, reserve: Reserve) -> Result<(), WalError> {
+    pub(super) fn reserve_space(
+        &mut self,
+        payload_bytes: usize,
+        reserve: WriteClass,
+    ) -> Result<(), WalError> {
         loop {
             let needs_next_segment = !self.active.fits(payload_bytes);
             let spares_needed = usize::from(needs_next_segment);
             match self.try_reserve(payload_bytes, needs_next_segment) {
                 Err(WalError::NoSpace { why, .. })
-                    if reserve == Reserve::Freeing && self.pool.ready_count() > spares_needed =>
+                    if reserve == WriteClass::Freeing && self.pool.ready_count() > spares_needed =>
                 {
                     self.pool.remove_last(why)?;
                 }
@@ -118,13 +122,13 @@ impl Wal {
     /// A write that frees space only has to fit. An ordinary write must also leave room for such writes, so
     /// it may use the second half of the active segment only if a spare is ready. After creating a spare has
     /// failed, an ordinary write must leave a whole spare unused, and is refused if there is none.
-    fn has_spares_for(&self, payload_bytes: usize, reserve: Reserve) -> bool {
+    fn has_spares_for(&self, payload_bytes: usize, reserve: WriteClass) -> bool {
         let needs_next_segment = !self.active.fits(payload_bytes);
         let is_half_full = self.active.end > self.active.bytes / 2;
         let needed = match reserve {
-            Reserve::Freeing => usize::from(needs_next_segment),
-            Reserve::Ordinary if self.pool.has_failed() => 1 + usize::from(needs_next_segment),
-            Reserve::Ordinary => usize::from(needs_next_segment || is_half_full),
+            WriteClass::Freeing => usize::from(needs_next_segment),
+            WriteClass::Ordinary if self.pool.has_failed() => 1 + usize::from(needs_next_segment),
+            WriteClass::Ordinary => usize::from(needs_next_segment || is_half_full),
         };
         self.pool.ready_count() >= needed
     }

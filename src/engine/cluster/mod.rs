@@ -86,18 +86,18 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::admission::Ticket;
+use super::admission::WriteReservations;
 use super::clock::{Clock, TIMEOUT_MAX};
 use super::result::latch::NextLatch;
-use super::result::pending::{self, Answer, Outcome, Pending, Queued};
+use super::result::pending::{self, Outcome, Pending, Queued, WriteAnswer};
 use super::result::responder::Responder;
-use super::shared::{Deadline, Help, Shared};
-use super::{BackupFacts, LogStats};
+use super::shared::{CallerWork, Deadline, Shared};
+use super::{BackupSummary, LogStats};
 use crate::base::model::codec;
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::Timestamp;
 use crate::base::model::ids::{LogIndex, Term};
-use crate::base::problem::Problem;
+use crate::base::problem::HealthProblem;
 #[cfg(feature = "tls")]
 use crate::consensus::net::PeerTls;
 use crate::consensus::net::{Endpoint, RejectedConnections, wire};
@@ -147,16 +147,22 @@ pub(crate) struct ClusterEngine {
 
 impl ClusterEngine {
     /// Replicates `command`, and blocks until it is applied on this member or has failed.
-    pub(super) fn write(&self, command: &Command, deadline: Deadline) -> Answer {
+    pub(super) fn write(&self, command: &Command, deadline: Deadline) -> WriteAnswer {
         let (latch, opener) = self.next_latch.join();
         let (responder, result) = Responder::with_opener(Some(opener));
-        self.queue_write(command, responder, deadline, Help::Driver)?;
+        self.queue_write(command, responder, deadline, CallerWork::Driver)?;
         latch.wait();
         pending::wait(&result)
     }
 
     /// Queues `command` without waiting for it. Returns the place where its result will arrive.
-    pub(super) fn submit(&self, command: &Command, ticket: Ticket, deadline: Deadline, help: Help) -> Queued {
+    pub(super) fn submit(
+        &self,
+        command: &Command,
+        ticket: WriteReservations,
+        deadline: Deadline,
+        help: CallerWork,
+    ) -> Queued {
         let (responder, result) = Responder::new();
         self.queue_write(command, responder.holding(ticket), deadline, help).map(|()| result)
     }
@@ -164,9 +170,9 @@ impl ClusterEngine {
     fn queue_write(
         &self,
         command: &Command,
-        responder: Responder<Answer>,
+        responder: Responder<WriteAnswer>,
         deadline: Deadline,
-        help: Help,
+        help: CallerWork,
     ) -> Result<(), Error> {
         let deadline = deadline.unwrap_or_else(|| self.request_deadline());
         self.check_versions(command.protocol_version())?;
@@ -174,7 +180,7 @@ impl ClusterEngine {
         let request = HandleRequest::Submit { request, deadline };
 
         match help {
-            Help::None => {
+            CallerWork::None => {
                 // Normally the thread that queues a request also runs the member's event loop. This caller
                 // has asked not to, because it may hold a lock, so wake the background tick thread to do it.
                 let is_open = self.event_queue.post(DriverEvent::Request(request));
@@ -277,7 +283,7 @@ impl ClusterEngine {
     }
 
     /// State of the log, and the problems of this member and its cluster.
-    pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<Problem>) {
+    pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<HealthProblem>) {
         let cluster = self.status.get();
         let stats = LogStats {
             bytes: self.status.log_bytes(),
@@ -332,7 +338,7 @@ impl ClusterEngine {
     }
 
     /// Time since this member learned of the current leader, or of having none.
-    pub(crate) fn leader_for(&self) -> Duration {
+    pub(crate) fn time_since_election(&self) -> Duration {
         Clock::since(self.status.get().leader_since)
     }
 
@@ -383,7 +389,7 @@ impl ClusterEngine {
     }
 
     /// Writes a backup of this member's current content to `writer`.
-    pub(crate) fn backup(&self, writer: impl Write) -> Result<BackupFacts, Error> {
+    pub(crate) fn backup(&self, writer: impl Write) -> Result<BackupSummary, Error> {
         let (responder, result) = Responder::new();
         self.send(HandleRequest::Capture { responder })?;
         let captured = result.wait(|| None).expect(ALWAYS_ANSWERED);

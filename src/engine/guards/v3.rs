@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::{GuardedDirectory, TRIES_MAX, is_within, run_checks};
 use crate::engine::Engine;
-use crate::engine::result::pending::{Answer, WriteResult};
+use crate::engine::result::pending::{WriteAnswer, WriteResult};
 use crate::engine::shared::Deadline;
 use crate::error::Error;
 use crate::state::tree::v3::{self, Action, Txn};
@@ -21,7 +21,7 @@ pub(super) fn write(
     txn: &Txn,
     directories: &[Arc<GuardedDirectory>],
     deadline: Deadline,
-) -> Answer {
+) -> WriteAnswer {
     let mut is_latest = false;
     for _ in 0..TRIES_MAX {
         let verdict = check(engine, txn, directories);

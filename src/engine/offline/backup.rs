@@ -26,7 +26,7 @@ use crate::state::replica::Recovered;
 use crate::state::replica::snapshot_content::{self, LoadedSnapshot, SnapshotContent, SnapshotMeta};
 
 /// Summary of a backup or of a data directory.
-pub(crate) struct BackupFacts {
+pub(crate) struct BackupSummary {
     pub(crate) identity: Identity,
     pub(crate) meta: SnapshotMeta,
     pub(crate) files: usize,
@@ -39,7 +39,7 @@ pub(in crate::engine) fn write(
     mut content: SnapshotContent,
     now: Timestamp,
     writer: impl Write,
-) -> Result<BackupFacts, Error> {
+) -> Result<BackupSummary, Error> {
     content.meta.time = content.meta.time.max(now);
     header.meta = codec::encode(&content.meta);
     let written = SnapshotWriter::new(writer, &header).and_then(|mut backup| {
@@ -50,20 +50,20 @@ pub(in crate::engine) fn write(
         what: "cannot write the backup".to_owned(),
         source: Some(source),
     })?;
-    Ok(BackupFacts { identity: header.identity, meta: content.meta, files: content.files })
+    Ok(BackupSummary { identity: header.identity, meta: content.meta, files: content.files })
 }
 
 /// Reads a whole backup and checks it, without keeping it in memory.
-pub(crate) fn verify_backup(reader: impl Read) -> Result<BackupFacts, Error> {
+pub(crate) fn verify_backup(reader: impl Read) -> Result<BackupSummary, Error> {
     let (header, meta, files) = snapshot_content::check(SnapshotReader::new(reader, "backup")?)?;
-    Ok(BackupFacts { identity: header.identity, meta, files })
+    Ok(BackupSummary { identity: header.identity, meta, files })
 }
 
 /// Loads a backup into memory, and returns it together with the time at which it was written. Deadlines are
 /// shifted, so that each TTL has as much time left as it had then.
 pub(crate) fn read_backup(reader: impl Read) -> Result<(LoadedSnapshot, Timestamp), Error> {
     let now = Clock::start(Timestamp::default()).now();
-    Ok(snapshot_content::open_moved(SnapshotReader::new(reader, "backup")?, now)?)
+    Ok(snapshot_content::open_with_shifted_deadlines(SnapshotReader::new(reader, "backup")?, now)?)
 }
 
 /// Creates a data directory at `path` from a backup. The path must be missing or an empty directory. The
@@ -71,7 +71,7 @@ pub(crate) fn read_backup(reader: impl Read) -> Result<(LoadedSnapshot, Timestam
 ///
 /// The log is created last. A directory without a log does not count as a data directory, so an interrupted
 /// restore can be repeated.
-pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupFacts, Error> {
+pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupSummary, Error> {
     restore_as(NewHistory::draw(), reader, || Ok(Arc::new(FileDisk::open(path, true)?)))
 }
 
@@ -81,9 +81,9 @@ pub(super) fn restore_as(
     new: NewHistory,
     reader: impl Read,
     open_disk: impl FnOnce() -> Result<Arc<dyn Disk>, WalError>,
-) -> Result<BackupFacts, Error> {
+) -> Result<BackupSummary, Error> {
     let (LoadedSnapshot { mut tree, mut edits, .. }, backed_up) =
-        snapshot_content::open_moved(SnapshotReader::new(reader, "backup")?, new.now)?;
+        snapshot_content::open_with_shifted_deadlines(SnapshotReader::new(reader, "backup")?, new.now)?;
     // `was_signed` says that a write has recorded its author, which is taken as proof that all voters support
     // such writes. Reset it, because members of earlier versions may join the new cluster.
     edits.was_signed = false;
@@ -121,11 +121,11 @@ pub(super) fn restore_as(
     let header = content.header(SnapshotKind::Snapshot, identity, last, Membership::alone(FIRST_MEMBER));
     wal::write_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;
     Wal::create(disk, new.wal, identity, Some(last))?.close()?;
-    Ok(BackupFacts { identity, meta, files })
+    Ok(BackupSummary { identity, meta, files })
 }
 
 /// Reads the whole data directory at `path` and checks it. Changes nothing.
-pub(crate) fn verify_directory(path: &Path) -> Result<BackupFacts, Error> {
+pub(crate) fn verify_directory(path: &Path) -> Result<BackupSummary, Error> {
     let disk: Arc<dyn Disk> = Arc::new(FileDisk::open_read_only(path)?);
     let recovery = Recovery::scan(Arc::clone(&disk))?;
     let Some(identity) = recovery.identity() else {
@@ -133,5 +133,5 @@ pub(crate) fn verify_directory(path: &Path) -> Result<BackupFacts, Error> {
     };
     let (Recovered { tree, .. }, _) = recover_committed(&disk, &recovery, &StoreConfig::default())?;
     let meta = SnapshotMeta { index: tree.index(), time: tree.time() };
-    Ok(BackupFacts { identity, meta, files: tree.file_count() })
+    Ok(BackupSummary { identity, meta, files: tree.file_count() })
 }

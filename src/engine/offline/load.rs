@@ -35,9 +35,10 @@ pub(in crate::engine) fn recover_committed(
     // If the member is the only one in its cluster, all its entries count as committed. Read the whole log to
     // find that out, because even the last entry can change the membership.
     let recovered = recover(disk, recovery, config)?;
-    let is_alone =
-        recovery.identity().is_some_and(|identity| recovered.known.membership().is_alone(identity.member));
-    let last = recovered.known.last().index;
+    let is_alone = recovery
+        .identity()
+        .is_some_and(|identity| recovered.raft_state.membership().is_alone(identity.member));
+    let last = recovered.raft_state.last().index;
     let committed = recovery.committed().max(recovered.snapshot.index).min(last);
     if is_alone || committed == last {
         return Ok((recovered, 0));
@@ -61,7 +62,7 @@ fn recover_to(
     }
 
     let member = recovery.identity().map_or(FIRST_MEMBER, |identity| identity.member);
-    let start = InitialState::found(Membership::alone(member));
+    let start = InitialState::new_cluster(Membership::alone(member));
     Ok(replica::recover(disk, recovery, &replica_config(config), start, end)?)
 }
 

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use super::backup::BackupFacts;
+use super::backup::BackupSummary;
 use super::load::recover;
 use super::new_history::NewHistory;
 use super::restored_index::{restored_index, restored_revision};
@@ -58,9 +58,9 @@ impl RecoverableDirectory {
         // Load the history of past edits without a size limit, because the member may be configured with
         // higher limits than the default. It applies its own limits when it next opens the directory.
         let config = StoreConfig { edits: EditLimits::NONE, ..StoreConfig::default() };
-        let Recovered { tree, edits, known, .. } = recover(&disk, &recovery, &config)?;
-        let membership = known.membership();
-        let last = known.last();
+        let Recovered { tree, edits, raft_state, .. } = recover(&disk, &recovery, &config)?;
+        let membership = raft_state.membership();
+        let last = raft_state.last();
 
         // A cluster of one cannot lose its majority, so it needs no recovery. The exception is a member whose
         // directory is marked as permanently stopped, because it can only run again after a recovery.
@@ -71,13 +71,13 @@ impl RecoverableDirectory {
             return Err(Error::NothingToRecover { path: disk.path(""), is_alone });
         }
 
-        let meta = SnapshotMeta { index: tree.index(), time: known.time() };
-        let hard_state = known.hard_state;
+        let meta = SnapshotMeta { index: tree.index(), time: raft_state.time() };
+        let hard_state = raft_state.hard_state;
         Ok(Self { disk, recovery, identity, membership, hard_state, last, tree, edits, meta })
     }
 
-    pub(crate) fn summary(&self) -> BackupFacts {
-        BackupFacts { identity: self.identity, meta: self.meta, files: self.tree.file_count() }
+    pub(crate) fn summary(&self) -> BackupSummary {
+        BackupSummary { identity: self.identity, meta: self.meta, files: self.tree.file_count() }
     }
 
     /// Newest membership in the log.
@@ -98,7 +98,7 @@ impl RecoverableDirectory {
     }
 
     /// Turns the directory into a new cluster of one, with a new id. The tree's index jumps ahead.
-    pub(crate) fn recover(self, new: NewHistory) -> Result<BackupFacts, Error> {
+    pub(crate) fn recover(self, new: NewHistory) -> Result<BackupSummary, Error> {
         let Self {
             disk,
             recovery,
@@ -119,7 +119,7 @@ impl RecoverableDirectory {
         let last = EntryId { term, index: last.index.next() };
         let membership = alone(member, &membership);
         let mut applied_proposals = AppliedProposals::default();
-        applied_proposals.follow(&membership);
+        applied_proposals.set_membership(&membership);
 
         let now = new.now;
         let meta = SnapshotMeta { index: restored_index(meta.index, meta.time, now), ..meta };
@@ -150,7 +150,7 @@ impl RecoverableDirectory {
         for old in wal::snapshots(&disk)?.into_iter().filter(|index| *index != last.index) {
             wal::remove_snapshot(&disk, old)?;
         }
-        Ok(BackupFacts { identity, meta, files })
+        Ok(BackupSummary { identity, meta, files })
     }
 }
 

@@ -35,10 +35,10 @@ impl WriteResult {
 }
 
 /// Result of one write.
-pub(crate) type Answer = Result<WriteResult, Error>;
+pub(crate) type WriteAnswer = Result<WriteResult, Error>;
 
 /// Channel for the result of a queued request, or the reason why it was not queued.
-pub(in crate::engine) type Queued = Result<Arc<Oneshot<Answer>>, Error>;
+pub(in crate::engine) type Queued = Result<Arc<Oneshot<WriteAnswer>>, Error>;
 
 /// Number of times that [`Pending::wait_soon`] yields the processor before the thread is parked.
 #[cfg(feature = "cluster")]
@@ -60,7 +60,7 @@ const YIELDS: usize = 4;
 /// ```
 #[must_use = "only the result tells whether the write failed"]
 pub struct Pending<T> {
-    result: Arc<Oneshot<Answer>>,
+    result: Arc<Oneshot<WriteAnswer>>,
     /// The thread on which an `on_done` callback will run. `None` if the result was known from the start, for
     /// example because the store refused the write.
     callbacks: Option<Arc<Callbacks>>,
@@ -128,7 +128,7 @@ impl<T: Outcome> Pending<T> {
     }
 
     /// Creates a handle that has its result already.
-    pub(crate) fn ready(result: Answer) -> Self {
+    pub(crate) fn ready(result: WriteAnswer) -> Self {
         Self { result: Oneshot::ready(result), callbacks: None, outcome: PhantomData }
     }
 
@@ -218,7 +218,7 @@ impl<T: Outcome> Future for Pending<T> {
 }
 
 /// Waits for the result, without a timeout.
-pub(in crate::engine) fn wait(result: &Oneshot<Answer>) -> Answer {
+pub(in crate::engine) fn wait(result: &Oneshot<WriteAnswer>) -> WriteAnswer {
     result.wait(|| None).expect("without a timeout, only a result ends the wait")
 }
 

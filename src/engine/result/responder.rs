@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::latch::Opener;
 use super::oneshot::Oneshot;
-use super::pending::Answer;
-use crate::engine::admission::Ticket;
+use super::pending::WriteAnswer;
+use crate::engine::admission::WriteReservations;
 use crate::error::Error;
 
 /// Sends the result of a request to its caller. If the responder is dropped without sending, it sends
@@ -17,7 +17,7 @@ pub(in crate::engine) struct Responder<R: ResultIfDropped> {
     opener: Option<Opener>,
     /// The memory that is reserved for the write. It is released before the result is sent, so that it is
     /// available for the caller's next write.
-    ticket: Ticket,
+    ticket: WriteReservations,
 }
 
 /// Provides the result that a caller receives if its request is dropped unanswered, for example when the
@@ -26,7 +26,7 @@ pub(in crate::engine) trait ResultIfDropped: Send + 'static {
     fn result_if_dropped() -> Self;
 }
 
-impl ResultIfDropped for Answer {
+impl ResultIfDropped for WriteAnswer {
     fn result_if_dropped() -> Self {
         Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) })
     }
@@ -42,11 +42,11 @@ impl<R: ResultIfDropped> Responder<R> {
     /// shared by its whole batch of writes, pass the `opener` that releases that latch when dropped.
     pub(in crate::engine) fn with_opener(opener: Option<Opener>) -> (Self, Arc<Oneshot<R>>) {
         let oneshot = Oneshot::new();
-        (Self { oneshot: Some(Arc::clone(&oneshot)), opener, ticket: Ticket::default() }, oneshot)
+        (Self { oneshot: Some(Arc::clone(&oneshot)), opener, ticket: WriteReservations::default() }, oneshot)
     }
 
     /// Attaches the memory reservations of a write, so that they are held until its result is sent.
-    pub(in crate::engine) fn holding(mut self, ticket: Ticket) -> Self {
+    pub(in crate::engine) fn holding(mut self, ticket: WriteReservations) -> Self {
         self.ticket = ticket;
         self
     }
@@ -61,7 +61,7 @@ impl<R: ResultIfDropped> Responder<R> {
     }
 
     pub(in crate::engine) fn send(mut self, result: R) {
-        self.ticket = Ticket::default();
+        self.ticket = WriteReservations::default();
         if let Some(oneshot) = self.oneshot.take() {
             oneshot.send(result);
         }

@@ -45,10 +45,10 @@ use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::{Condvar, Mutex};
 
 use super::QUEUED_WRITE_BYTES;
-use super::admission::Ticket;
-use super::offline::backup::{self, BackupFacts};
+use super::admission::WriteReservations;
+use super::offline::backup::{self, BackupSummary};
 use super::result::latch::NextLatch;
-use super::result::pending::{self, Answer, Queued};
+use super::result::pending::{self, Queued, WriteAnswer};
 #[cfg(feature = "http")]
 use super::result::pending::{Outcome, Pending};
 use super::shared::Shared;
@@ -103,12 +103,12 @@ impl From<Closed> for Error {
 impl StandaloneEngine {
     /// Writes `command` and waits for the result. If no other write is pending, the calling thread performs
     /// the write itself.
-    pub(crate) fn write(&self, command: Command) -> Answer {
+    pub(crate) fn write(&self, command: Command) -> WriteAnswer {
         if let Some(mut writer) = self.queue.try_lock_writer()
             && !writer.replica.is_blocked()
             && self.queue.is_empty(&mut writer)?
         {
-            return match self.write_here(writer, command, Ticket::default()) {
+            return match self.write_here(writer, command, WriteReservations::default()) {
                 DirectWrite::Done(answer) => answer,
                 DirectWrite::Waiting(result) => pending::wait(&result),
             };
@@ -117,13 +117,13 @@ impl StandaloneEngine {
         // The writer is busy, so queue the write for the worker's next batch.
         let mut write = QueuedWrite::new(command);
         let (latch, opener) = self.next_latch.join();
-        let result = write.attach_responder(Some(opener), Ticket::default());
+        let result = write.attach_responder(Some(opener), WriteReservations::default());
         self.push(write)?;
         latch.wait();
         pending::wait(&result)
     }
 
-    pub(super) fn submit(&self, command: Command, ticket: Ticket) -> Queued {
+    pub(super) fn submit(&self, command: Command, ticket: WriteReservations) -> Queued {
         let mut write = QueuedWrite::new(command);
         let result = write.attach_responder(None, ticket);
         self.push(write)?;
@@ -133,7 +133,11 @@ impl StandaloneEngine {
     /// Writes on this thread if there are no concurrent writes and the last batch was quick. Otherwise the
     /// same as [`StandaloneEngine::submit`].
     #[cfg(feature = "http")]
-    pub(super) fn write_or_submit<T: Outcome>(&self, command: Command, ticket: Ticket) -> Pending<T> {
+    pub(super) fn write_or_submit<T: Outcome>(
+        &self,
+        command: Command,
+        ticket: WriteReservations,
+    ) -> Pending<T> {
         if self.is_quick.load(Ordering::Relaxed)
             && let Some(mut writer) = self.queue.try_lock_writer()
             && !writer.replica.is_blocked()
@@ -172,7 +176,7 @@ impl StandaloneEngine {
     }
 
     /// Writes a backup of the current content to `writer`. Concurrent writes go on.
-    pub(super) fn backup(&self, writer: impl Write) -> Result<BackupFacts, Error> {
+    pub(super) fn backup(&self, writer: impl Write) -> Result<BackupSummary, Error> {
         let (header, content) = self.queue.lock_writer().replica.capture();
         backup::write(header, content, self.now(), writer)
     }

@@ -46,11 +46,11 @@ impl StandaloneEngine {
             return Err(WalError::NoLog { path: path.to_owned() }.into());
         };
         let (recovered, left_out) = recover_committed(&disk, &recovery, &config)?;
-        if recovered.known.last() == EntryId::default() {
+        if recovered.raft_state.last() == EntryId::default() {
             return Err(Error::NothingToRecover { path: path.to_owned(), is_alone: false });
         }
 
-        let membership = recovered.known.membership();
+        let membership = recovered.raft_state.membership();
         let mut extent = None;
         if !membership.is_alone(identity.member) {
             extent = Some(describe_extent(identity.member, &membership, recovered.tree.index(), left_out));
@@ -94,7 +94,7 @@ impl StandaloneEngine {
                     return Err(Error::Stopped { why: reason.to_string() });
                 }
                 let recovered = recover(&disk, &recovery, &config)?;
-                check_alone(&recovered.known, identity.member)?;
+                check_alone(&recovered.raft_state, identity.member)?;
                 (identity, recovered, recovery.into_wal(wal_config(&config))?)
             }
         };
@@ -117,7 +117,7 @@ impl StandaloneEngine {
         recovered: Recovered,
         wal: Option<Wal>,
     ) -> Result<Arc<Self>, Error> {
-        let clock = Clock::start(recovered.known.time());
+        let clock = Clock::start(recovered.raft_state.time());
         let replica = Replica::new(identity, recovered, wal, replica_config(&config), random());
         let engine = Arc::new_cyclic(|weak_self| Self {
             shared: Shared::new(identity, config, clock, replica.state()),
@@ -161,7 +161,7 @@ impl StandaloneEngine {
 
 /// State of a new store.
 fn empty(config: &StoreConfig) -> Recovered {
-    Recovered::start(InitialState::found(Membership::alone(FIRST_MEMBER)), &replica_config(config))
+    Recovered::start(InitialState::new_cluster(Membership::alone(FIRST_MEMBER)), &replica_config(config))
 }
 
 /// Checks that a directory belongs to a cluster of one.

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::StandaloneEngine;
 use super::write_batch::Writer;
-use crate::base::problem::{Problem, ProblemKind};
+use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::consensus::raft::Role;
 use crate::engine::LogStats;
 use crate::error::explain;
@@ -27,7 +27,7 @@ const STALL_MIN: Duration = Duration::from_secs(1);
 const STALLED: &str = "a write has taken more than 1 s: the disk stalls, or the write is very large";
 
 /// State of the log, if there is one, and the problems that keep writes from working.
-type LogStatus = (Option<LogStats>, Vec<Problem>);
+type LogStatus = (Option<LogStats>, Vec<HealthProblem>);
 
 /// A copy of the writer's status, which other threads can read without taking the writer lock.
 #[derive(Default)]
@@ -74,7 +74,7 @@ impl StandaloneEngine {
         // the status.
         let (stats, mut problems) = published.status.lock().clone();
         if busy_for > STALL_MIN {
-            problems.push(Problem::new(ProblemKind::Stalled, STALLED));
+            problems.push(HealthProblem::new(ProblemKind::Stalled, STALLED));
         }
         (stats, problems)
     }
@@ -120,7 +120,7 @@ impl StandaloneEngine {
         };
 
         let mut problems = Vec::new();
-        let mut add = |kind, text| problems.push(Problem::new(kind, text));
+        let mut add = |kind, text| problems.push(HealthProblem::new(kind, text));
         if let Some(why) = replica.snapshot_error() {
             add(ProblemKind::SnapshotFailed, format!("the last snapshot failed: {why}"));
         }
@@ -174,7 +174,7 @@ mod tests {
             thread::sleep(Duration::from_millis(20));
             let (stats, problems) = engine.log_status();
             stats.is_some_and(|stats| stats.bytes > 0)
-                && problems == [Problem::new(ProblemKind::Stalled, STALLED)]
+                && problems == [HealthProblem::new(ProblemKind::Stalled, STALLED)]
         });
         engine.finish(&mut writer);
         drop(writer);

@@ -19,11 +19,11 @@ use crate::base::model::codec;
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::Timestamp;
 use crate::consensus::raft::{ProposalError, Role};
-use crate::engine::admission::Ticket;
+use crate::engine::admission::WriteReservations;
 use crate::engine::clock::Clock;
 use crate::engine::result::latch::Opener;
 use crate::engine::result::oneshot::Oneshot;
-use crate::engine::result::pending::{Answer, WriteResult};
+use crate::engine::result::pending::{WriteAnswer, WriteResult};
 use crate::engine::result::responder::Responder;
 use crate::engine::{Durability, StandaloneEngine, SyncTimes};
 use crate::error::Error;
@@ -69,9 +69,9 @@ pub(super) struct Writer {
 /// The outcome of a write that the caller has run on its own thread.
 pub(super) enum DirectWrite {
     /// The write has completed with this result.
-    Done(Answer),
+    Done(WriteAnswer),
     /// The write is waiting for space in the log. Its result will arrive on this channel.
-    Waiting(Arc<Oneshot<Answer>>),
+    Waiting(Arc<Oneshot<WriteAnswer>>),
 }
 
 /// A write that is waiting to be appended to the log, with the means to send its result.
@@ -81,7 +81,7 @@ pub(super) struct QueuedWrite {
     pub(super) payload: Arc<[u8]>,
     /// Sends the result to the caller. `None` if the caller performs the write on its own thread, and so
     /// needs no channel.
-    responder: Option<Responder<Answer>>,
+    responder: Option<Responder<WriteAnswer>>,
 }
 
 impl QueuedWrite {
@@ -95,8 +95,8 @@ impl QueuedWrite {
     pub(super) fn attach_responder(
         &mut self,
         opener: Option<Opener>,
-        ticket: Ticket,
-    ) -> Arc<Oneshot<Answer>> {
+        ticket: WriteReservations,
+    ) -> Arc<Oneshot<WriteAnswer>> {
         let (responder, result) = Responder::with_opener(opener);
         self.responder = Some(responder.holding(ticket));
         result
@@ -113,14 +113,14 @@ struct WaitingCallers {
     /// becomes `None` when its caller has received the result.
     callers: VecDeque<Option<Caller>>,
     /// If a caller performs its write on its own thread, its result is stored here instead of being sent.
-    own_result: Option<Answer>,
+    own_result: Option<WriteAnswer>,
 }
 
 struct Caller {
     /// The original command, kept so that the replica does not have to decode it from the log. `None` once it
     /// is applied.
     command: Option<Command>,
-    responder: Option<Responder<Answer>>,
+    responder: Option<Responder<WriteAnswer>>,
 }
 
 impl WaitingCallers {
@@ -139,7 +139,7 @@ impl WaitingCallers {
 
     /// Sends `result` to the caller whose write has the sequence number `token`. A blocked caller wakes only
     /// when the returned handle is dropped, so that all callers of a batch can be woken together.
-    fn answer(&mut self, token: u64, result: Answer) -> Option<Opener> {
+    fn answer(&mut self, token: u64, result: WriteAnswer) -> Option<Opener> {
         let caller = self.get(token)?;
         // Take only the responder and clear the slot in place, because moving the large `Caller` struct would
         // cost more.
@@ -159,7 +159,7 @@ impl WaitingCallers {
 
     /// Returns the result of this thread's own write. If the write waits for space in the log, returns the
     /// channel that will have the result.
-    fn take_own_result(&mut self, ticket: Ticket) -> DirectWrite {
+    fn take_own_result(&mut self, ticket: WriteReservations) -> DirectWrite {
         if let Some(answer) = self.own_result.take() {
             return DirectWrite::Done(answer);
         }
@@ -268,7 +268,7 @@ impl StandaloneEngine {
         &self,
         mut writer: MutexGuard<'_, Writer>,
         command: Command,
-        ticket: Ticket,
+        ticket: WriteReservations,
     ) -> DirectWrite {
         // A store in memory can skip the encoding. Only the log needs it, because the tree receives the
         // original command.
@@ -419,9 +419,9 @@ impl StandaloneEngine {
             Output::Answer { token, answer } => {
                 let unavailable = |may_have_applied, cause| Error::Unavailable { may_have_applied, cause };
                 let error = match answer {
-                    replica::Answer::NoSpace(what) => Error::NoSpace { what },
-                    replica::Answer::Refused(ProposalError::Busy) => Error::Busy,
-                    replica::Answer::Refused(_) => unavailable(false, writer.record_failure()),
+                    replica::CallerAnswer::NoSpace(what) => Error::NoSpace { what },
+                    replica::CallerAnswer::Refused(ProposalError::Busy) => Error::Busy,
+                    replica::CallerAnswer::Refused(_) => unavailable(false, writer.record_failure()),
                     _ => unavailable(true, writer.record_failure()),
                 };
                 writer.callers.answer(token, Err(error));

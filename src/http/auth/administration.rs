@@ -137,7 +137,7 @@ impl RecordChanges {
             }
             _ => Command::Transaction(transaction),
         };
-        store.limit_foreign(&command)?;
+        store.check_foreign_limits(&command)?;
         store.submit_if(command, conditions).await
     }
 }

@@ -58,7 +58,7 @@ impl MetricsText {
     /// Writes a gauge with the expiry time of each certificate file. `ends` yields file names with their
     /// expiry times. Writes nothing if it is empty.
     #[cfg(feature = "tls")]
-    pub(in crate::http) fn certificate_ends(&mut self, ends: impl Iterator<Item = (String, Timestamp)>) {
+    pub(in crate::http) fn certificate_expiries(&mut self, ends: impl Iterator<Item = (String, Timestamp)>) {
         // A file can occur twice, if it is used for both clients and members. The map keeps the value
         // inserted last, so insert in descending order to keep the earliest expiry.
         let mut ends: Vec<_> = ends.collect();

@@ -18,7 +18,7 @@ use std::task::{Context, Poll};
 use crate::base::model::event::{Change, Event};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
-use crate::engine::mirror::protocol::{FRAME_BYTES_MAX, Position, Prefixes, Stamp};
+use crate::engine::mirror::protocol::{ChangeId, FRAME_BYTES_MAX, Position, Prefixes};
 use crate::state::watch::{Watch, WatchRequest};
 use crate::store::Store;
 
@@ -110,7 +110,7 @@ impl<'a> Feed<'a> {
             return FeedOutcome::Behind;
         }
 
-        let newest = history.changes.first().map(|change| Stamp::from(&**change));
+        let newest = history.changes.first().map(|change| ChangeId::from(&**change));
         let position = Position { cluster: self.store.identity().cluster, index, newest };
         FeedOutcome::Changes(merge_until(&mut self.received, index), position)
     }

@@ -8,11 +8,11 @@ use super::login::MirrorLogin;
 use super::rights;
 use crate::base::model::ids::{ClusterId, Index, millis};
 use crate::engine::mirror::protocol::{
-    FRAME_BYTES_MAX, Fence, Hello, NAME_BYTES_MAX, Position, Stamp, Welcome,
+    ChangeId, FRAME_BYTES_MAX, Fence, Hello, NAME_BYTES_MAX, Position, Welcome,
 };
 use crate::error::Error;
 use crate::http::context::ApiContext;
-use crate::http::v2::members::Membership;
+use crate::http::v2::members::MembersAndLeader;
 use crate::state::tree::{Command, Put, PutMode, Value};
 use crate::store::Store;
 
@@ -50,7 +50,7 @@ struct MemberProgress {
     /// Whether a linearizable read has confirmed the index.
     is_confirmed: bool,
     /// Index and time of the newest change in the member's history at or before the mirror's index.
-    newest: Option<Stamp>,
+    newest: Option<ChangeId>,
 }
 
 /// Handles a mirror's `Hello`. Returns the `Welcome` to send, and how to bring the mirror up to date.
@@ -77,7 +77,7 @@ pub(super) async fn greet(
     rights::check_prefixes(login.rights(), &hello.prefixes)?;
 
     let history = store.newest_until(hello.position.unwrap_or_default().index);
-    let newest = history.changes.first().map(|change| Stamp::from(&**change));
+    let newest = history.changes.first().map(|change| ChangeId::from(&**change));
     let member =
         MemberProgress { cluster: store.identity().cluster, index: history.last, is_confirmed, newest };
     let start = choose_start(hello.position, member);
@@ -127,7 +127,7 @@ async fn create_fence(store: &Store, fence: Fence) -> bool {
 
 fn welcome(context: &ApiContext, member: MemberProgress, is_fenced: bool) -> Welcome {
     let store = context.store();
-    let members = Membership::of(context).members;
+    let members = MembersAndLeader::of(context).members;
     let frame_bytes_max =
         (store.engine().config().record_bytes_max() + REQUEST_OVERHEAD_BYTES).min(FRAME_BYTES_MAX);
     Welcome {
@@ -154,15 +154,15 @@ mod tests {
     type Log = Vec<Option<u64>>;
 
     /// Returns the changes up to `index`, which determine the content.
-    fn content(log: &[Option<u64>], index: usize) -> Vec<Stamp> {
+    fn content(log: &[Option<u64>], index: usize) -> Vec<ChangeId> {
         let stamp = |(index, time): (u64, &Option<u64>)| {
-            Some(Stamp { index: Index::new(index), time: Timestamp::new((*time)?) })
+            Some(ChangeId { index: Index::new(index), time: Timestamp::new((*time)?) })
         };
         (1..).zip(&log[..index.min(log.len())]).filter_map(stamp).collect()
     }
 
     /// Returns the newest change up to `index` in a history of `length` changes.
-    fn newest(log: &[Option<u64>], index: usize, length: usize) -> Option<Stamp> {
+    fn newest(log: &[Option<u64>], index: usize, length: usize) -> Option<ChangeId> {
         let mut history = content(log, log.len()).into_iter().rev().take(length);
         history.find(|stamp| stamp.index.get() <= index as u64)
     }

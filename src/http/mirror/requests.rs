@@ -218,7 +218,7 @@ impl<'a> MirrorRequests<'a> {
 
         Ok(match ask {
             Ask::Write(command) => {
-                store.limit_foreign(&command)?;
+                store.check_foreign_limits(&command)?;
                 reply_with_changes(writer.submit(command))
             }
             Ask::Revert(directory, index, note) => {

@@ -109,7 +109,7 @@ fn check_condition(rights: &Rights, Check { key, expect }: &Check) -> Result<(),
 /// [`Error::Unauthorized`], with the key and the missing right.
 pub(super) fn check_key(rights: &Rights, key: &Key, access: Access) -> Result<(), Error> {
     let refuse = |reason| Err(Error::Unauthorized { reason });
-    if key_encoding::is_own(key) {
+    if key_encoding::is_reserved_key(key) {
         return refuse(format!("{} is reserved for the store itself", key_encoding::RESERVED));
     }
 

@@ -24,8 +24,8 @@ use super::{refusals, rights};
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::engine::mirror::protocol::{
-    Answer, Changes, Failure, HEARTBEAT_BUSY, HEARTBEAT_IDLE, Hello, Image, Position, Request, ToMember,
-    ToMirror,
+    Changes, HEARTBEAT_BUSY, HEARTBEAT_IDLE, Hello, Image, MemberAnswer, Position, Request, SentError,
+    ToMember, ToMirror,
 };
 use crate::error::Error;
 use crate::http::context::ApiContext;
@@ -111,7 +111,7 @@ pub(super) async fn serve(
     }
     if let SessionEnd::Goodbye(reason) = end {
         // If sending `Goodbye` fails, the mirror still notices that the connection has closed.
-        let _ = socket.close_with(&ToMirror::Goodbye(reason.map(Failure::from))).await;
+        let _ = socket.close_with(&ToMirror::Goodbye(reason.map(SentError::from))).await;
     }
 }
 
@@ -476,7 +476,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             Ok(_) if memory.is_err() && !finished.is_write => Err(Error::Busy),
             result => result,
         };
-        let answer = Answer { number: finished.number, result: result.map_err(Failure::from) };
+        let answer = MemberAnswer { number: finished.number, result: result.map_err(SentError::from) };
         self.socket.send(&ToMirror::Answer(answer)).await
     }
 }

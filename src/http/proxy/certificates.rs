@@ -1,25 +1,25 @@
 //! Reloads the proxy's TLS certificates, and warns when they are about to expire.
 
 use crate::base::model::ids::Timestamp;
-use crate::base::problem::Problem;
+use crate::base::problem::HealthProblem;
 use crate::http::transport::own_thread::run_on_own_thread;
 use crate::http::transport::tls::Tls;
 use crate::tls::client::TlsClient;
-use crate::tls::member_tls::MemberTls;
+use crate::tls::member_tls::ProxyTls;
 use crate::tls::reloading::{CONNECTION_INTERVAL, REPORT_INTERVAL};
 
 /// All certificates that a proxy uses.
 #[derive(Clone)]
 pub(super) struct Certificates {
     pub(super) for_clients: Vec<Tls>,
-    pub(super) for_members: Option<MemberTls>,
+    pub(super) for_members: Option<ProxyTls>,
 }
 
 impl Certificates {
     /// Returns the name and the expiry time of each certificate file.
-    pub(super) fn ends(&self) -> impl Iterator<Item = (String, Timestamp)> {
-        let for_members = self.for_members.iter().flat_map(|tls| tls.config().current().validity.ends());
-        self.for_clients.iter().flat_map(Tls::certificate_ends).chain(for_members)
+    pub(super) fn expiries(&self) -> impl Iterator<Item = (String, Timestamp)> {
+        let for_members = self.for_members.iter().flat_map(|tls| tls.config().current().validity.expiries());
+        self.for_clients.iter().flat_map(Tls::certificate_expiries).chain(for_members)
     }
 
     /// Logs each certificate once when it is about to expire, and once when it has expired. Runs until it is
@@ -45,7 +45,7 @@ impl Certificates {
 
     /// Returns the problems of certificates that have expired or expire soon. This may block to reload the
     /// certificate files.
-    fn problems(&self) -> Vec<Problem> {
+    fn problems(&self) -> Vec<HealthProblem> {
         let mut problems: Vec<_> = self.for_clients.iter().filter_map(Tls::certificate_problem).collect();
         if let Some(tls) = &self.for_members {
             // The files are normally reloaded for a new connection. But connections are reused, so the
@@ -60,8 +60,8 @@ impl Certificates {
 
 /// Returns the TLS settings for a new connection to a member. First reloads the certificate files, unless
 /// they were checked recently.
-pub(super) async fn renewed_client(tls: &MemberTls) -> TlsClient {
-    if tls.config().is_check_due(CONNECTION_INTERVAL) {
+pub(super) async fn renewed_client(tls: &ProxyTls) -> TlsClient {
+    if tls.config().claim_check(CONNECTION_INTERVAL) {
         let tls = tls.clone();
         run_on_own_thread(move || tls.config().reload_or_report()).await;
     }

@@ -21,7 +21,7 @@ use super::ProxyConfig;
 use super::headers::Via;
 use super::upstream::{Upstream, UpstreamError};
 use crate::base::model::url::{UrlParts, split_port};
-use crate::tls::member_tls::MemberTls;
+use crate::tls::member_tls::ProxyTls;
 
 /// Until the member list has been fetched for the first time, the proxy retries at least this often.
 const FIRST_INTERVAL: Duration = Duration::from_secs(1);
@@ -64,7 +64,7 @@ pub(super) struct Members {
     refresh_interval: Duration,
     failure_wait: Duration,
     dial_timeout: Duration,
-    tls: Option<MemberTls>,
+    tls: Option<ProxyTls>,
     log: fn(&str),
 }
 

@@ -52,10 +52,10 @@ use super::transport::listener::Listener;
 use super::transport::memory::MemoryBudget;
 use super::transport::request_body::{self, BodyError};
 use super::transport::response::{self, ApiResponse};
-use super::transport::waiting::Waits;
+use super::transport::waiting::WaitsForEvents;
 use super::{ui, v3};
 use crate::compat::form::Parameters;
-use crate::tls::member_tls::MemberTls;
+use crate::tls::member_tls::ProxyTls;
 use certificates::Certificates;
 use client_name::set_user_header;
 use headers::remove_hop_by_hop;
@@ -76,7 +76,7 @@ pub(crate) struct ProxyConfig {
     /// member list, and afterwards as a fallback if all listed members fail.
     pub(crate) endpoints: Vec<String>,
     /// TLS settings for members with `https` URLs. `None` ignores these members.
-    pub(crate) tls: Option<MemberTls>,
+    pub(crate) tls: Option<ProxyTls>,
     /// Hosts that requests without TLS may name.
     pub(crate) hosts: HostWhitelist,
     /// Whether all methods but GET are refused.
@@ -238,7 +238,7 @@ impl Proxy {
             "Memory of large requests, large responses and kept events.",
             bytes,
         );
-        text.certificate_ends(self.certificates.ends());
+        text.certificate_expiries(self.certificates.expiries());
         metrics::response(&self.request_metrics, text)
     }
 
@@ -319,7 +319,7 @@ fn client_response(response: Response<Incoming>, is_watch: bool) -> ApiResponse 
     let (mut parts, body) = response.into_parts();
     remove_hop_by_hop(&mut parts.headers);
     if is_watch && body.size_hint().exact().is_none() {
-        parts.extensions.insert(Waits);
+        parts.extensions.insert(WaitsForEvents);
     }
     Response::from_parts(parts, Body::new(body))
 }

@@ -18,7 +18,7 @@ use super::certificates::renewed_client;
 use crate::base::model::url::{UrlParts, split_port};
 use crate::dial;
 use crate::dial::reuse::{self, HttpConnection, HttpSendError};
-use crate::tls::member_tls::MemberTls;
+use crate::tls::member_tls::ProxyTls;
 
 /// Maximum time until a member sends the head of a response. Members answer requests sooner, and send the
 /// head of a watch at once.
@@ -38,7 +38,7 @@ pub(super) struct Upstream {
     is_failing: AtomicBool,
     dial_timeout: Duration,
     /// The TLS settings for connecting to the member. `None` if its URL is plain `http`.
-    tls: Option<MemberTls>,
+    tls: Option<ProxyTls>,
 }
 
 /// Error of a request to a member.
@@ -61,7 +61,7 @@ impl UpstreamError {
 }
 
 impl Upstream {
-    pub(super) fn new(url: &str, dial_timeout: Duration, tls: Option<MemberTls>) -> Self {
+    pub(super) fn new(url: &str, dial_timeout: Duration, tls: Option<ProxyTls>) -> Self {
         Self {
             url: url.to_owned(),
             addresses: AddressCache::default(),

@@ -106,7 +106,7 @@ impl ProbeCheck {
             Self::LinearizableRead => why_no_linearizable_read(context).await,
             Self::NonLearner => is_learner(context.store()).then(|| "not supported for learner".to_owned()),
         };
-        reason.map(|reason| context.name_settings(&reason))
+        reason.map(|reason| context.rename_options(&reason))
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts) -> ApiResponse {
         return response;
     }
     let response = start_backup(context, parts).await;
-    let mut response = response.unwrap_or_else(|error| context.name_settings_in(error).into_response());
+    let mut response = response.unwrap_or_else(|error| context.rename_options_in(error).into_response());
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     response
 }
@@ -50,8 +50,8 @@ async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse
     // Wait for the first chunk before sending the headers, so that an early failure gets an error status.
     let first = match pieces.recv().await {
         Some(Ok(piece)) => piece,
-        Some(Err(error)) => return Err(ApiError::bad_request(300, error.to_string())),
-        None => return Err(ApiError::bad_request(300, "the backup stopped before any data was sent")),
+        Some(Err(error)) => return Err(ApiError::without_index(300, error.to_string())),
+        None => return Err(ApiError::without_index(300, "the backup stopped before any data was sent")),
     };
 
     // The backup has taken its view by now, which may be newer than the first check.

@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::http::context::ApiContext;
 use crate::http::route::StatusRoute;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
-use crate::http::v2::members::Membership;
+use crate::http::v2::members::MembersAndLeader;
 use crate::http::v2::stats::ClusterStats;
 use crate::store::Store;
 
@@ -53,7 +53,7 @@ async fn health(context: &ApiContext, uri: &Uri) -> ApiResponse {
         Some(waiting) => format!("{reason}; {waiting}"),
         None => reason,
     };
-    unhealthy(&context.name_settings(&reason))
+    unhealthy(&context.rename_options(&reason))
 }
 
 /// Returns the values of all query parameters called `name`. A parameter without `=` has an empty value.
@@ -158,7 +158,7 @@ struct MemberStatus<'a> {
 /// Reports which member of which cluster this is, its progress and its problems.
 async fn member_status(context: &ApiContext) -> ApiResponse {
     let status = context.status().await;
-    let membership = Membership::of(context);
+    let membership = MembersAndLeader::of(context);
     let store = context.store();
     let body = MemberStatus {
         cluster: status.cluster.to_string(),
@@ -169,11 +169,15 @@ async fn member_status(context: &ApiContext) -> ApiResponse {
         term: store.term().get(),
         index: status.index.get(),
         applied: store.position().0.get(),
-        full: store.why_full().map(|why| context.name_settings(&why)),
+        full: store.why_full().map(|why| context.rename_options(&why)),
         awaits_vote: store.awaits_vote(),
-        voter_problems: store.voter_problems().iter().map(|problem| context.name_settings(problem)).collect(),
+        voter_problems: store
+            .voter_problems()
+            .iter()
+            .map(|problem| context.rename_options(problem))
+            .collect(),
         mirrors: context.mirrors().connected(),
-        problems: status.problems.iter().map(|problem| context.name_settings(problem)).collect(),
+        problems: status.problems.iter().map(|problem| context.rename_options(problem)).collect(),
     };
 
     let body = serde_json::to_vec(&body).expect("strings and numbers can be encoded");
@@ -184,7 +188,7 @@ async fn member_status(context: &ApiContext) -> ApiResponse {
 
 /// Lists the client URLs of all members.
 fn machines(context: &ApiContext) -> ApiResponse {
-    let members = Membership::of(context).members;
+    let members = MembersAndLeader::of(context).members;
     let mut urls: Vec<_> = members.into_iter().flat_map(|member| member.client_urls).collect();
     urls.sort_unstable();
     response::text(StatusCode::OK, urls.join(", "))
@@ -193,7 +197,7 @@ fn machines(context: &ApiContext) -> ApiResponse {
 /// Responds to `/v2/stats/self` with this member's Raft role, its leader, and its counts of append messages.
 fn own_stats(context: &ApiContext) -> ApiResponse {
     let id = context.member_id();
-    let Membership { members, leader, leader_for } = Membership::of(context);
+    let MembersAndLeader { members, leader, time_since_election } = MembersAndLeader::of(context);
     let name = members.iter().find(|member| member.id == id).map_or("", |member| member.name.as_str());
     let state = if leader == Some(id) { "StateLeader" } else { "StateFollower" };
     let leader = leader.map_or_else(|| "0".to_owned(), |leader| leader.to_string());
@@ -205,10 +209,10 @@ fn own_stats(context: &ApiContext) -> ApiResponse {
     out.extend_from_slice(format!("\",\"leaderInfo\":{{\"leader\":\"{leader}\"").as_bytes());
 
     let now = context.store().now();
-    let leader_for = leader_for.unwrap_or_else(|| now.since(context.started()));
-    let leader_for_ms = millis(leader_for);
+    let time_since_election = time_since_election.unwrap_or_else(|| now.since(context.started()));
+    let leader_for_ms = millis(time_since_election);
     let leader_since = Timestamp::new(now.get().saturating_sub(leader_for_ms));
-    let uptime = go_duration(leader_for);
+    let uptime = go_duration(time_since_election);
     out.extend_from_slice(format!(",\"uptime\":\"{uptime}\",\"startTime\":\"").as_bytes());
     out.extend_from_slice(format!("{leader_since}\"}},").as_bytes());
 
@@ -221,7 +225,7 @@ fn own_stats(context: &ApiContext) -> ApiResponse {
 /// latencies, so other members respond with status 403.
 fn leader_stats(context: &ApiContext) -> ApiResponse {
     let id = context.member_id();
-    let Membership { members, leader, .. } = Membership::of(context);
+    let MembersAndLeader { members, leader, .. } = MembersAndLeader::of(context);
     if leader != Some(id) {
         return response::message(StatusCode::FORBIDDEN, "not current leader");
     }

@@ -10,7 +10,7 @@ use crate::http::metrics::{self, MetricsText, RequestCount};
 use crate::http::transport::response::ApiResponse;
 #[cfg(feature = "tls")]
 use crate::http::transport::tls::Tls;
-use crate::http::v2::members::{MemberEntry, Membership, rejected_connections};
+use crate::http::v2::members::{MemberEntry, MembersAndLeader, rejected_connections};
 use crate::settings;
 use crate::store::Status;
 
@@ -19,7 +19,7 @@ pub(crate) async fn handle(context: &ApiContext) -> ApiResponse {
     let status = context.status().await;
     let mut text = MetricsText::default();
     write_store(&mut text, context, &status);
-    write_members(&mut text, &Membership::of(context));
+    write_members(&mut text, &MembersAndLeader::of(context));
     write_settings(&mut text, context).await;
     #[cfg(feature = "tls")]
     write_certificates(&mut text, context);
@@ -106,7 +106,7 @@ fn write_store(text: &mut MetricsText, context: &ApiContext, status: &Status) {
 
 /// Writes which member is the leader, and how many log entries each member is behind. Only the leader knows
 /// the lag of every member.
-fn write_members(text: &mut MetricsText, Membership { members, leader, .. }: &Membership) {
+fn write_members(text: &mut MetricsText, MembersAndLeader { members, leader, .. }: &MembersAndLeader) {
     let label = |member: &MemberEntry| {
         let name = if member.name.is_empty() { &member.id.to_string() } else { &member.name };
         metrics::label("member", name)
@@ -138,22 +138,22 @@ async fn write_settings(text: &mut MetricsText, context: &ApiContext) {
 /// members.
 #[cfg(feature = "tls")]
 fn write_certificates(text: &mut MetricsText, context: &ApiContext) {
-    let ends = context.info().tls.iter().flat_map(Tls::certificate_ends);
+    let ends = context.info().tls.iter().flat_map(Tls::certificate_expiries);
     #[cfg(feature = "cluster")]
     let ends = {
         let cluster = context.store().cluster();
         ends.chain(
-            cluster.and_then(|cluster| Some(cluster.peer_tls()?.certificate_ends())).unwrap_or_default(),
+            cluster.and_then(|cluster| Some(cluster.peer_tls()?.certificate_expiries())).unwrap_or_default(),
         )
     };
-    text.certificate_ends(ends);
+    text.certificate_expiries(ends);
 }
 
 /// Writes the metrics that use etcd's names, and two closely related metrics of Spinney's own.
 fn write_etcd_names(text: &mut MetricsText, context: &ApiContext, status: &Status) {
     let store = context.store();
     let stats = context.stats();
-    let Membership { leader, .. } = Membership::of(context);
+    let MembersAndLeader { leader, .. } = MembersAndLeader::of(context);
     let has_leader = leader.is_some();
     let is_leader = leader == Some(context.member_id());
     let (applied, _) = store.position();

@@ -96,7 +96,7 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8]) -> 
             let json = serde_json::to_vec(&body).expect("strings and numbers can be encoded");
             response::json(StatusCode::OK, json)
         }
-        Err(error) => context.name_settings_in(error).into_response(),
+        Err(error) => context.rename_options_in(error).into_response(),
     };
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     response
@@ -125,15 +125,15 @@ async fn respond(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<Ver
 
 fn parse_query(parts: &Parts, path: &[u8]) -> Result<VerdictQuery, ApiError> {
     let query = parts.uri.query().unwrap_or_default().as_bytes();
-    let parameters = Parameters::parse(b"", query).map_err(|cause| ApiError::bad_request(210, cause))?;
+    let parameters = Parameters::parse(b"", query).map_err(|cause| ApiError::without_index(210, cause))?;
     let read = ParameterReader(&parameters);
 
     let Some(index) = read.number("index", 203)?.map(Index::new) else {
-        return Err(ApiError::bad_request(203, "the parameter \"index\" is missing"));
+        return Err(ApiError::without_index(203, "the parameter \"index\" is missing"));
     };
     let previous = read.number("previous", 203)?.map(Index::new);
     if previous.is_some_and(|previous| previous >= index) {
-        return Err(ApiError::bad_request(209, "\"previous\" must be less than \"index\""));
+        return Err(ApiError::without_index(209, "\"previous\" must be less than \"index\""));
     }
     Ok(VerdictQuery { key: parse_key(path)?, previous, index })
 }
@@ -146,7 +146,7 @@ async fn catch_up(store: &Store, index: Index) -> Result<(), ApiError> {
         latest.await?;
     }
     if store.index() < index {
-        return Err(ApiError::bad_request(209, format!("the store has not reached index {index}")));
+        return Err(ApiError::without_index(209, format!("the store has not reached index {index}")));
     }
     Ok(())
 }

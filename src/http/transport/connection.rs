@@ -37,7 +37,7 @@ use super::response::ApiResponse;
 #[cfg(feature = "tls")]
 use super::tls;
 use super::upgrade::UpgradeSlot;
-use super::waiting::{WaitingBody, Waits};
+use super::waiting::{WaitingBody, WaitsForEvents};
 use super::wake_batch::WakeBatch;
 
 /// Handler of the requests of all connections.
@@ -227,7 +227,7 @@ async fn serve_http<S: Transport, H: Handler>(
             }
 
             // A watch must notice a shutdown or a vanished client, and any streamed body needs backpressure.
-            if response.extensions_mut().remove::<Waits>().is_some() {
+            if response.extensions_mut().remove::<WaitsForEvents>().is_some() {
                 response = response
                     .map(|body| Body::new(WaitingBody::new(body, Arc::clone(&state), shutdown, is_chunked)));
             }

@@ -43,7 +43,7 @@ use super::limits::Limits;
 use super::memory::{Holding, SMALL_BYTES_MAX, Urgent};
 use super::response::{self, ApiResponse};
 use super::upgrade::Stop;
-use super::waiting::{Waits, connection_aborted};
+use super::waiting::{WaitsForEvents, connection_aborted};
 use super::wake_batch::WakeBatch;
 
 /// Maximum number of open streams per connection. It is high because some clients open a stream for each
@@ -299,7 +299,7 @@ impl StreamBody {
 
         // A response that waits for events may be idle indefinitely, so it releases its permit and starts
         // without a ticket.
-        let waits = response.extensions().get::<Waits>().is_some();
+        let waits = response.extensions().get::<WaitsForEvents>().is_some();
         let stop = if waits { Some(Box::pin(shutdown.begun()) as Stop) } else { None };
         let next = if waits { None } else { Some(SendTicket::new(&activity, Some(permit))) };
         response.map(|body| Body::new(Self { body, activity, rest: Bytes::new(), piece_bytes, next, stop }))

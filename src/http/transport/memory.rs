@@ -40,7 +40,7 @@ use tokio::time::timeout;
 
 use super::limits::Limits;
 use super::response::ApiResponse;
-use super::waiting::Waits;
+use super::waiting::WaitsForEvents;
 
 /// A request head or body of up to this size reserves no memory, because each connection has a buffer of this
 /// size anyway.
@@ -188,7 +188,7 @@ pub(crate) struct MemoryBudget {
 /// the request body is read.
 #[derive(Debug, Default)]
 #[must_use = "pass it to `admit`"]
-pub(crate) struct Account(Option<Arc<Mutex<RequestReservations>>>);
+pub(crate) struct RequestMemory(Option<Arc<Mutex<RequestReservations>>>);
 
 #[derive(Debug, Default)]
 struct RequestReservations {
@@ -214,9 +214,9 @@ impl MemoryBudget {
     /// Wraps a large request `body` so that reading it reserves memory. The first read reserves the size of
     /// the body. The last read reserves `expansion` times that size, for parsing and executing it. If either
     /// reservation fails, the read fails with [`BuffersFull`].
-    pub(crate) fn meter(&self, body: &mut Body, expansion: usize) -> Account {
+    pub(crate) fn meter(&self, body: &mut Body, expansion: usize) -> RequestMemory {
         if is_small(body) {
-            return Account(None);
+            return RequestMemory(None);
         }
         let reserved = Arc::<Mutex<RequestReservations>>::default();
         *body = Body::new(MeteredBody {
@@ -228,7 +228,7 @@ impl MemoryBudget {
             has_ended: false,
             reserved: Arc::clone(&reserved),
         });
-        Account(Some(reserved))
+        RequestMemory(Some(reserved))
     }
 
     /// Reserves memory for a large response until it has been sent. Such a response also keeps the
@@ -240,14 +240,14 @@ impl MemoryBudget {
     pub(crate) async fn admit(
         &self,
         method: &Method,
-        account: Account,
+        account: RequestMemory,
         mut response: ApiResponse,
     ) -> Result<ApiResponse, BuffersFull> {
         // The handler has returned, so release the command's reservation and keep only the body's.
         let request = account.0.map(|reserved| std::mem::take(&mut *reserved.lock()).body);
         let length = response.body().size_hint().exact();
         if length.is_some_and(|length| length <= SMALL_RESPONSE_BYTES_MAX)
-            || response.extensions().get::<Waits>().is_some()
+            || response.extensions().get::<WaitsForEvents>().is_some()
         {
             return Ok(response);
         }

@@ -14,7 +14,8 @@
 //!   threads   own_thread, wake_batch, busy_poll
 //! ```
 //! The API and the proxy each implement [`Handler`](connection::Handler). If a response needs special
-//! treatment from its connection, the handler marks it with an extension, such as [`Waits`](waiting::Waits).
+//! treatment from its connection, the handler marks it with an extension, such as
+//! [`WaitsForEvents`](waiting::WaitsForEvents).
 //!
 //! # Terms
 //!

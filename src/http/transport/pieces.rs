@@ -1,7 +1,7 @@
 //! JSON that is encoded in pieces, while the client receives it.
 //!
 //! ```text
-//!   Encoder ─ step ─► Output: text │ large value │ text │ … ─► Pieces ─► PiecesBody
+//!   Encoder ─ step ─► JsonOutput: text │ large value │ text │ … ─► Pieces ─► PiecesBody
 //! ```
 //! An encoder adds one node or change per step. A large value is not copied: the output keeps a reference to
 //! its node, and escapes the value part by part. So a slow client ties up only the memory of one piece,
@@ -34,12 +34,12 @@ const STEPS_MAX: usize = 1_024;
 /// Produces a JSON text incrementally, one item at a time.
 pub(crate) trait Encoder {
     /// Adds the next item to `out`, with bounded work. Returns whether more follows.
-    fn step(&mut self, out: &mut Output) -> bool;
+    fn step(&mut self, out: &mut JsonOutput) -> bool;
 }
 
 /// Encoded JSON that is not sent yet.
 #[derive(Default)]
-pub(crate) struct Output {
+pub(crate) struct JsonOutput {
     /// The encoded text that can be sent now: everything before the first large value that still has to be
     /// escaped.
     ready: Vec<u8>,
@@ -53,7 +53,7 @@ struct LargeValue {
     after: Vec<u8>,
 }
 
-impl Output {
+impl JsonOutput {
     /// Creates an output with capacity for values of about `values` bytes in total, plus the JSON around
     /// them.
     pub(crate) fn for_values(values: usize) -> Self {
@@ -93,12 +93,12 @@ impl Output {
 pub(crate) struct Pieces<E> {
     /// `None` once the encoder has produced its last item.
     encoder: Option<E>,
-    out: Output,
+    out: JsonOutput,
 }
 
 impl<E: Encoder> Pieces<E> {
     /// Creates the text that begins with `out` and continues with the steps of `encoder`.
-    pub(crate) fn new(out: Output, encoder: E) -> Self {
+    pub(crate) fn new(out: JsonOutput, encoder: E) -> Self {
         Self { encoder: Some(encoder), out }
     }
 

@@ -24,7 +24,7 @@ use super::certificate_user::CertificateUser;
 use super::connection::{ServerContext, wait_for_stop};
 use super::own_thread::run_on_own_thread;
 use crate::base::model::ids::Timestamp;
-use crate::base::problem::Problem;
+use crate::base::problem::HealthProblem;
 use crate::tls::pem::{certificates, mismatched, private_key, unusable};
 use crate::tls::reloading::{CONNECTION_INTERVAL, LoadedTls, REPORT_INTERVAL, Reloading, UsedFor};
 use crate::tls::{provider, subject, verifier};
@@ -157,8 +157,8 @@ impl Tls {
 
     /// Returns a problem if a certificate in use has expired or expires soon. This may block to reload the
     /// certificate files.
-    pub(crate) fn certificate_problem(&self) -> Option<Problem> {
-        if self.0.config.is_check_due(REPORT_INTERVAL) {
+    pub(crate) fn certificate_problem(&self) -> Option<HealthProblem> {
+        if self.0.config.claim_check(REPORT_INTERVAL) {
             // The error is ignored here, because invalid files are reported when a client connects.
             let _ = self.0.config.reload();
         }
@@ -166,14 +166,14 @@ impl Tls {
     }
 
     /// Returns the files of the server's certificate and of the CAs, with the times when they expire.
-    pub(crate) fn certificate_ends(&self) -> Vec<(String, Timestamp)> {
-        self.0.config.current().validity.ends()
+    pub(crate) fn certificate_expiries(&self) -> Vec<(String, Timestamp)> {
+        self.0.config.current().validity.expiries()
     }
 
     /// Returns the acceptor for a new connection. First reloads the certificate files, unless they were
     /// checked recently.
     async fn acceptor(&self) -> TlsAcceptor {
-        if self.0.config.is_check_due(CONNECTION_INTERVAL) && self.reload().await.is_err() {
+        if self.0.config.claim_check(CONNECTION_INTERVAL) && self.reload().await.is_err() {
             let is_first_failure = self.0.config.mark_failed();
             if is_first_failure {
                 tokio::spawn(self.clone().report_failure());

@@ -28,7 +28,7 @@ const PROBE_INTERVALS: [Duration; 3] =
 
 /// Response extension that marks a body that waits for events. The connection wraps it in a [`WaitingBody`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Waits;
+pub(crate) struct WaitsForEvents;
 
 /// Returns the error with which a response body makes hyper abort the response.
 pub(crate) fn connection_aborted() -> io::Error {

@@ -15,7 +15,7 @@ use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::node::Node;
 use crate::compat::{json_writer, key_encoding};
-use crate::http::transport::pieces::{Encoder, Output, PIECE_BYTES, Pieces};
+use crate::http::transport::pieces::{Encoder, JsonOutput, PIECE_BYTES, Pieces};
 
 /// Caches the JSON of the most recently encoded change, so that all watches that report the change share one
 /// copy.
@@ -47,7 +47,7 @@ impl EncodedEventCache {
 /// Encodes a change for the response to a write or a watch. Remaining TTLs are computed as of the time of the
 /// change.
 pub(crate) fn change(change: &Change) -> Pieces<LineEnd> {
-    let mut out = Output::for_values(value_bytes(change));
+    let mut out = JsonOutput::for_values(value_bytes(change));
     begin_change(&mut out, change);
     Pieces::new(out, LineEnd)
 }
@@ -56,7 +56,7 @@ pub(crate) fn change(change: &Change) -> Pieces<LineEnd> {
 pub(crate) struct LineEnd;
 
 impl Encoder for LineEnd {
-    fn step(&mut self, out: &mut Output) -> bool {
+    fn step(&mut self, out: &mut JsonOutput) -> bool {
         out.text().extend_from_slice(b"}\n");
         false
     }
@@ -69,7 +69,7 @@ pub(crate) fn changes(
     changes: Vec<Arc<Change>>,
     has_times: bool,
 ) -> Pieces<ChangesEncoder> {
-    let mut out = Output::for_values(0);
+    let mut out = JsonOutput::for_values(0);
     write!(out.text(), r#"{{"{name}":{index},"changes":["#).expect("writing to a vector succeeds");
     Pieces::new(out, ChangesEncoder { changes: changes.into_iter(), has_times })
 }
@@ -82,7 +82,7 @@ pub(crate) struct ChangesEncoder {
 }
 
 impl Encoder for ChangesEncoder {
-    fn step(&mut self, out: &mut Output) -> bool {
+    fn step(&mut self, out: &mut JsonOutput) -> bool {
         if let Some(change) = self.changes.next() {
             begin_change(out, &change);
             if self.has_times {
@@ -99,7 +99,7 @@ impl Encoder for ChangesEncoder {
 
 /// Encodes `{"oldest":INDEX,"more":BOOL,"edits":[…]}`.
 pub(crate) fn edits(oldest: Index, has_more: bool, edits: Vec<Edit>) -> Pieces<EditsEncoder> {
-    let mut out = Output::for_values(0);
+    let mut out = JsonOutput::for_values(0);
     write!(out.text(), r#"{{"oldest":{oldest},"more":{has_more},"edits":["#)
         .expect("writing to a vector succeeds");
     Pieces::new(out, EditsEncoder { edits: edits.into_iter(), current: None })
@@ -114,7 +114,7 @@ pub(crate) struct EditsEncoder {
 }
 
 impl Encoder for EditsEncoder {
-    fn step(&mut self, out: &mut Output) -> bool {
+    fn step(&mut self, out: &mut JsonOutput) -> bool {
         if let Some(changes) = &mut self.current
             && changes.changes.len() > 0
         {
@@ -146,7 +146,7 @@ impl Encoder for EditsEncoder {
 }
 
 /// Writes the JSON object of a change without its closing brace, so that the caller can add fields.
-fn begin_change(out: &mut Output, change: &Change) {
+fn begin_change(out: &mut JsonOutput, change: &Change) {
     write!(out.text(), r#"{{"action":"{}","node":"#, change.action).expect("writing to a vector succeeds");
     node(out, &change.node, !change.action.is_removal(), change.time);
     if let Some(previous) = &change.prev_node {
@@ -166,13 +166,13 @@ pub(crate) fn action_only(action: Action) -> Vec<u8> {
 
 /// Writes `node` as a JSON object, without its children. `with_value` is false for a removed file, whose
 /// value is omitted.
-fn node(out: &mut Output, node: &Node, with_value: bool, now: Timestamp) {
+fn node(out: &mut JsonOutput, node: &Node, with_value: bool, now: Timestamp) {
     begin_node(out, node, with_value, now);
     end_node(out.text(), node);
 }
 
 /// Opens the JSON object of `node`, and writes the fields that etcd puts before the list of children.
-pub(crate) fn begin_node(out: &mut Output, node: &Node, with_value: bool, now: Timestamp) {
+pub(crate) fn begin_node(out: &mut JsonOutput, node: &Node, with_value: bool, now: Timestamp) {
     let text = out.text();
     text.push(b'{');
     if !node.key().is_root() {

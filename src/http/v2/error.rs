@@ -33,12 +33,12 @@ impl ApiError {
 
     /// Creates an error with index 0, for a request that never reached the store. The HTTP status follows
     /// from `code`, and is not always 400.
-    pub(crate) fn bad_request(code: u16, cause: impl Into<Vec<u8>>) -> Self {
+    pub(crate) fn without_index(code: u16, cause: impl Into<Vec<u8>>) -> Self {
         Self::new(code, cause, Index::default())
     }
 
     pub(crate) fn unauthorized() -> Self {
-        Self::bad_request(110, "Insufficient credentials")
+        Self::without_index(110, "Insufficient credentials")
     }
 
     /// Creates the error for a watch that wants to start at index `requested`, although the oldest change
@@ -78,19 +78,19 @@ impl ApiError {
 impl From<BodyError> for ApiError {
     fn from(error: BodyError) -> Self {
         let code = if matches!(error, BodyError::BuffersFull) { 300 } else { 210 };
-        Self::bad_request(code, error.to_string()).with_status(error.status())
+        Self::without_index(code, error.to_string()).with_status(error.status())
     }
 }
 
 impl From<BuffersFull> for ApiError {
     fn from(error: BuffersFull) -> Self {
-        Self::bad_request(300, error.to_string()).with_status(StatusCode::SERVICE_UNAVAILABLE)
+        Self::without_index(300, error.to_string()).with_status(StatusCode::SERVICE_UNAVAILABLE)
     }
 }
 
 impl From<NoThread> for ApiError {
     fn from(error: NoThread) -> Self {
-        Self::bad_request(300, error.to_string()).with_status(StatusCode::SERVICE_UNAVAILABLE)
+        Self::without_index(300, error.to_string()).with_status(StatusCode::SERVICE_UNAVAILABLE)
     }
 }
 
@@ -118,18 +118,18 @@ impl From<Error> for ApiError {
             Error::CompareFailed { cause, index, .. } => Self::new(101, cause.as_bytes(), *index),
             Error::RootReadOnly { index } => Self::new(107, "/", *index),
             Error::TooLarge { .. } => {
-                Self::bad_request(210, error.to_string()).with_status(StatusCode::PAYLOAD_TOO_LARGE)
+                Self::without_index(210, error.to_string()).with_status(StatusCode::PAYLOAD_TOO_LARGE)
             }
-            Error::InvalidKey { reason, .. } => Self::bad_request(209, format!("the key {reason}")),
-            Error::Unavailable { may_have_applied: true, .. } => Self::bad_request(300, error.to_string()),
-            Error::Unavailable { cause, .. } => Self::bad_request(300, cause.to_string()),
-            Error::HistoryGone { .. } => Self::bad_request(401, error.to_string()),
-            Error::Refused { .. } => Self::bad_request(209, error.to_string()),
-            Error::InvalidRequest { .. } => Self::bad_request(209, error.to_string()),
+            Error::InvalidKey { reason, .. } => Self::without_index(209, format!("the key {reason}")),
+            Error::Unavailable { may_have_applied: true, .. } => Self::without_index(300, error.to_string()),
+            Error::Unavailable { cause, .. } => Self::without_index(300, cause.to_string()),
+            Error::HistoryGone { .. } => Self::without_index(401, error.to_string()),
+            Error::Refused { .. } => Self::without_index(209, error.to_string()),
+            Error::InvalidRequest { .. } => Self::without_index(209, error.to_string()),
             Error::NotUpgraded { .. } => {
-                Self::bad_request(300, error.to_string()).with_status(StatusCode::CONFLICT)
+                Self::without_index(300, error.to_string()).with_status(StatusCode::CONFLICT)
             }
-            _ => Self::bad_request(300, error.to_string()),
+            _ => Self::without_index(300, error.to_string()),
         }
     }
 }

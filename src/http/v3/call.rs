@@ -22,7 +22,7 @@ use crate::http::transport::connection::{Client, Shutdown};
 use crate::http::transport::memory::{BuffersFull, Prepaid, SMALL_BYTES_MAX};
 use crate::http::transport::request_body::{self, BodyError};
 use crate::http::transport::response::ApiResponse;
-use crate::http::transport::waiting::Waits;
+use crate::http::transport::waiting::WaitsForEvents;
 use crate::store::Store;
 
 /// A response of at least this size is encoded on another thread, because encoding it would delay the other
@@ -192,7 +192,7 @@ impl IncomingCall {
         let response = self.stream(handler);
         Box::pin(async move {
             let mut response = response.await?;
-            response.extensions_mut().remove::<Waits>();
+            response.extensions_mut().remove::<WaitsForEvents>();
             Ok(response)
         })
     }
@@ -227,7 +227,7 @@ impl IncomingCall {
             });
 
             let mut response = encoding.response(body.await?);
-            response.extensions_mut().insert(Waits);
+            response.extensions_mut().insert(WaitsForEvents);
             Ok(response)
         })
     }

@@ -8,7 +8,7 @@ use std::future::pending;
 use super::call::{Call, IncomingCall, ResponseFuture, within};
 use super::wire::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 use super::wire::{self, Code, Requests, Responses, Status};
-use crate::http::transport::waiting::Waits;
+use crate::http::transport::waiting::WaitsForEvents;
 
 /// The common start of the paths of this service's methods.
 pub(super) const PATH_PREFIX: &str = "/grpc.health.v1.Health/";
@@ -39,7 +39,7 @@ pub(super) fn watch(incoming: IncomingCall) -> ResponseFuture {
         };
         let body = wire::stream_body(encoding, call.context.memory().clone(), pending(), report).await?;
         let mut response = encoding.response(body);
-        response.extensions_mut().insert(Waits);
+        response.extensions_mut().insert(WaitsForEvents);
         Ok(response)
     })
 }

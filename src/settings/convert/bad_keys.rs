@@ -7,7 +7,7 @@ use super::content::{Children, Content};
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::engine::Refusal;
-use crate::settings::live::reader::Reader;
+use crate::settings::live::reader::SettingsReader;
 
 /// serde stops at the first key that it cannot read, so the search for all such keys replaces each one in a
 /// scratch copy and tries again. This limits the number of replacements, because each one deserializes the
@@ -37,7 +37,7 @@ impl BadKeys {
     /// Lists the keys of `content` that `reader` cannot deserialize. serde stops at the first error, so a
     /// scratch copy takes that key from the valid settings `good`, or drops it if `good` lacks it, and is
     /// read again. Gives up after [`REPLACEMENTS_MAX`] replacements, or if nothing is left to replace.
-    pub(crate) fn find<T>(reader: &Reader<T>, content: &Node, good: &Node) -> Self {
+    pub(crate) fn find<T>(reader: &SettingsReader<T>, content: &Node, good: &Node) -> Self {
         let mut bad_keys =
             Self { found: Vec::new(), doubtful: Vec::new(), replaced: Vec::new(), repaired: None };
         let mut scratch = content.clone();

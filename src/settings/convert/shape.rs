@@ -22,7 +22,7 @@ use crate::settings::secret;
 /// Describes what a Rust type expects at one path.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Shape {
-    pub(crate) kind: Kind,
+    pub(crate) kind: ShapeKind,
     pub(crate) is_optional: bool,
     /// The type name of the serde visitor at this path. If the same name occurs twice along a path, the type
     /// is recursive.
@@ -34,7 +34,7 @@ pub(crate) struct Shape {
 
 /// The kind of data that a Rust type expects at one path.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ShapeKind {
     Value,
     Secret,
     Struct(Names),
@@ -52,7 +52,7 @@ pub(crate) enum Kind {
 }
 
 /// Returns what `T` expects at `path`, which is a list of node names such as `["limits", "rate"]`. The kind
-/// is [`Kind::Opaque`] if that cannot be discovered, and always in builds where panics abort.
+/// is [`ShapeKind::Opaque`] if that cannot be discovered, and always in builds where panics abort.
 pub(crate) fn trace<T: DeserializeOwned>(path: &[&str]) -> Shape {
     let shape = Cell::default();
     // `Tracer` runs the type's `Deserialize` code only to see what it asks for, and then stops it with an
@@ -77,17 +77,17 @@ struct Tracer<'de> {
 impl<'de> Tracer<'de> {
     /// Records that the Rust type expects `kind` at the path being examined, and uses the visitor `V` there.
     /// That is all we wanted to know, so this returns an error to abort the deserialization.
-    fn end<V, T>(self, kind: Kind) -> Result<T> {
-        let kind = if secret::locate() { Kind::Secret } else { kind };
+    fn end<V, T>(self, kind: ShapeKind) -> Result<T> {
+        let kind = if secret::locate() { ShapeKind::Secret } else { kind };
         self.shape.set(Shape { kind, visitor: std::any::type_name::<V>(), ..self.shape.get() });
         Err(ReadError::custom("no value is there: the type is only asked for its keys"))
     }
 
     fn scalar(self) -> Result<Scalar<'static>> {
-        self.end::<(), _>(Kind::Value)
+        self.end::<(), _>(ShapeKind::Value)
     }
 
-    fn visit_map<V: Visitor<'de>>(self, kind: Kind, visitor: V) -> Result<V::Value> {
+    fn visit_map<V: Visitor<'de>>(self, kind: ShapeKind, visitor: V) -> Result<V::Value> {
         if self.path.is_empty() { self.end::<V, _>(kind) } else { visitor.visit_map(self) }
     }
 }
@@ -100,11 +100,11 @@ impl<'de> Deserializer<'de> for Tracer<'de> {
     serde::forward_to_deserialize_any!(unit_struct tuple tuple_struct identifier);
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
-        self.end::<V, _>(Kind::Opaque)
+        self.end::<V, _>(ShapeKind::Opaque)
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
-        self.end::<V, _>(Kind::Ignored)
+        self.end::<V, _>(ShapeKind::Ignored)
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -117,21 +117,27 @@ impl<'de> Deserializer<'de> for Tracer<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        if self.path.is_empty() { self.end::<V, _>(Kind::List) } else { visitor.visit_seq(self) }
+        if self.path.is_empty() { self.end::<V, _>(ShapeKind::List) } else { visitor.visit_seq(self) }
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let kind = if Needed::new(&visitor) == Needed::Struct { Kind::Flattened } else { Kind::Map };
+        let kind =
+            if Needed::new(&visitor) == Needed::Struct { ShapeKind::Flattened } else { ShapeKind::Map };
         self.visit_map(kind, visitor)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(self, name: &str, fields: Names, visitor: V) -> Result<V::Value> {
-        let kind = if scalar::is_duration(name, fields) { Kind::Value } else { Kind::Struct(fields) };
+        let kind =
+            if scalar::is_duration(name, fields) { ShapeKind::Value } else { ShapeKind::Struct(fields) };
         self.visit_map(kind, visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(self, _: &str, variants: Names, visitor: V) -> Result<V::Value> {
-        if self.path.is_empty() { self.end::<V, _>(Kind::Enum(variants)) } else { visitor.visit_enum(self) }
+        if self.path.is_empty() {
+            self.end::<V, _>(ShapeKind::Enum(variants))
+        } else {
+            visitor.visit_enum(self)
+        }
     }
 }
 
@@ -177,7 +183,7 @@ impl<'de> VariantAccess<'de> for Tracer<'de> {
     type Error = ReadError;
 
     fn unit_variant(self) -> Result<()> {
-        self.end::<(), _>(Kind::Value)
+        self.end::<(), _>(ShapeKind::Value)
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {
@@ -189,6 +195,6 @@ impl<'de> VariantAccess<'de> for Tracer<'de> {
     }
 
     fn struct_variant<V: Visitor<'de>>(self, fields: Names, visitor: V) -> Result<V::Value> {
-        self.visit_map(Kind::Struct(fields), visitor)
+        self.visit_map(ShapeKind::Struct(fields), visitor)
     }
 }

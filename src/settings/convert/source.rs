@@ -3,7 +3,7 @@
 //! From the highest priority to the lowest, the layers are: environment overrides, the store, environment
 //! defaults, and the settings file.
 
-use super::shape::Kind;
+use super::shape::ShapeKind;
 use crate::base::node::Node;
 use crate::settings::live::directory;
 
@@ -160,12 +160,12 @@ impl<'de> Source<'de> {
 
     /// Returns this directory's children with their names, as a Rust type of this `kind` would read them: all
     /// children for a struct or map, only the chosen variant for an enum, and the items in order for a list.
-    pub(crate) fn entries(self, kind: Kind) -> Vec<(&'de str, Self)> {
+    pub(crate) fn entries(self, kind: ShapeKind) -> Vec<(&'de str, Self)> {
         match kind {
-            Kind::Struct(fields) => self.children(fields),
-            Kind::Enum(variants) => self.variants(variants),
-            Kind::Map => self.children(&[]),
-            Kind::List => self.items(),
+            ShapeKind::Struct(fields) => self.children(fields),
+            ShapeKind::Enum(variants) => self.variants(variants),
+            ShapeKind::Map => self.children(&[]),
+            ShapeKind::List => self.items(),
             // The target type does not say whether it expects a list or a map, so decide by the children's
             // names.
             _ if self.has_list_names() => self.items(),

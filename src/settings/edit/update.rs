@@ -15,7 +15,7 @@ use crate::settings::Problem;
 use crate::settings::convert::content::Content;
 use crate::settings::convert::ser;
 use crate::settings::guard::Guard;
-use crate::settings::live::handle::{Live, Shared};
+use crate::settings::live::handle::{Live, SharedSettings};
 use crate::store::{Store, Transaction, View, Waiter};
 
 /// How often an update is tried without blocking other writers. If it loses the race every time, it makes the
@@ -87,7 +87,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     }
 }
 
-impl<T: Send + Sync + 'static> Shared<T> {
+impl<T: Send + Sync + 'static> SharedSettings<T> {
     /// The fallback for an update that keeps conflicting with other writers. Runs `edit` and writes the
     /// result on the thread that validates this process's writes to the settings directory, so that those
     /// writes have to wait. A panic in `edit` is passed back to the caller.
@@ -100,7 +100,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
     where
         T: Serialize + Clone,
     {
-        let _turns = Guard::take_turns(store, self.dir.clone())?;
+        let _turns = Guard::serialize_writes(store, self.dir.clone())?;
         let panic = Arc::new(Mutex::new(None));
         let caller = Arc::downgrade(&panic);
         let shared = Arc::clone(self);
@@ -145,7 +145,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
         let content = |value: &T| ser::content_with_marked_secrets(value).map_err(|error| error.refusal(dir));
 
         // Serialize the value before and after the edit, to see what has changed.
-        let stored = reader.snapshot(node.clone(), view.index());
+        let stored = reader.read_and_check(node.clone(), view.index());
         let is_good = stored.is_ok();
         let mut value = stored.map_or_else(|_| self.current.load().value.clone(), |snapshot| snapshot.value);
         let before = content(&value)?;
@@ -174,7 +174,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
         let planned = edit.content()?;
 
         // Run the program's validation on the result, then build the transaction.
-        let checked = reader.snapshot(planned.to_node(dir), view.index());
+        let checked = reader.read_and_check(planned.to_node(dir), view.index());
         checked.map_err(|Problem { key, reason, .. }| Error::Refused { key, reason })?;
         let changes = Changes::new(store, dir, view.root(), &planned)?;
         changes.refuse_if_spared()?;

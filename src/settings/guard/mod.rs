@@ -18,7 +18,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::live::directory;
-use super::live::reader::Reader;
+use super::live::reader::SettingsReader;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::engine::{GuardedDirectory, Refusal};
@@ -39,7 +39,7 @@ impl Guard {
     pub(super) fn for_settings<T: 'static>(
         store: &Store,
         dir: &Key,
-        reader: Arc<Reader<T>>,
+        reader: Arc<SettingsReader<T>>,
         active: Arc<Mutex<Node>>,
     ) -> Result<Self, Error> {
         let missing = directory::empty(dir);
@@ -54,7 +54,7 @@ impl Guard {
 
     /// Makes this process's writes to `dir` run one at a time until the returned guard is dropped, so that
     /// they cannot conflict with each other. Unlike other guards, it validates nothing.
-    pub(super) fn take_turns(store: &Store, dir: Key) -> Result<Self, Error> {
+    pub(super) fn serialize_writes(store: &Store, dir: Key) -> Result<Self, Error> {
         Self::add(store, GuardedDirectory { dir, check: None })
     }
 

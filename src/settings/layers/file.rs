@@ -141,7 +141,7 @@ impl FileLayer {
 
 /// Returns a copy of the stored `node` in which missing values are filled in from the settings `file`. A
 /// complete list in the store gets no items from the file.
-pub(crate) fn below(file: &Content, node: &Node) -> Node {
+pub(crate) fn fill_in_from_file(file: &Content, node: &Node) -> Node {
     merge(node, Some(file)).to_node(node.key())
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::model::key::{self, Key};
 use crate::settings::convert::names;
-use crate::settings::live::reader::Reader;
+use crate::settings::live::reader::SettingsReader;
 
 /// A process reports the keys that its settings type ignores, to reveal typos. Those from the settings file
 /// or the environment get this prefix, to distinguish them from stored keys. No such directory exists in the
@@ -31,7 +31,7 @@ impl LocalKey {
     /// Lists where `key`, or a key below it, is set outside the store: one entry if the settings file sets
     /// it, and one for each environment variable that does. `dir` is the settings directory.
     #[cfg_attr(not(feature = "settings-file"), allow(unused_variables))]
-    pub(crate) fn find_all<T>(reader: &Reader<T>, dir: &Key, key: &Key) -> Vec<Self> {
+    pub(crate) fn find_all<T>(reader: &SettingsReader<T>, dir: &Key, key: &Key) -> Vec<Self> {
         let mut found = Vec::new();
         #[cfg(feature = "settings-file")]
         if let Some(file) = &reader.file

@@ -8,7 +8,7 @@ use std::path::Path;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::reader::Reader;
+use super::reader::SettingsReader;
 use crate::base::model::key::Key;
 use crate::error::Error;
 #[cfg(feature = "settings-file")]
@@ -25,7 +25,7 @@ use crate::store::{self, Store};
 pub struct SettingsBuilder<T> {
     store: Store,
     dir: Result<Key, Error>,
-    reader: Reader<T>,
+    reader: SettingsReader<T>,
     /// The name prefix of the environment variables that override values in the store.
     environment: Option<String>,
     /// The name prefix of the environment variables that supply defaults for keys missing from the store.
@@ -61,7 +61,7 @@ impl Store {
     ) -> SettingsBuilder<T> {
         let dir = store::parse(dir.as_ref());
         let read = |layers: Layers<'_>| de::read_layers(layers);
-        let reader = Reader {
+        let reader = SettingsReader {
             read,
             trace: shape::trace::<T>,
             checks: Vec::new(),
@@ -222,7 +222,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 pub(crate) struct PreparedSettings<T> {
     pub(crate) store: Store,
     pub(crate) dir: Key,
-    pub(crate) reader: Reader<T>,
+    pub(crate) reader: SettingsReader<T>,
     pub(crate) has_guard: bool,
 }
 

@@ -14,7 +14,7 @@ use crossbeam_channel::RecvTimeoutError;
 use parking_lot::Mutex;
 
 use super::directory;
-use super::reader::{CheckedValue, Origin, Reader, ValueVersion};
+use super::reader::{CheckedValue, Origin, SettingsReader, ValueVersion};
 use crate::base::model::event::{Change, Event};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -34,9 +34,9 @@ use crate::state::watch::Subscription;
 use crate::store::{Store, View, WeakStore, block_for, block_on};
 #[cfg(feature = "connect")]
 use {
-    crate::base::model::settings_fallback::Standing,
+    crate::base::model::settings_fallback::SettingsProgress,
     crate::engine::mirror::client::CachedSettings,
-    crate::engine::mirror::protocol::{Followed, SentNode},
+    crate::engine::mirror::protocol::{ReportedSettings, SentNode},
 };
 
 /// Settings that follow a directory of the store, from [`Store::settings`]. Clones share the value.
@@ -62,7 +62,7 @@ use {
 /// assert_eq!(workers.problem().unwrap().key, "/workers");
 /// # Ok::<(), spinney::Error>(())
 /// ```
-pub struct Live<T>(pub(crate) Arc<Shared<T>>);
+pub struct Live<T>(pub(crate) Arc<SharedSettings<T>>);
 
 /// Value of settings at one moment, from [`Live::load`]. It dereferences to the type of the settings, holds
 /// no lock, and can be kept across an `.await`.
@@ -70,7 +70,7 @@ pub struct Current<T>(arc_swap::Guard<Arc<CheckedValue<T>>>);
 
 /// A stream that yields the newest value of the settings whenever it changes. Created by [`Live::updates`].
 pub struct Updates<T> {
-    shared: Arc<Shared<T>>,
+    shared: Arc<SharedSettings<T>>,
     /// The version of the settings that this stream last yielded, or `None` if it has yielded nothing yet.
     seen: Option<ValueVersion>,
     /// The key under which this stream registers its waker in [`FollowProgress::wakers`].
@@ -94,10 +94,10 @@ pub(crate) struct FirstValue<T> {
 }
 
 /// The state shared by all clones of a [`Live`] and the threads that update its value.
-pub(crate) struct Shared<T> {
+pub(crate) struct SharedSettings<T> {
     pub(crate) dir: Key,
     pub(crate) store: WeakStore,
-    pub(crate) reader: Arc<Reader<T>>,
+    pub(crate) reader: Arc<SettingsReader<T>>,
     pub(crate) current: ArcSwap<CheckedValue<T>>,
     /// The directory content that the program's current value was read from. It is shared with the guard that
     /// validates writes, which always allows a return to this content.
@@ -156,7 +156,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     pub(crate) fn start(
         store: &Store,
         dir: Key,
-        reader: Reader<T>,
+        reader: SettingsReader<T>,
         has_guard: bool,
         own: OwnRecordKey,
         first: FirstValue<T>,
@@ -190,7 +190,7 @@ impl<T: Send + Sync + 'static> Live<T> {
 
         // Watch from just after the content that was read, so that no edit is missed.
         let watch = store.watch(&dir).recursive().since(index.next()).start()?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedSettings {
             dir,
             store: store.downgrade(),
             reader,
@@ -316,7 +316,7 @@ fn log_unknown(report: &[u8], before: &[u8]) {
     }
 }
 
-impl<T: Send + Sync + 'static> Shared<T> {
+impl<T: Send + Sync + 'static> SharedSettings<T> {
     /// Reads the directory in `view` and makes it the active value, or records the problem if it is bad. No
     /// lock is held while the program's deserialization code and checks run. The result is discarded if the
     /// same or a newer version has already been processed. A pending edit of the settings file is tried
@@ -333,7 +333,7 @@ impl<T: Send + Sync + 'static> Shared<T> {
         let (mut progress, version, result, keys) = loop {
             let file_changes = self.file_changes.load(Ordering::Acquire);
             let version = ValueVersion { index: view.index(), file_changes };
-            let result = self.reader.snapshot(node.clone(), view.index());
+            let result = self.reader.read_and_check(node.clone(), view.index());
             let keys =
                 KeyReport::encode(&self.reader, result.as_ref().unwrap_or(&self.current.load()), &node);
             let progress = self.progress.lock();
@@ -396,11 +396,18 @@ impl<T: Send + Sync + 'static> Shared<T> {
             mirror.remember_settings(CachedSettings {
                 directory: self.dir.clone(),
                 number: self.record_key.number,
-                standing: Standing { active: progress.active_until, problem: progress.problem.clone() },
+                standing: SettingsProgress {
+                    active: progress.active_until,
+                    problem: progress.problem.clone(),
+                },
                 content,
             });
-            let state =
-                Followed { index: current.version.index, problem, has_guard, keys: progress.keys.clone() };
+            let state = ReportedSettings {
+                index: current.version.index,
+                problem,
+                has_guard,
+                keys: progress.keys.clone(),
+            };
             mirror.report(&self.record_key.key(store), &self.dir, Some(state));
             return None;
         }
@@ -478,8 +485,8 @@ impl<T: Send + Sync + 'static> Shared<T> {
         let Some(file) = &self.reader.file else { return Ok(()) };
         let Some(edited) = file.edited() else { return Ok(()) };
         let node = self.node(view.root());
-        let content = file::below(&edited, &node);
-        self.reader.snapshot_of(node, &content, view.index()).map_err(|mut problem| {
+        let content = file::fill_in_from_file(&edited, &node);
+        self.reader.read_and_check_merged(node, &content, view.index()).map_err(|mut problem| {
             // The edited settings file was rejected. An error from the program's validation function blames
             // the whole directory and does not say where the values came from, so add the file's name.
             if problem.key == self.dir {
@@ -494,14 +501,14 @@ impl<T: Send + Sync + 'static> Shared<T> {
     }
 }
 
-impl<T> Shared<T> {
+impl<T> SharedSettings<T> {
     /// Returns the settings directory within the tree `root`, or an empty directory if it does not exist.
     pub(crate) fn node(&self, root: &Node) -> Node {
         directory::find(root, &self.dir)
     }
 }
 
-impl<T> Drop for Shared<T> {
+impl<T> Drop for SharedSettings<T> {
     /// Runs when the program drops its last handle to these settings. Tells the other members, so that they
     /// stop waiting for this process to apply edits.
     fn drop(&mut self) {
@@ -522,7 +529,7 @@ impl<T> Drop for Shared<T> {
 
 /// Receives the watch events of the settings directory. It is dropped when the watch ends, and then tells all
 /// [`Updates`] that no more values will come.
-struct DirectoryFollower<T>(Weak<Shared<T>>);
+struct DirectoryFollower<T>(Weak<SharedSettings<T>>);
 
 impl<T: Send + Sync + 'static> DirectoryFollower<T> {
     /// Rereads the settings in response to `event`. A transaction produces one event per change. The read

@@ -47,7 +47,7 @@ impl fmt::Display for Origin {
 }
 
 /// Turns the content of a settings directory into a validated `T`.
-pub(crate) struct Reader<T> {
+pub(crate) struct SettingsReader<T> {
     pub(crate) read: Read<T>,
     /// Finds out what `T` expects at a path of names: a struct, a list, a plain value, and so on.
     pub(crate) trace: fn(&[&str]) -> Shape,
@@ -100,16 +100,16 @@ impl<T> CheckedValue<T> {
     }
 }
 
-impl<T> Reader<T> {
+impl<T> SettingsReader<T> {
     /// Deserializes and validates the directory `node`, which was read from the store at `index`.
-    pub(crate) fn snapshot(&self, node: Node, index: Index) -> Result<CheckedValue<T>, Problem> {
+    pub(crate) fn read_and_check(&self, node: Node, index: Index) -> Result<CheckedValue<T>, Problem> {
         let content = self.with_file(&node);
-        self.snapshot_of(node, &content, index)
+        self.read_and_check_merged(node, &content, index)
     }
 
-    /// Like [`Reader::snapshot`], but the caller supplies `content`: the store's directory `node` merged with
-    /// the values of a settings file.
-    pub(crate) fn snapshot_of(
+    /// Like [`SettingsReader::read_and_check`], but the caller supplies `content`: the store's directory
+    /// `node` merged with the values of a settings file.
+    pub(crate) fn read_and_check_merged(
         &self,
         node: Node,
         content: &Node,
@@ -179,7 +179,7 @@ impl<T> Reader<T> {
     pub(crate) fn with_file(&self, node: &Node) -> Node {
         #[cfg(feature = "settings-file")]
         if let Some(file) = &self.file {
-            return file::below(&file.content(), node);
+            return file::fill_in_from_file(&file.content(), node);
         }
         node.clone()
     }

@@ -12,11 +12,11 @@ use crate::base::model::codec;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::settings::convert::names;
-use crate::settings::convert::shape::{Kind, Shape};
+use crate::settings::convert::shape::{Shape, ShapeKind};
 use crate::settings::convert::source::{Layer, Source};
 use crate::settings::layers::unknown::LocalKey;
 use crate::settings::live::directory;
-use crate::settings::live::reader::{CheckedValue, Reader};
+use crate::settings::live::reader::{CheckedValue, SettingsReader};
 
 /// The first byte of an encoded [`KeyReport`], which identifies its format. It starts at 3 because members'
 /// status records, which are stored in the same directory, use 1 and 2.
@@ -66,7 +66,7 @@ impl KeyReport {
     /// Encodes a report of the keys that the settings type reads and ignores, based on `active`, the value
     /// that the program runs with. Ignored keys are taken from `newest`, the directory's latest content,
     /// because a misspelt key may be the reason why that content was refused.
-    pub(crate) fn encode<T>(reader: &Reader<T>, active: &CheckedValue<T>, newest: &Node) -> Vec<u8> {
+    pub(crate) fn encode<T>(reader: &SettingsReader<T>, active: &CheckedValue<T>, newest: &Node) -> Vec<u8> {
         let mut report = KeyWalk::run(reader, active, &active.node);
         if !newest.is_same(&active.node) {
             report.unknown = KeyWalk::run(reader, active, newest).unknown;
@@ -133,7 +133,7 @@ impl KeyReport {
 /// Builds a [`KeyReport`] by walking the settings depth first. It visits the keys that exist in any source,
 /// and the keys that the type would read if they existed.
 struct KeyWalk<'a, T> {
-    reader: &'a Reader<T>,
+    reader: &'a SettingsReader<T>,
     active: &'a CheckedValue<T>,
     /// The settings directory as it is in the store, without values from the settings file or the
     /// environment.
@@ -165,7 +165,7 @@ enum KeyList {
 impl<'a, T> KeyWalk<'a, T> {
     /// Lists the keys that the settings type reads, ignores and treats as secret. `node` is the settings
     /// directory in the store, and `active` is the value that the program runs with.
-    fn run(reader: &Reader<T>, active: &CheckedValue<T>, node: &Node) -> KeyReport {
+    fn run(reader: &SettingsReader<T>, active: &CheckedValue<T>, node: &Node) -> KeyReport {
         let content = reader.with_file(node);
         let source = Source::new(reader.layers(node, &content));
         let exists = source.has_variables() || !directory::is_missing(&content);
@@ -244,15 +244,15 @@ impl<'a, T> KeyWalk<'a, T> {
 
     /// Returns true if the settings key that is being visited holds a secret. `kind` is what the Rust type
     /// expects at that key, and `source` is the key's content, if any.
-    fn is_secret(&self, kind: Kind, source: Option<Source<'_>>) -> bool {
+    fn is_secret(&self, kind: ShapeKind, source: Option<Source<'_>>) -> bool {
         // Asking the type what it expects (`kind`) misses a `Secret` that is parsed out of a string, or that
         // lies in a flattened or untagged type. So also consult the keys at which secrets were found when the
         // current value was really deserialized.
         let secrets = &self.active.secrets;
         match (kind, source) {
-            (Kind::Secret, _) => true,
-            (Kind::Value, Some(source)) => secrets.contains(source.node.key()),
-            (Kind::Opaque, Some(source)) => {
+            (ShapeKind::Secret, _) => true,
+            (ShapeKind::Value, Some(source)) => secrets.contains(source.node.key()),
+            (ShapeKind::Opaque, Some(source)) => {
                 key_and_ancestors(source.node.key()).any(|key| secrets.contains(&key))
             }
             _ => false,
@@ -262,17 +262,23 @@ impl<'a, T> KeyWalk<'a, T> {
     /// Visits the children of a settings key, to record which of them the Rust type reads, ignores or treats
     /// as secret. Existing children come first, and then those that the type would accept. Returns true if
     /// some child belongs in the list of keys that are read, because it is set or takes a default.
-    fn descend(&mut self, key: Option<&Key>, pattern: &Key, kind: Kind, source: Option<Source<'a>>) -> bool {
+    fn descend(
+        &mut self,
+        key: Option<&Key>,
+        pattern: &Key,
+        kind: ShapeKind,
+        source: Option<Source<'a>>,
+    ) -> bool {
         let known = match kind {
-            Kind::Value => return false,
-            Kind::Struct(names) | Kind::Enum(names) => names,
+            ShapeKind::Value => return false,
+            ShapeKind::Struct(names) | ShapeKind::Enum(names) => names,
             // A map or list has no fixed names. To find out the type of its entries, ask about a made-up
             // entry "0", which is valid both as text and as a number.
-            Kind::Map | Kind::List => &["0"],
+            ShapeKind::Map | ShapeKind::List => &["0"],
             _ => &[],
         };
-        let is_collection = matches!(kind, Kind::Map | Kind::List);
-        let is_struct = matches!(kind, Kind::Struct(_));
+        let is_collection = matches!(kind, ShapeKind::Map | ShapeKind::List);
+        let is_struct = matches!(kind, ShapeKind::Struct(_));
 
         let entries = source.map(|source| source.entries(kind)).unwrap_or_default();
         let existing = entries.into_iter().map(|(name, source)| (name, Some(source)));
@@ -291,7 +297,7 @@ impl<'a, T> KeyWalk<'a, T> {
             // entries of a map or list. If the settings contain secrets, carry on, because every secret key
             // must be found.
             let exists = source.is_some();
-            let is_entry = exists && (is_collection || kind == Kind::Opaque);
+            let is_entry = exists && (is_collection || kind == ShapeKind::Opaque);
             if is_entry && self.report.is_truncated && self.active.secrets.is_empty() {
                 continue;
             }
@@ -310,8 +316,8 @@ impl<'a, T> KeyWalk<'a, T> {
             // normally yields `Ignored`, but a struct with `deny_unknown_fields` fails instead, which yields
             // `Opaque` (no information). In that case, compare the name with the struct's fields.
             let is_denied =
-                is_struct && shape.kind == Kind::Opaque && !known.contains(&&*names::decode(name));
-            if shape.kind != Kind::Ignored && !is_denied {
+                is_struct && shape.kind == ShapeKind::Opaque && !known.contains(&&*names::decode(name));
+            if shape.kind != ShapeKind::Ignored && !is_denied {
                 // serde lists a field's aliases like separate fields. Remember which fields are set under any
                 // name, so that their other names are not reported as missing keys that take a default.
                 if exists {

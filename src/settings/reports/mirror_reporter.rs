@@ -19,7 +19,7 @@ use super::tally::{self, MirrorReport, Tally};
 use crate::base::model::key::Key;
 use crate::base::os::threads::spawn;
 use crate::engine::Moment;
-use crate::engine::mirror::protocol::{Followed, Hello, Prefixes, Report};
+use crate::engine::mirror::protocol::{Hello, Prefixes, Report, ReportedSettings};
 use crate::error::Error;
 use crate::settings::Problem;
 use crate::store::{Service, Store};
@@ -94,7 +94,7 @@ impl<'a> MirrorReporter<'a> {
     /// is too long, `directory` is blamed instead.
     fn shortened(
         &self,
-        Followed { index, mut problem, has_guard, keys }: Followed,
+        ReportedSettings { index, mut problem, has_guard, keys }: ReportedSettings,
         directory: &Key,
     ) -> MirrorReport {
         if let Some(Problem { key, index, reason }) = &mut problem {

@@ -2,7 +2,7 @@
 //! module contains both sides of those requests.
 
 use crate::base::model::key::Key;
-use crate::engine::mirror::protocol::{Followed, MemberState};
+use crate::engine::mirror::protocol::{MemberState, ReportedSettings};
 use crate::error::Error;
 use crate::settings::Applied;
 use crate::store::Store;
@@ -21,7 +21,7 @@ use {crate::base::model::settings_fallback::SavedState, crate::engine::mirror::p
 #[cfg(feature = "http")]
 pub(crate) fn member_states(store: &Store, dir: &Key) -> Vec<MemberState> {
     let state = |Applied { member, mirrors, index, problem, has_guard, is_reachable }| {
-        let state = Followed { index, problem, has_guard, keys: Vec::new() };
+        let state = ReportedSettings { index, problem, has_guard, keys: Vec::new() };
         MemberState { member, mirrors, state, is_reachable }
     };
     super::members::members(store, dir).into_iter().map(state).collect()
@@ -79,7 +79,7 @@ pub(crate) async fn applied<T: Send + Sync + 'static>(
 
 impl From<MemberState> for Applied {
     fn from(MemberState { member, mirrors, state, is_reachable }: MemberState) -> Self {
-        let Followed { index, problem, has_guard, .. } = state;
+        let ReportedSettings { index, problem, has_guard, .. } = state;
         Self { member, mirrors, index, problem, has_guard, is_reachable }
     }
 }

@@ -16,7 +16,7 @@ use super::fleet::timeline::Timeline;
 use super::summary::{MirrorProblem, Summary};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
-use crate::base::model::settings_fallback::Standing;
+use crate::base::model::settings_fallback::SettingsProgress;
 use crate::settings::Problem;
 
 /// If a mirror has neither applied nor refused an edit after this long, its member leaves it out of the
@@ -295,7 +295,7 @@ impl Tally {
         groups.sort_by_key(|(count, _)| Reverse(*count));
         let others = groups.iter().skip(GROUPS_MAX).map(|(count, _)| count).sum();
         let largest = groups.into_iter().take(GROUPS_MAX).map(|(count, state)| {
-            let standing = Standing { active: state.index, problem: state.problem.clone() };
+            let standing = SettingsProgress { active: state.index, problem: state.problem.clone() };
             ReplicaGroup { count, standing, has_guard: state.has_guard }
         });
         Counts { groups: largest.collect(), others }

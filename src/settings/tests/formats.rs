@@ -3,7 +3,7 @@
 
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
-use crate::base::model::settings_fallback::Standing;
+use crate::base::model::settings_fallback::SettingsProgress;
 use crate::settings::Problem;
 use crate::settings::reports::fleet::counts::Counts;
 use crate::settings::reports::fleet::timeline::Timeline;
@@ -40,8 +40,11 @@ fn marks_and_copies_keep_their_bytes() {
 #[test]
 fn counts_keep_their_bytes_and_leave_out_the_groups_that_do_not_fit() {
     let problem = Some(Problem { key: dir(), index: Index::new(9), reason: "x".to_owned() });
-    let group =
-        ReplicaGroup { count: 2, standing: Standing { active: Index::new(7), problem }, has_guard: true };
+    let group = ReplicaGroup {
+        count: 2,
+        standing: SettingsProgress { active: Index::new(7), problem },
+        has_guard: true,
+    };
     let counts = Counts { groups: vec![group], others: 3 };
     assert_eq!(counts.clone().encode(100), b"\x06\x01\x02\x07\x01\x02/a\x09\x01x\x01\x03");
     assert_eq!(counts.encode(10), b"\x06\x00\x05");

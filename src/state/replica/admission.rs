@@ -18,12 +18,12 @@ use std::sync::Arc;
 
 use super::log_space::Availability;
 use super::step::answer;
-use super::{Answer, Outputs, Replica};
+use super::{CallerAnswer, Outputs, Replica};
 use crate::base::model::codec;
 use crate::base::model::entry::{Entry, Payload};
 use crate::base::model::ids::Timestamp;
 use crate::consensus::raft::{self, Envelope, Message, ProposalError, Role};
-use crate::consensus::wal::Reserve;
+use crate::consensus::wal::WriteClass;
 use crate::state::tree;
 
 /// Maximum number of bytes that a log entry needs in addition to its payload, for its id, time, proposal id,
@@ -72,7 +72,7 @@ impl Replica {
     /// Passes a peer's message to the Raft core, after cutting off the entries or commands that do not fit
     /// into the log. To the sender this looks like a lost message, so it sends them again.
     pub(super) fn receive(&mut self, now: Timestamp, mut envelope: Envelope, outputs: &mut dyn Outputs) {
-        let mut reserve = Reserve::Ordinary;
+        let mut reserve = WriteClass::Ordinary;
 
         // A leader checks the writes that a follower forwards in the same way as its own.
         if let Message::Forward { commands, .. } = &mut envelope.message
@@ -93,7 +93,7 @@ impl Replica {
                     return;
                 }
                 Availability::Full(why) => {
-                    reserve = Reserve::Freeing;
+                    reserve = WriteClass::Freeing;
                     self.withdraw_data(commands);
                     // The reason travels to the forwarding member with the message that replicates the no-op
                     // entries.
@@ -154,7 +154,7 @@ impl Replica {
     }
 
     /// Whether the log has space for all entries or commands in `message`.
-    fn has_space(&mut self, message: &Message, reserve: Reserve) -> bool {
+    fn has_space(&mut self, message: &Message, reserve: WriteClass) -> bool {
         match message {
             Message::Append { entries, .. } if !entries.is_empty() => {
                 let estimate = entries.iter().map(entry_size).sum();
@@ -166,8 +166,8 @@ impl Replica {
             Message::Forward { commands, .. } => {
                 let bytes = commands_size(commands);
                 match reserve {
-                    Reserve::Ordinary => matches!(self.space(bytes, reserve), Availability::Ready),
-                    Reserve::Freeing => self.has_space_to_free(bytes),
+                    WriteClass::Ordinary => matches!(self.space(bytes, reserve), Availability::Ready),
+                    WriteClass::Freeing => self.has_space_to_free(bytes),
                 }
             }
             _ => true,
@@ -188,7 +188,7 @@ impl Replica {
         }
 
         let leads = self.raft.role() == Role::Leader;
-        match self.space(bytes, Reserve::Ordinary) {
+        match self.space(bytes, WriteClass::Ordinary) {
             Availability::NotYet if !self.has_waited_for_long() => Availability::NotYet,
             Availability::NotYet => self.why_read_only().map_or(Availability::NotYet, Availability::Full),
             // The write is larger than a log record can be, so neither waiting nor another leader would help.
@@ -227,7 +227,7 @@ impl Replica {
         // log's reserve.
         let has_caller = all.as_ref().iter().any(|(token, _)| token.is_some());
         let space =
-            if has_caller { self.space_for_new_write(bytes) } else { self.space(bytes, Reserve::Freeing) };
+            if has_caller { self.space_for_new_write(bytes) } else { self.space(bytes, WriteClass::Freeing) };
 
         match space {
             Availability::Ready => self.propose_now(now, all, outputs),
@@ -238,14 +238,14 @@ impl Replica {
             }
             Availability::NotYet => {
                 for (token, _) in all {
-                    answer(token, Answer::Refused(ProposalError::Busy), outputs);
+                    answer(token, CallerAnswer::Refused(ProposalError::Busy), outputs);
                 }
             }
             Availability::Full(why) => match all.as_ref() {
                 [(_, proposal)] if is_freeing(&proposal.command) && self.has_space_to_free(bytes) => {
                     self.propose_now(now, all, outputs);
                 }
-                [(token, _)] => answer(*token, Answer::NoSpace(why), outputs),
+                [(token, _)] => answer(*token, CallerAnswer::NoSpace(why), outputs),
                 _ => {
                     for proposal in all {
                         self.propose(now, [proposal], outputs);
@@ -294,7 +294,7 @@ impl Replica {
                         proposal.deadline.is_some_and(|deadline| deadline < time)
                     };
                     for (token, _) in all.extract_if(.., is_late) {
-                        answer(token, Answer::Refused(ProposalError::Late), outputs);
+                        answer(token, CallerAnswer::Refused(ProposalError::Late), outputs);
                     }
                     if all.is_empty() {
                         continue;
@@ -318,7 +318,7 @@ impl Replica {
         for waiting in std::mem::take(&mut self.blocked).waiting {
             if let Blocked::Proposed(all) = waiting {
                 for (token, _) in all {
-                    answer(token, Answer::Refused(ProposalError::Stopped), outputs);
+                    answer(token, CallerAnswer::Refused(ProposalError::Stopped), outputs);
                 }
             }
         }

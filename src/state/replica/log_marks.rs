@@ -4,7 +4,7 @@ use super::Replica;
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::{BootId, MemberId};
 use crate::base::model::term_history::{EntryMark, TermHistory};
-use crate::consensus::wal::Reserve;
+use crate::consensus::wal::WriteClass;
 
 /// Upper bound for the size of a record that contains only the commit index.
 const COMMIT_RECORD_BYTES: usize = 32;
@@ -54,7 +54,7 @@ impl Replica {
     pub fn record_commit_index(&mut self) {
         let Some(wal) = &mut self.wal else { return };
         if self.failure.is_none()
-            && wal.try_ensure_space(COMMIT_RECORD_BYTES, Reserve::Ordinary).unwrap_or(false)
+            && wal.try_ensure_space(COMMIT_RECORD_BYTES, WriteClass::Ordinary).unwrap_or(false)
         {
             // An error can be ignored: the stored commit index is only a hint, and a failed append leaves the
             // log unchanged.

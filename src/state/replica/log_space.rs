@@ -1,7 +1,7 @@
 //! Size limits of this member's log, and checks of whether a new record fits.
 
 use super::Replica;
-use crate::consensus::wal::{Reserve, Wal, WalError};
+use crate::consensus::wal::{Wal, WalError, WriteClass};
 
 /// Maximum size of the log, as a multiple of the size at which a snapshot is taken.
 pub const LOG_SIZES_MAX: u64 = 4;
@@ -27,8 +27,8 @@ pub(super) enum Availability {
 impl Replica {
     /// Checks whether a record of `bytes` bytes fits into the log. `reserve` says whether it may use the
     /// space that is set aside for deletes.
-    pub(super) fn space(&mut self, bytes: usize, reserve: Reserve) -> Availability {
-        if reserve == Reserve::Ordinary && self.is_log_full() {
+    pub(super) fn space(&mut self, bytes: usize, reserve: WriteClass) -> Availability {
+        if reserve == WriteClass::Ordinary && self.is_log_full() {
             let bytes = self.log_bytes();
             return match self.snapshots.last_error() {
                 Some(why) => {
@@ -67,7 +67,7 @@ impl Replica {
     pub(super) fn has_space_to_free(&mut self, bytes: usize) -> bool {
         let reserve = self.config.wal.segment_bytes / VOTE_RESERVE_DIVISOR;
         let bytes = (bytes + reserve as usize).min(self.record_bytes_max()).max(bytes);
-        matches!(self.space(bytes, Reserve::Freeing), Availability::Ready)
+        matches!(self.space(bytes, WriteClass::Freeing), Availability::Ready)
     }
 
     /// Maximum size of a log record.

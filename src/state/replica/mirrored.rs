@@ -21,7 +21,7 @@ impl StateMachine {
         self.set_tree_bytes(tree.bytes());
         drop(tree);
 
-        let mut catch_up = CatchUp::Served;
+        let mut catch_up = CatchUp::NotNeeded;
         for effect in effects {
             // A mirror does not receive every change, so step over any gap in the indexes first.
             self.hub.pass_to(Index::new(effect.change.index().get() - 1));

@@ -247,7 +247,7 @@ pub enum Output {
         /// Token of the caller's input.
         token: u64,
         /// Result of the caller's request.
-        answer: Answer,
+        answer: CallerAnswer,
     },
     /// These entries were applied.
     Applied(Vec<Entry>),
@@ -289,7 +289,7 @@ impl Outputs for Vec<Output> {
 
 /// Result of a caller's write, read, or request to the leader.
 #[derive(Clone, Debug)]
-pub enum Answer {
+pub enum CallerAnswer {
     /// The command has run on this member.
     Written {
         /// Entry of the command.
@@ -317,7 +317,7 @@ pub enum Answer {
 }
 
 /// Header and content of a snapshot of the current state.
-pub(crate) type Captured = (SnapshotHeader, SnapshotContent);
+pub(crate) type CapturedSnapshot = (SnapshotHeader, SnapshotContent);
 
 /// The Raft core, log, tree and watchers of one member. Drive it with [`Replica::step`] and
 /// [`Replica::flush`].
@@ -464,7 +464,7 @@ impl Replica {
 
     /// Captures the current state for a backup, which can then be written while the replica continues. The
     /// record of applied proposals is left out, because restoring a backup starts a new cluster.
-    pub(crate) fn capture(&self) -> Captured {
+    pub(crate) fn capture(&self) -> CapturedSnapshot {
         let mut content = self.state.capture(AppliedProposals::default(), self.replicated.time);
         // A restore starts at a new revision, and has no use for earlier ones.
         content.revisions.clear();

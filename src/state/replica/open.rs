@@ -78,7 +78,7 @@ impl std::error::Error for OpenError {
 /// The state of a member, rebuilt from its newest snapshot and the log entries after that snapshot.
 pub(crate) struct Recovered {
     /// The state that the Raft core starts with.
-    pub(crate) known: InitialState,
+    pub(crate) raft_state: InitialState,
     pub(crate) tree: Tree,
     history: History,
     revisions: RevisionLog,
@@ -107,11 +107,11 @@ impl UnopenedReplica {
         seed: u64,
     ) -> Result<Self, OpenError> {
         let (recovery, mut recovered) = scan(&disk, &config, identity, start_mode, Recovery::committed)?;
-        if recovered.known.membership().is_alone(identity.member) {
+        if recovered.raft_state.membership().is_alone(identity.member) {
             // A sole member does not record a commit index, because every entry in its log is committed. So
             // apply the rest of the log, too.
             let mut effects = Vec::new();
-            let next = recovered.known.applied.index.next();
+            let next = recovered.raft_state.applied.index.next();
             replay(&disk, &recovery, next, |entry| recovered.apply(&entry, &mut effects))?;
         }
         Ok(Self { replica: Replica::new(identity, recovered, None, config, seed), disk, recovery })
@@ -154,7 +154,7 @@ fn scan(
         return Err(OpenError::OtherMember { found });
     }
     let start = match start_mode {
-        StartMode::Found(membership) => InitialState::found(membership),
+        StartMode::Found(membership) => InitialState::new_cluster(membership),
         StartMode::Bootstrap(membership) => InitialState::bootstrap(membership),
         StartMode::Join => InitialState::join(),
     };
@@ -203,11 +203,11 @@ impl Replica {
         seed: u64,
     ) -> Self {
         config.raft.noop_command = codec::encode(&Command::Expire).into();
-        let Recovered { known, mut tree, history, revisions, edits, replicated, snapshot } = recovered;
+        let Recovered { raft_state, mut tree, history, revisions, edits, replicated, snapshot } = recovered;
         tree.set_default_lineage(identity.cluster);
         let state = Arc::new(StateMachine::new(tree, history, edits));
         state.revisions().replace(revisions);
-        let raft = Raft::new(identity.member, config.raft.clone(), known, seed);
+        let raft = Raft::new(identity.member, config.raft.clone(), raft_state, seed);
         Self {
             identity,
             proposals: WaitingCallers::new(identity.member, raft.boot()),
@@ -265,7 +265,7 @@ pub(crate) fn recover(
     }
     let mut effects = Vec::new();
     replay(disk, recovery, next, |entry| {
-        recovered.known.push(&entry);
+        recovered.raft_state.push(&entry);
         if entry.id.index > apply_to {
             return Ok(());
         }
@@ -273,23 +273,23 @@ pub(crate) fn recover(
     })?;
 
     // Restore Raft's term, vote and commit index.
-    let known = &mut recovered.known;
+    let raft_state = &mut recovered.raft_state;
     let first_boot = HardState { boot: config.boot_id_base, ..HardState::default() };
-    known.hard_state = recovery.hard_state().unwrap_or(first_boot);
-    if let Some(what) = known.contradiction() {
+    raft_state.hard_state = recovery.hard_state().unwrap_or(first_boot);
+    if let Some(what) = raft_state.contradiction() {
         return Err(damaged(what));
     }
     // The stored commit index is only a hint. It may point past the end if the log was truncated later.
-    known.committed = recovery.committed().clamp(known.committed, known.last().index);
+    raft_state.committed = recovery.committed().clamp(raft_state.committed, raft_state.last().index);
     Ok(recovered)
 }
 
 impl Recovered {
     /// Returns the empty state of a member that has applied no entries.
-    pub(crate) fn start(known: InitialState, config: &ReplicaConfig) -> Self {
+    pub(crate) fn start(raft_state: InitialState, config: &ReplicaConfig) -> Self {
         let mut replicated = AppliedState::new(
             AppliedProposals::default(),
-            known.membership(),
+            raft_state.membership(),
             EntryId::default(),
             Timestamp::default(),
             TermHistory::default(),
@@ -298,14 +298,22 @@ impl Recovered {
         let history = History::new(config.history, Index::default());
         let edits = EditLog::new(config.edits, Index::default());
         let revisions = RevisionLog::restore(config.history, 0, Vec::new());
-        Self { known, tree: Tree::new(), history, revisions, edits, replicated, snapshot: EntryId::default() }
+        Self {
+            raft_state,
+            tree: Tree::new(),
+            history,
+            revisions,
+            edits,
+            replicated,
+            snapshot: EntryId::default(),
+        }
     }
 
     /// Makes `member` the only member, so that the data can be opened for reading without the rest of the
     /// cluster.
     pub(crate) fn alone(mut self, member: MemberId) -> Self {
-        self.known = self.known.alone(member);
-        self.replicated.membership = self.known.membership();
+        self.raft_state = self.raft_state.alone(member);
+        self.replicated.membership = self.raft_state.membership();
         // Forget the applied proposals. Otherwise their boot ids would make the member conclude that it runs
         // on an old copy of its disk.
         self.replicated.applied_proposals = AppliedProposals::default();
@@ -320,13 +328,13 @@ impl Recovered {
         config: &ReplicaConfig,
     ) -> Result<Self, WalError> {
         let (header, meta, loaded) = load_marked(disk, recovery, mark)?;
-        let known = InitialState::from_snapshot(mark, meta.time, header.membership.clone());
+        let raft_state = InitialState::from_snapshot(mark, meta.time, header.membership.clone());
         let history = History::restore(config.history, meta.index, loaded.history);
         let revisions = RevisionLog::restore(config.history, loaded.tree.revision(), loaded.revisions);
         let replicated =
             AppliedState::new(loaded.applied_proposals, header.membership, mark, meta.time, loaded.terms);
         let edits = loaded.edits.with_limits(config.edits);
-        Ok(Self { known, tree: loaded.tree, history, revisions, edits, replicated, snapshot: mark })
+        Ok(Self { raft_state, tree: loaded.tree, history, revisions, edits, replicated, snapshot: mark })
     }
 
     /// Applies the next log entry during recovery. `effects` is an empty buffer that is reused between calls.
@@ -350,7 +358,7 @@ impl Recovered {
                 self.history.skip_to(self.tree.index());
             }
         }
-        self.known.applied = entry.id;
+        self.raft_state.applied = entry.id;
         Ok(())
     }
 }

@@ -222,7 +222,7 @@ pub(crate) fn open<R: Read>(
 
 /// Reads a snapshot and shifts its deadlines, so that each key has as much time left at `now` as it had when
 /// the snapshot was taken. Returns the content and the snapshot's original log time.
-pub(crate) fn open_moved<R: Read>(
+pub(crate) fn open_with_shifted_deadlines<R: Read>(
     snapshot: SnapshotReader<R>,
     now: Timestamp,
 ) -> Result<(LoadedSnapshot, Timestamp), WalError> {

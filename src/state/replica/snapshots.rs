@@ -9,11 +9,13 @@ use std::time::Duration;
 use super::background::{BackgroundJob, CheckedSnapshot, JobKind, JobOutcome, SnapshotJob};
 use super::snapshot_content::SnapshotContent;
 use super::state_machine::AppliedState;
-use super::{Answer, Output, Outputs, Replica, RevisionLog};
+use super::{CallerAnswer, Output, Outputs, Replica, RevisionLog};
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::{LogIndex, MemberId, Term};
 use crate::consensus::raft::{self, Envelope, Message};
-use crate::consensus::wal::{self, Reserve, SnapshotHeader, SnapshotKind, SnapshotReceiver, Wal, WalError};
+use crate::consensus::wal::{
+    self, SnapshotHeader, SnapshotKind, SnapshotReceiver, Wal, WalError, WriteClass,
+};
 use crate::state::watch::History;
 
 /// Approximate size in bytes of the smallest log entry that contains a command.
@@ -159,7 +161,7 @@ impl Replica {
             return;
         }
 
-        if let Some(job) = self.wal.as_mut().and_then(Wal::spare_wanted) {
+        if let Some(job) = self.wal.as_mut().and_then(Wal::next_spare_job) {
             self.snapshots.is_preparing_segment = true;
             outputs.push(Output::Run(BackgroundJob(JobKind::Spare(job))));
         }
@@ -301,7 +303,7 @@ impl Replica {
     /// Checks that the log has space for the record that marks a snapshot as complete.
     fn check_space_for_mark(&mut self) -> Result<(), WalError> {
         let Some(wal) = &mut self.wal else { return Ok(()) };
-        wal.try_ensure_space(MARK_BYTES, Reserve::Freeing).map(drop)
+        wal.try_ensure_space(MARK_BYTES, WriteClass::Freeing).map(drop)
     }
 
     /// Drops a received snapshot that the Raft core did not install, because the local log was already ahead
@@ -470,7 +472,7 @@ impl Replica {
         // The snapshot may cover proposals whose callers are still waiting, but it does not contain their
         // results.
         for token in self.proposals.take_skipped(&self.replicated.applied_proposals) {
-            outputs.push(Output::Answer { token, answer: Answer::Unknown });
+            outputs.push(Output::Answer { token, answer: CallerAnswer::Unknown });
         }
         outputs.push(Output::Installed(snapshot));
     }

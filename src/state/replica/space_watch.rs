@@ -8,7 +8,7 @@ use super::wire::SpaceReport;
 use super::{Outputs, Replica};
 use crate::base::model::ids::{MemberId, Timestamp};
 use crate::consensus::raft::{self, LogSpace, Role};
-use crate::consensus::wal::Reserve;
+use crate::consensus::wal::WriteClass;
 
 /// Size of a record with a small value. A log without space for it counts as full.
 const DATA_BYTES: usize = 1 << 10;
@@ -105,7 +105,7 @@ impl Replica {
     /// stores the result in `space_watch`.
     fn measure_space(&mut self) {
         let bytes = self.space_watch.refused_bytes.clamp(DATA_BYTES, self.record_bytes_max());
-        let space = self.space(bytes, Reserve::Ordinary);
+        let space = self.space(bytes, WriteClass::Ordinary);
         let election_ticks = self.config.raft.election_ticks_max;
         let log_bytes = self.log_bytes();
         let watch = &mut self.space_watch;
@@ -144,7 +144,7 @@ impl Replica {
     /// Checks that the log has space to start a Raft term, which a standalone store must do before its first
     /// write. The error explains why there is no space.
     pub(crate) fn check_space_for_term(&mut self) -> Result<(), String> {
-        match self.space(NEW_TERM_BYTES, Reserve::Freeing) {
+        match self.space(NEW_TERM_BYTES, WriteClass::Freeing) {
             Availability::Ready | Availability::NotYet => Ok(()),
             Availability::Full(why) => {
                 self.note_refusal(NEW_TERM_BYTES);

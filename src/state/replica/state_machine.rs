@@ -20,8 +20,10 @@ use crate::base::model::term_history::{EntryMark, TermHistory};
 use crate::base::node::Node;
 use crate::state::revisions::Revisions;
 use crate::state::tree::{EditLog, Tree};
-use crate::state::watch::Past;
-use crate::state::watch::{CatchUp, History, Hub, Recorded, SlowWatchers, Watch, WatchRequest, WatchStats};
+use crate::state::watch::HistoryExcerpt;
+use crate::state::watch::{
+    CatchUp, History, Hub, SlowWatchers, UndoableHistory, Watch, WatchRequest, WatchStats,
+};
 
 /// The part of a replica that other threads use: the tree, the edit log, the watchers and the v3 history.
 ///
@@ -127,17 +129,17 @@ impl StateMachine {
     }
 
     /// Returns the changes of the history from `index` on, with what is needed to undo them.
-    pub(crate) fn recorded(&self, index: Index) -> Recorded {
+    pub(crate) fn recorded(&self, index: Index) -> UndoableHistory {
         self.hub.recorded(index)
     }
 
     /// Returns up to `count` changes from the history, from `index` on.
-    pub(crate) fn past(&self, index: Index, count: usize) -> Past {
+    pub(crate) fn past(&self, index: Index, count: usize) -> HistoryExcerpt {
         self.hub.past(index, count)
     }
 
     /// Returns the newest change of the history whose index is at most `index`.
-    pub(crate) fn newest_until(&self, index: Index) -> Past {
+    pub(crate) fn newest_until(&self, index: Index) -> HistoryExcerpt {
         self.hub.newest_until(index)
     }
 
@@ -282,7 +284,7 @@ impl AppliedState {
         match &entry.payload {
             Payload::Noop => None,
             Payload::Membership(membership) => {
-                self.applied_proposals.follow(membership);
+                self.applied_proposals.set_membership(membership);
                 self.membership = (**membership).clone();
                 self.signatures.clear();
                 None

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::apply::{CommandResult, CommandResults};
 use super::background::SyncJob;
 use super::clock::ClockReading;
-use super::{Answer, Input, Output, Outputs, Proposal, Replica};
+use super::{CallerAnswer, Input, Output, Outputs, Proposal, Replica};
 use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::consensus::raft::{self, Envelope, Message};
@@ -96,7 +96,7 @@ impl Replica {
             // Only a leader that is the sole member makes proposals without a number. They cannot be retried
             // safely, so their outcome is unknown once it has stepped down.
             for token in self.proposals.take_unnumbered() {
-                answer(Some(token), Answer::Unknown, outputs);
+                answer(Some(token), CallerAnswer::Unknown, outputs);
             }
         }
     }
@@ -226,7 +226,7 @@ impl Replica {
             outputs.push(Output::SnapshotWritten(Err(self.snapshots.note_failure(&error))));
         }
         for token in self.proposals.take_all() {
-            answer(Some(token), Answer::Unknown, outputs);
+            answer(Some(token), CallerAnswer::Unknown, outputs);
         }
         self.refuse_blocked(outputs);
         outputs.push(Output::Failed(error));
@@ -281,7 +281,7 @@ impl Replica {
         };
         if replicated.apply(state, &entries, caller_of, &mut outcomes).is_err() {
             for caller in callers {
-                answer(Some(caller.token), Answer::Unknown, outputs);
+                answer(Some(caller.token), CallerAnswer::Unknown, outputs);
             }
             return self.fail_to_decode(outputs);
         }
@@ -292,13 +292,13 @@ impl Replica {
                 // The entry does not say why the command was replaced by a no-op. Unless the leader
                 // reports a lack of space, the command has missed its deadline.
                 match self.why_refused() {
-                    Some(why) => Answer::NoSpace(why),
-                    None => Answer::Refused(raft::ProposalError::Late),
+                    Some(why) => CallerAnswer::NoSpace(why),
+                    None => CallerAnswer::Refused(raft::ProposalError::Late),
                 }
             } else {
                 match outcome {
-                    CommandResult::Changes(result) => Answer::Written { entry, result },
-                    CommandResult::V3(result) => Answer::WrittenV3 { entry, result },
+                    CommandResult::Changes(result) => CallerAnswer::Written { entry, result },
+                    CommandResult::V3(result) => CallerAnswer::WrittenV3 { entry, result },
                 }
             };
             answer(Some(token), result, outputs);
@@ -383,7 +383,7 @@ impl Replica {
             RaftOutput::Apply(_) | RaftOutput::ApplyStored { .. } | RaftOutput::Install { .. }
                 if self.failure.is_some() => {}
             RaftOutput::ReadReady { token } if self.failure.is_some() => {
-                answer(Some(token), Answer::Refused(raft::ProposalError::Stopped), outputs);
+                answer(Some(token), CallerAnswer::Refused(raft::ProposalError::Stopped), outputs);
             }
             RaftOutput::Persist { sequence, write } => return self.persist(sequence, &write, outputs),
             RaftOutput::Send { envelope, after } => {
@@ -406,14 +406,16 @@ impl Replica {
                 // Answer the oldest proposal first, so that callers retry in the original order.
                 refused.reverse();
                 for token in refused {
-                    answer(token, Answer::Refused(reason), outputs);
+                    answer(token, CallerAnswer::Refused(reason), outputs);
                 }
             }
-            RaftOutput::ReadReady { token } => answer(Some(token), Answer::Readable, outputs),
+            RaftOutput::ReadReady { token } => answer(Some(token), CallerAnswer::Readable, outputs),
             RaftOutput::ReadRefused { token, reason } => {
-                answer(Some(token), Answer::Refused(reason), outputs)
+                answer(Some(token), CallerAnswer::Refused(reason), outputs)
             }
-            RaftOutput::Answer { token, result } => answer(Some(token), Answer::FromLeader(result), outputs),
+            RaftOutput::Answer { token, result } => {
+                answer(Some(token), CallerAnswer::FromLeader(result), outputs)
+            }
             RaftOutput::Load { member, first, last, bytes } => {
                 return match self.stored_entries(first, last, bytes) {
                     Ok(entries) => Some(raft::Input::Loaded { member, entries }),
@@ -434,7 +436,7 @@ impl Replica {
             }
             RaftOutput::Stopped(stop) => {
                 for token in self.proposals.take_all() {
-                    answer(Some(token), Answer::Unknown, outputs);
+                    answer(Some(token), CallerAnswer::Unknown, outputs);
                 }
                 self.refuse_blocked(outputs);
                 outputs.push(Output::Stopped(stop));
@@ -454,7 +456,7 @@ fn is_withdrawn_proposal(entry: &Entry, noop_command: &Arc<[u8]>) -> bool {
 
 /// Sends `answer` to the caller with this `token`. Does nothing if `token` is `None`, which means that no
 /// caller is waiting.
-pub(super) fn answer(token: Option<u64>, answer: Answer, outputs: &mut dyn Outputs) {
+pub(super) fn answer(token: Option<u64>, answer: CallerAnswer, outputs: &mut dyn Outputs) {
     if let Some(token) = token {
         outputs.push(Output::Answer { token, answer });
     }

@@ -50,7 +50,7 @@ impl WatchRequest {
 #[must_use]
 pub enum CatchUp {
     /// No thread has to be started, because no watcher is behind or the thread was already requested.
-    Served,
+    NotNeeded,
     /// A watcher has fallen behind, so start a thread that runs [`Hub::run_catch_up`]. This is returned only
     /// once per hub, unless [`Hub::catch_up_not_started`] is called.
     Start,
@@ -71,7 +71,7 @@ pub struct WatchStats {
 
 /// An excerpt of the history that includes the content of deleted directories, so that its changes can be
 /// undone.
-pub(crate) struct Recorded {
+pub(crate) struct UndoableHistory {
     /// Index of the oldest change in the whole history, or the index after `last` if the history is empty.
     pub(crate) first: Index,
     /// Index of the newest change.
@@ -82,7 +82,7 @@ pub(crate) struct Recorded {
 
 /// An excerpt of the history of recent changes, with the range of indexes that the whole history covers.
 #[derive(Clone, Debug)]
-pub(crate) struct Past {
+pub(crate) struct HistoryExcerpt {
     /// Index of the oldest change in the whole history, or the index after `last` if the history is empty.
     pub(crate) first: Index,
     /// Index of the newest change.
@@ -314,26 +314,26 @@ impl Hub {
     }
 
     /// Returns up to `count` changes from `index` on, oldest first.
-    pub(crate) fn past(&self, index: Index, count: usize) -> Past {
+    pub(crate) fn past(&self, index: Index, count: usize) -> HistoryExcerpt {
         let state = self.state.lock();
         let changes = state.history.from(index).take(count).cloned().collect();
-        Past { first: state.history.first_index(), last: state.history.last_index(), changes }
+        HistoryExcerpt { first: state.history.first_index(), last: state.history.last_index(), changes }
     }
 
     /// Returns the newest change of the history whose index is at most `index`, if there is one.
-    pub(crate) fn newest_until(&self, index: Index) -> Past {
+    pub(crate) fn newest_until(&self, index: Index) -> HistoryExcerpt {
         let history = &self.state.lock().history;
         let changes = history.newest_until(index).cloned().into_iter().collect();
-        Past { first: history.first_index(), last: history.last_index(), changes }
+        HistoryExcerpt { first: history.first_index(), last: history.last_index(), changes }
     }
 
     /// Returns the changes in the history from `index` on, with the content of the directories that they
     /// deleted.
-    pub(crate) fn recorded(&self, index: Index) -> Recorded {
+    pub(crate) fn recorded(&self, index: Index) -> UndoableHistory {
         let state = self.state.lock();
         let first = state.history.first_index();
         let last = state.history.last_index();
-        Recorded { first, last, changes: state.history.recorded(index) }
+        UndoableHistory { first, last, changes: state.history.recorded(index) }
     }
 
     /// Returns the statistics.
@@ -390,7 +390,7 @@ impl HubState {
     /// Returns whether the owner should start the catch-up thread now.
     fn check_catch_up(&mut self) -> CatchUp {
         if self.lagging == 0 || self.start_requested {
-            return CatchUp::Served;
+            return CatchUp::NotNeeded;
         }
         self.start_requested = true;
         CatchUp::Start

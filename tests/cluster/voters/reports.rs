@@ -15,7 +15,7 @@ fn leader(last: u64) -> Raft {
     let contacts = (1..=last).map(|id| (MemberId::new(id), MemberAddresses::default())).collect();
     let learners = (2..=last).map(MemberId::new).collect();
     let membership = Membership { learners, contacts, ..Membership::alone(LEADER) };
-    let mut raft = Raft::new(LEADER, RaftConfig::default(), InitialState::found(membership), 1);
+    let mut raft = Raft::new(LEADER, RaftConfig::default(), InitialState::new_cluster(membership), 1);
     step(&mut raft, Input::Campaign);
     raft
 }

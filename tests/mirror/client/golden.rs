@@ -8,10 +8,10 @@ use serde::de::DeserializeOwned;
 use spinney::internals::codec;
 use spinney::internals::lineage::Lineage;
 use spinney::internals::mirror::{
-    self, Answer, Ask, Cache, CacheHeader, CachedSettings, Candidate, Changes, ConnectionId, FRAME_BYTES_MAX,
-    Failure, FallbackPlan, FallbackQuestion, Fence, Followed, Hello, Image, MemberState, Position, Prefixes,
-    Reply, Report, Request, SavedState, SentEdit, SentNode, Stamp, Standing, StateSource, ToMember, ToMirror,
-    Welcome,
+    self, Ask, Cache, CacheHeader, CachedSettings, Candidate, ChangeId, Changes, ConnectionId,
+    FRAME_BYTES_MAX, FallbackPlan, FallbackQuestion, Fence, Hello, Image, MemberAnswer, MemberState,
+    Position, Prefixes, Reply, Report, ReportedSettings, Request, SavedState, SentEdit, SentError, SentNode,
+    SettingsProgress, StateSource, ToMember, ToMirror, Welcome,
 };
 use spinney::internals::tree::{Command, EditLimits, EditLog, Put, PutMode, Signature, Tree, Value};
 use spinney::{Author, ClusterId, Error, Index, Key, Timestamp};
@@ -68,10 +68,10 @@ fn frames_and_the_cache_keep_their_bytes() {
     tree.apply(time, Command::Put(put.clone()), &mut effects).unwrap();
     let (changes, node) = (vec![Arc::clone(&effects[0].change)], effects[0].change.node.clone());
     let (cluster, connection) = (ClusterId::new(5), ConnectionId(6));
-    let position = Position { cluster, index, newest: Some(Stamp { index, time }) };
+    let position = Position { cluster, index, newest: Some(ChangeId { index, time }) };
     let prefixes = Prefixes::try_from(vec![key.clone()]).unwrap();
     let problem = Some(codec::decode(&codec::encode(&(&key, index, "r"))).unwrap());
-    let state = Followed { index, problem, has_guard: true, keys: vec![3] };
+    let state = ReportedSettings { index, problem, has_guard: true, keys: vec![3] };
     let image = Image::new(&prefixes, tree.root(), changes.clone(), index, position, time);
 
     let mut lines = frame(ToMember::Hello(Hello {
@@ -124,12 +124,12 @@ fn frames_and_the_cache_keep_their_bytes() {
     for reply in
         [Reply::Done, Reply::Changes(changes), Reply::Node(node.clone()), Reply::Members(members), edits]
     {
-        lines += &frame(ToMirror::Answer(Answer { number: 3, result: Ok(reply) }));
+        lines += &frame(ToMirror::Answer(MemberAnswer { number: 3, result: Ok(reply) }));
     }
     for error in errors(&key, node) {
-        let (shown, failure) = (format!("{error:?}"), Failure::from(error));
+        let (shown, failure) = (format!("{error:?}"), SentError::from(error));
         assert_eq!(format!("{:?}", Error::from(failure.clone())), shown);
-        lines += &frame(ToMirror::Answer(Answer { number: 3, result: Err(failure) }));
+        lines += &frame(ToMirror::Answer(MemberAnswer { number: 3, result: Err(failure) }));
     }
     lines += &frame(ToMirror::Goodbye(Some(Error::Closed.into())));
 
@@ -152,7 +152,7 @@ fn frames_and_the_cache_keep_their_bytes() {
 fn the_additions_of_version_2_keep_their_bytes() {
     let (key, index, time) = (Key::parse("/a").unwrap(), Index::new(1), Timestamp::new(7));
     let problem: spinney::Problem = codec::decode(&codec::encode(&(&key, Index::new(2), "r"))).unwrap();
-    let standing = Standing { active: index, problem: Some(problem.clone()) };
+    let standing = SettingsProgress { active: index, problem: Some(problem.clone()) };
     let saved = SavedState { index, record: Some("m".to_owned()) };
 
     let mut lines = String::new();
@@ -163,7 +163,7 @@ fn the_additions_of_version_2_keep_their_bytes() {
     let sources = [StateSource::History, StateSource::Cache(4), StateSource::Saved(saved)];
     let candidates = sources.map(|source| Candidate { index, source, may_be_missing: false }).to_vec();
     let plan = FallbackPlan { floor: Some(index), awaits_reports: true, candidates };
-    lines += &frame(ToMirror::Answer(Answer { number: 3, result: Ok(Reply::Fallback(plan)) }));
+    lines += &frame(ToMirror::Answer(MemberAnswer { number: 3, result: Ok(Reply::Fallback(plan)) }));
 
     let lineage = Lineage::stamped(ClusterId::new(5), 8, time);
     lines += &frame(ToMirror::Lineage(lineage.clone()));

@@ -116,7 +116,9 @@ impl Cluster {
         let membership = Membership::initial(members.iter().map(|&member| (member, contact(member))));
         let mut cluster = Self::empty(settings);
         for member in members {
-            cluster.members.insert(member, Machine::new(Disk::new(InitialState::found(membership.clone()))));
+            cluster
+                .members
+                .insert(member, Machine::new(Disk::new(InitialState::new_cluster(membership.clone()))));
             cluster.start(member);
         }
         cluster
@@ -149,7 +151,7 @@ impl Cluster {
         machine.starts += 1;
         let known = machine.disk.known();
         machine.applied_proposals = AppliedProposals::default();
-        machine.applied_proposals.follow(&known.membership());
+        machine.applied_proposals.set_membership(&known.membership());
         machine.tree.clear();
         machine.applied = LogIndex::default();
         if let Some(snapshot) = machine.disk.snapshot.clone() {
@@ -406,7 +408,7 @@ impl Cluster {
             Payload::Command(text) if result == DedupResult::Fresh => {
                 machine.tree.push((index, Arc::clone(text)))
             }
-            Payload::Membership(membership) => machine.applied_proposals.follow(membership),
+            Payload::Membership(membership) => machine.applied_proposals.set_membership(membership),
             _ => {}
         }
         if let (DedupResult::Refused, Some(proposal_id)) = (result, entry.proposal_id) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, EntryId, Payload};
 use spinney::internals::raft::{ProposalError, Role};
-use spinney::internals::replica::{Answer, Input, Proposal};
+use spinney::internals::replica::{CallerAnswer, Input, Proposal};
 use spinney::internals::tree::{Command, v3};
 use spinney::{Change, Key, LogIndex};
 
@@ -255,14 +255,14 @@ impl World {
     }
 
     /// Handles the answer to a call.
-    pub(super) fn answered(&mut self, place: Place, token: u64, answer: Answer) {
+    pub(super) fn answered(&mut self, place: Place, token: u64, answer: CallerAnswer) {
         if token < FIRST_TOKEN {
-            if let Answer::FromLeader(result) = answer {
+            if let CallerAnswer::FromLeader(result) = answer {
                 self.handle_admin_answer(token, result);
             }
             return;
         }
-        if matches!(answer, Answer::Unknown) {
+        if matches!(answer, CallerAnswer::Unknown) {
             return self.lose(token);
         }
         let Some(waiting) = self.clients.calls.remove(&token) else {
@@ -274,20 +274,22 @@ impl World {
             self.clients.waits[client] -= 1;
         }
         match answer {
-            Answer::Written { entry, result } => {
+            CallerAnswer::Written { entry, result } => {
                 self.clients.done = Some(token);
                 let result = result.map_err(|refused| model::duel::no(&refused));
                 self.check_written(&waiting, entry, result);
             }
-            Answer::WrittenV3 { entry, result } => self.check_written_v3(&waiting, entry, &result),
-            Answer::Readable => {
+            CallerAnswer::WrittenV3 { entry, result } => self.check_written_v3(&waiting, entry, &result),
+            CallerAnswer::Readable => {
                 self.clients.done = Some(token);
                 self.check_read(place, &waiting);
             }
-            Answer::Refused(_) | Answer::NoSpace(_) => {
+            CallerAnswer::Refused(_) | CallerAnswer::NoSpace(_) => {
                 self.coverage.reach(match answer {
-                    Answer::NoSpace(_) => "a write was refused by a full disk",
-                    Answer::Refused(ProposalError::Late) => "a write missed its deadline and was refused",
+                    CallerAnswer::NoSpace(_) => "a write was refused by a full disk",
+                    CallerAnswer::Refused(ProposalError::Late) => {
+                        "a write missed its deadline and was refused"
+                    }
                     _ => "a call was refused",
                 });
                 self.clients.withdraw(&waiting);
@@ -295,7 +297,7 @@ impl World {
                     self.clients.refused.insert(waiting.encoded);
                 }
             }
-            Answer::FromLeader(_) | Answer::Unknown => {
+            CallerAnswer::FromLeader(_) | CallerAnswer::Unknown => {
                 self.require(false, || format!("call {token} got the answer to another question"));
             }
         }

@@ -1,6 +1,6 @@
 //! Checks that members never take each other for forks, as long as no disk has lost anything.
 
-use spinney::internals::lineage::{DataSummary, disputes_log};
+use spinney::internals::lineage::{DataSummary, log_proves_fork};
 
 use super::machine::Condition;
 use super::network::Place;
@@ -27,7 +27,7 @@ impl World {
         let own = DataSummary::of(replica);
         for earlier in &self.summaries {
             let conflict = own.conflict_with(earlier).or(earlier.conflict_with(&own));
-            self.require(conflict.is_none() && !disputes_log(replica, earlier), || {
+            self.require(conflict.is_none() && !log_proves_fork(replica, earlier), || {
                 format!("{} finds a false fork between {own:?} and {earlier:?}", machine.member())
             });
         }

@@ -91,8 +91,8 @@ impl World {
             return;
         }
         let seed = self.disks.next();
-        let had_torn =
-            Recovery::scan(Arc::new(machine.disk.clone())).is_ok_and(|recovery| recovery.torn().is_some());
+        let had_torn = Recovery::scan(Arc::new(machine.disk.clone()))
+            .is_ok_and(|recovery| recovery.torn_write().is_some());
         match machine.start(seed) {
             Ok(()) => {}
             Err(OpenError::Log(error @ (WalError::NoSpace { .. } | WalError::Io { .. }))) => {

@@ -2,7 +2,7 @@
 
 use spinney::internals::entry::EntryId;
 use spinney::internals::raft::{LogSpace, Message, Role};
-use spinney::internals::replica::{Answer, Input, Output};
+use spinney::internals::replica::{CallerAnswer, Input, Output};
 use spinney::{LogIndex, MemberId, Term};
 
 use super::invariants::Seen;
@@ -61,7 +61,7 @@ impl World {
             }
             // The read was answered without asking other members, so the leader has a lease.
             InputKind::Read(token) if leads && raft.membership().voters.len() > 1 => {
-                let is_answer = |output: &Output| matches!(output, Output::Answer { token: read, answer: Answer::Readable } if *read == token);
+                let is_answer = |output: &Output| matches!(output, Output::Answer { token: read, answer: CallerAnswer::Readable } if *read == token);
                 if outputs.iter().any(is_answer) {
                     self.coverage.reach("a leader answered a read by lease");
                 }

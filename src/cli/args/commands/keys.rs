@@ -141,7 +141,7 @@ pub(crate) struct Rm {
 
 #[derive(Args, Debug)]
 #[command(override_usage = "spinney rmdir <KEY>", after_help = "Examples:\n  spinney rmdir /empty")]
-pub(crate) struct Key {
+pub(crate) struct Rmdir {
     /// Empty directory or key to remove
     pub(crate) key: Option<OsString>,
     #[arg(hide = true)]

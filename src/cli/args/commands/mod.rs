@@ -23,7 +23,7 @@ pub(crate) use extra::{
     Completions, Diff, Edit, Export, History, Import, ImportMode, Revert, Settings, TextFormat, Tree,
     env_prefix,
 };
-pub(crate) use keys::{Directory, Get, Key, Ls, Mk, Rm, Set, Update};
+pub(crate) use keys::{Directory, Get, Ls, Mk, Rm, Rmdir, Set, Update};
 pub(crate) use render::Render;
 pub(crate) use snapshot::{SnapshotCommand, SnapshotRestore};
 pub(crate) use watches::{ExecWatch, Watch};
@@ -54,7 +54,7 @@ pub(crate) enum Command {
     /// Remove a key or a directory
     Rm(Rm),
     /// Remove an empty directory or a key
-    Rmdir(Key),
+    Rmdir(Rmdir),
     /// Create a directory; fails if it exists
     Mkdir(Directory),
     /// Create a directory, or replace a key by one

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use super::wrappers::Quiet;
+use super::wrappers::DebounceFlags;
 
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:\n  spinney render app.conf.j2 app.conf\n  \
@@ -23,5 +23,5 @@ pub(crate) struct Render {
     #[arg(long, value_name = "COMMAND")]
     pub(crate) reload: Option<OsString>,
     #[command(flatten)]
-    pub(crate) quiet: Quiet,
+    pub(crate) quiet: DebounceFlags,
 }

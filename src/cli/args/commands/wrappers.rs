@@ -30,7 +30,7 @@ pub(crate) struct Run {
     #[arg(long, value_name = "restart|SIGNAL", value_parser = on_change)]
     pub(crate) on_change: Option<OnChange>,
     #[command(flatten)]
-    pub(crate) quiet: Quiet,
+    pub(crate) quiet: DebounceFlags,
     #[command(flatten)]
     pub(crate) supervision: Supervision,
 }
@@ -118,7 +118,7 @@ impl Supervision {
 
 /// Flags of the commands that react once to changes that come together.
 #[derive(Args, Debug)]
-pub(crate) struct Quiet {
+pub(crate) struct DebounceFlags {
     /// Wait until nothing has changed for this long before reacting
     #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = duration)]
     quiet_for: Duration,
@@ -127,7 +127,7 @@ pub(crate) struct Quiet {
     max_wait: Duration,
 }
 
-impl Quiet {
+impl DebounceFlags {
     pub(crate) fn debounce(&self) -> Debounce {
         Debounce::new(self.quiet_for, self.max_wait)
     }

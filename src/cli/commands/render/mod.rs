@@ -28,8 +28,8 @@ use std::time::Duration;
 use crate::base::model::lineage::Lineage;
 use crate::cli::args::Render;
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{Failure, exit};
-use crate::cli::wrap::{Ending, Job, Plan, note, now, reap};
+use crate::cli::failure::{CommandFailure, exit};
+use crate::cli::wrap::{CommandExit, Job, TimeLimits, note, now, reap};
 use crate::engine::mirror::protocol::{ForeignData, check_succession};
 use source::RenderSource;
 use target::{RenderState, TargetFile};
@@ -42,14 +42,14 @@ const HOOK_TIMEOUT: Duration = Duration::from_secs(60);
 /// this interval, because they trigger no watch event.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-pub(crate) fn run(context: &CommandContext, flags: &Render) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, flags: &Render) -> Result<(), CommandFailure> {
     let mut source = RenderSource::new(Template::load(&flags.template)?, context.connector()?);
     if flags.file == Path::new("-") {
         let (text, _) = source.render()?;
         return Ok(io::stdout().write_all(text.as_bytes())?);
     }
     if flags.file.canonicalize().is_ok_and(|file| flags.template.canonicalize().ok() == Some(file)) {
-        return Err(Failure::plain("the file would replace its template; choose another output file"));
+        return Err(CommandFailure::plain("the file would replace its template; choose another output file"));
     }
 
     let mut debounce = flags.quiet.debounce();
@@ -86,7 +86,7 @@ pub(crate) fn run(context: &CommandContext, flags: &Render) -> Result<(), Failur
 
 /// Brings the file up to date, and runs the `--reload` command if a reload is pending. It may be pending from
 /// an earlier attempt, so it runs even if this attempt fails to write the file.
-fn update(context: &CommandContext, flags: &Render, source: &mut RenderSource) -> Result<(), Failure> {
+fn update(context: &CommandContext, flags: &Render, source: &mut RenderSource) -> Result<(), CommandFailure> {
     let failed = |error| write_failure(&flags.file, &error);
     let mut target = TargetFile::lock(&flags.file).map_err(failed)?;
     let written = write_file(context, flags, source, &mut target);
@@ -113,7 +113,7 @@ fn write_file(
     flags: &Render,
     source: &mut RenderSource,
     target: &mut TargetFile,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let file = flags.file.display();
     let failed = |error| write_failure(&flags.file, &error);
     let (text, index) = source.render()?;
@@ -136,7 +136,7 @@ fn write_file(
     if let Some(what) = objection {
         source.disconnect();
         let hint = format!("check --endpoints, or remove {}", target.state_path.display());
-        return Err(Failure::with_code(format_args!("{what}; {hint}"), exit::SERVER_ERROR));
+        return Err(CommandFailure::with_code(format_args!("{what}; {hint}"), exit::SERVER_ERROR));
     }
     target.record_lineage(source.lineage.as_ref()).map_err(failed)?;
 
@@ -154,27 +154,28 @@ fn write_file(
     Ok(())
 }
 
-fn write_failure(file: &Path, error: &io::Error) -> Failure {
-    Failure::plain(format_args!("cannot write {}: {error}", file.display()))
+fn write_failure(file: &Path, error: &io::Error) -> CommandFailure {
+    CommandFailure::plain(format_args!("cannot write {}: {error}", file.display()))
 }
 
 /// Runs the shell command `text` with the path `file` in the variable `SPINNEY_FILE`, and waits for it.
 /// `flag` names the option that supplied the command, for error messages. The command is stopped if this
 /// process exits.
-fn hook(context: &CommandContext, flag: &str, text: &OsStr, file: &Path) -> Result<(), Failure> {
+fn hook(context: &CommandContext, flag: &str, text: &OsStr, file: &Path) -> Result<(), CommandFailure> {
     let mut command = Job::command()?;
     context.share_connection(command.env("SPINNEY_FILE", file).stdin(Stdio::null()), false)?;
-    let plan = Plan { grace: RETRY_PAUSE, deadline: Some(now() + HOOK_TIMEOUT), ..Plan::default() };
+    let plan =
+        TimeLimits { grace: RETRY_PAUSE, deadline: Some(now() + HOOK_TIMEOUT), ..TimeLimits::default() };
     let job = Job::start(command, &["/bin/sh".into(), "-c".into(), text.into()], plan)?;
 
     let what = loop {
         match job.ending()? {
             None => std::thread::sleep(Duration::from_millis(10)),
-            Some(Ending::Code(0)) => return Ok(()),
-            Some(Ending::Code(code)) => break format!("failed with status {code}"),
-            Some(Ending::Signal(signal)) => break format!("was ended by signal {signal}"),
-            Some(Ending::Expired) => break format!("took more than {HOOK_TIMEOUT:?}"),
+            Some(CommandExit::Code(0)) => return Ok(()),
+            Some(CommandExit::Code(code)) => break format!("failed with status {code}"),
+            Some(CommandExit::Signal(signal)) => break format!("was ended by signal {signal}"),
+            Some(CommandExit::Expired) => break format!("took more than {HOOK_TIMEOUT:?}"),
         }
     };
-    Err(Failure::plain(format_args!("the command of {flag} {what}")))
+    Err(CommandFailure::plain(format_args!("the command of {flag} {what}")))
 }

@@ -11,7 +11,7 @@ use crossbeam_channel::Select;
 use super::template::{Rendered, Template};
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
-use crate::cli::failure::{Failure, exit};
+use crate::cli::failure::{CommandFailure, exit};
 use crate::engine::mirror::protocol::PREFIXES_MAX;
 use crate::error::{Error, ErrorKind};
 use crate::state::watch::Watch;
@@ -43,7 +43,7 @@ impl RenderSource {
 
     /// Renders the template from data that the cluster's leader has confirmed to be current. Returns the
     /// text, and the store's index for that data.
-    pub(super) fn render(&mut self) -> Result<(String, u64), Failure> {
+    pub(super) fn render(&mut self) -> Result<(String, u64), CommandFailure> {
         loop {
             let store = match &self.mirror {
                 Some((store, _)) => store.clone(),
@@ -63,7 +63,7 @@ impl RenderSource {
                 }
                 Rendered::Text(_) if is_empty(&store, &view)? => {
                     self.disconnect();
-                    return Err(Failure::with_code("the store is empty", exit::SERVER_ERROR));
+                    return Err(CommandFailure::with_code("the store is empty", exit::SERVER_ERROR));
                 }
                 Rendered::Text(text) => return Ok((text, view.index().get())),
             }

@@ -10,7 +10,7 @@ use minijinja::{AutoEscape, Environment, ErrorKind, State, UndefinedBehavior, co
 
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CommandFailure;
 use crate::error::Error;
 use crate::store::View;
 
@@ -36,9 +36,10 @@ pub(super) enum Rendered {
 }
 
 impl Template {
-    pub(super) fn load(path: &Path) -> Result<Self, Failure> {
+    pub(super) fn load(path: &Path) -> Result<Self, CommandFailure> {
         let name = path.display().to_string();
-        let source = std::fs::read_to_string(path).map_err(|why| Failure::plain(format!("{name}: {why}")))?;
+        let source =
+            std::fs::read_to_string(path).map_err(|why| CommandFailure::plain(format!("{name}: {why}")))?;
 
         let mut environment = Environment::new();
         let syntax = SyntaxConfig::builder().keep_trailing_newline(true).build();
@@ -59,7 +60,7 @@ impl Template {
         Ok(Self(environment))
     }
 
-    pub(super) fn render(&self, view: &View) -> Result<Rendered, Failure> {
+    pub(super) fn render(&self, view: &View) -> Result<Rendered, CommandFailure> {
         let get_view = view.clone();
         let list_view = view.clone();
         let tree_view = view.clone();
@@ -184,9 +185,9 @@ fn invalid(what: String) -> minijinja::Error {
 
 /// Converts a template error into a message for the user. It leaves out minijinja's debug output, because
 /// that would reveal the values of keys.
-fn failure(name: &str, error: &minijinja::Error) -> Failure {
+fn failure(name: &str, error: &minijinja::Error) -> CommandFailure {
     let line = error.line().map(|line| format!(":{line}")).unwrap_or_default();
-    Failure::plain(match (error.kind(), error.detail()) {
+    CommandFailure::plain(match (error.kind(), error.detail()) {
         (ErrorKind::OutOfFuel, _) => format!("{name}{line}: the template needs more than {FUEL_MAX} steps"),
         (kind, detail) => format!("{name}{line}: {}", detail.unwrap_or(&kind.to_string())),
     })

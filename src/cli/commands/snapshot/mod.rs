@@ -14,13 +14,13 @@ use serde_json::json;
 
 use crate::cli::args::SnapshotCommand;
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{Failure, explain};
+use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::output::Format;
 use crate::consensus::wal::WalError;
 use crate::error::Error;
 use crate::store::{BackupInfo, Store};
 
-pub(crate) fn run(context: &CommandContext, command: &SnapshotCommand) -> Result<(), Failure> {
+pub(crate) fn run(context: &CommandContext, command: &SnapshotCommand) -> Result<(), CommandFailure> {
     match command {
         SnapshotCommand::Save { file } => save::run(context, file),
         SnapshotCommand::Status { file } => status(context, file),
@@ -28,7 +28,7 @@ pub(crate) fn run(context: &CommandContext, command: &SnapshotCommand) -> Result
     }
 }
 
-fn status(context: &CommandContext, path: &Path) -> Result<(), Failure> {
+fn status(context: &CommandContext, path: &Path) -> Result<(), CommandFailure> {
     let (file, bytes) = open(path)?;
     let info = Store::verify_backup(file).map_err(|error| unreadable(path, &error))?;
     let BackupInfo { cluster, index, time: saved, files, .. } = info;
@@ -44,20 +44,20 @@ fn status(context: &CommandContext, path: &Path) -> Result<(), Failure> {
 }
 
 /// Builds the error message for a backup file at `path` that could not be read.
-fn unreadable(path: &Path, error: &Error) -> Failure {
+fn unreadable(path: &Path, error: &Error) -> CommandFailure {
     match error {
         Error::Log(WalError::NotAFileOfOurs { .. }) => {
-            Failure::plain(format_args!("{} is not a backup of Spinney", path.display()))
+            CommandFailure::plain(format_args!("{} is not a backup of Spinney", path.display()))
         }
-        _ => Failure::plain(format_args!("{}: {}", path.display(), explain(error))),
+        _ => CommandFailure::plain(format_args!("{}: {}", path.display(), explain(error))),
     }
 }
 
 /// Opens the file at `path`. Returns it with its size.
-fn open(path: &Path) -> Result<(BufReader<File>, u64), Failure> {
+fn open(path: &Path) -> Result<(BufReader<File>, u64), CommandFailure> {
     let opened = File::open(path).and_then(|file| {
         let bytes = file.metadata()?.len();
         Ok((BufReader::new(file), bytes))
     });
-    opened.map_err(|error| Failure::plain(format_args!("{}: {error}", path.display())))
+    opened.map_err(|error| CommandFailure::plain(format_args!("{}: {error}", path.display())))
 }

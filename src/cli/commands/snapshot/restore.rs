@@ -11,7 +11,7 @@ use crate::cli::args::{ImportMode, SnapshotRestore};
 use crate::cli::commands::export::{normalize_key, reject_empty_key};
 use crate::cli::commands::import::{ImportSource, import_source};
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{Failure, explain};
+use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::output::{after_change, count};
 use crate::cli::terminal;
 use crate::cli::transfer::backend::Backend;
@@ -22,7 +22,7 @@ use crate::consensus::wal::WalError;
 use crate::error::Error;
 use crate::store::{BackupInfo, Store};
 
-pub(super) fn run(context: &CommandContext, restore: &SnapshotRestore) -> Result<(), Failure> {
+pub(super) fn run(context: &CommandContext, restore: &SnapshotRestore) -> Result<(), CommandFailure> {
     let SnapshotRestore { file, data_dir, prefix, mode, initial_cluster, .. } = restore;
     match (data_dir.as_deref().filter(|directory| !directory.as_os_str().is_empty()), prefix) {
         (Some(directory), _) => {
@@ -33,7 +33,7 @@ pub(super) fn run(context: &CommandContext, restore: &SnapshotRestore) -> Result
             reject_empty_key(key)?;
             to_server(context, file, &normalize_key(key)?, mode)
         }
-        (None, None) => Err(Failure::plain(
+        (None, None) => Err(CommandFailure::plain(
             "--data-dir or --prefix is missing: use --data-dir for a new data directory, or --prefix to restore one directory \
              of keys to the servers in --endpoints",
         )),
@@ -42,20 +42,20 @@ pub(super) fn run(context: &CommandContext, restore: &SnapshotRestore) -> Result
 
 /// Fails if `--initial-cluster` lists several members. With etcd, operators restore the same backup once for
 /// each member. With Spinney, each of those restores would create a separate cluster.
-fn reject_several_members(initial_cluster: Option<&str>) -> Result<(), Failure> {
+fn reject_several_members(initial_cluster: Option<&str>) -> Result<(), CommandFailure> {
     if !initial_cluster.is_some_and(|members| members.contains(',')) {
         return Ok(());
     }
-    Err(Failure::plain(
+    Err(CommandFailure::plain(
         "--initial-cluster has several members, but a restored cluster starts with one; restore the file for one member, \
          start it, and start the others with empty directories and --initial-cluster-state existing",
     ))
 }
 
-fn to_directory(path: &Path, directory: &Path) -> Result<(), Failure> {
+fn to_directory(path: &Path, directory: &Path) -> Result<(), CommandFailure> {
     let (file, _) = open(path)?;
     let info = Store::restore(file, directory).map_err(|error| match &error {
-        Error::Log(WalError::NotOurs { .. }) => Failure::plain(explain(&error)),
+        Error::Log(WalError::NotOurs { .. }) => CommandFailure::plain(explain(&error)),
         // Errors about the backup itself carry the placeholder path `backup`. Any other path refers to a file
         // in the target directory.
         Error::Log(WalError::NotAFileOfOurs { path: file }) if file == Path::new("backup") => {
@@ -63,11 +63,14 @@ fn to_directory(path: &Path, directory: &Path) -> Result<(), Failure> {
         }
         Error::Backup { source: None, .. } | Error::Log(WalError::InUse { .. }) => {
             let hint = "restore to a new directory, or move this one away first";
-            Failure::plain(format_args!("{}; {hint}", explain(&error)))
+            CommandFailure::plain(format_args!("{}; {hint}", explain(&error)))
         }
-        _ => {
-            Failure::plain(format_args!("{} to {}: {}", path.display(), directory.display(), explain(&error)))
-        }
+        _ => CommandFailure::plain(format_args!(
+            "{} to {}: {}",
+            path.display(),
+            directory.display(),
+            explain(&error)
+        )),
     })?;
 
     let BackupInfo { index, files, .. } = info;
@@ -77,14 +80,19 @@ fn to_directory(path: &Path, directory: &Path) -> Result<(), Failure> {
 }
 
 /// Restores `key` and everything below it from the backup at `path` to a running server, as an import.
-fn to_server(context: &CommandContext, path: &Path, key: &str, mode: &ImportMode) -> Result<(), Failure> {
+fn to_server(
+    context: &CommandContext,
+    path: &Path,
+    key: &str,
+    mode: &ImportMode,
+) -> Result<(), CommandFailure> {
     let (file, _) = open(path)?;
     let view = Store::read_backup(file).map_err(|error| unreadable(path, &error))?;
     let node = view.get(key_encoding::to_tree(key.as_bytes())).map_err(|error| match error {
         Error::KeyNotFound { .. } | Error::NotADirectory { .. } => {
-            Failure::plain(format_args!("{} has no key {}", path.display(), terminal::name(key)))
+            CommandFailure::plain(format_args!("{} has no key {}", path.display(), terminal::name(key)))
         }
-        error => Failure::plain(explain(&error)),
+        error => CommandFailure::plain(explain(&error)),
     })?;
 
     let mut saved = SavedKeys { time: view.time(), lifetimes: Lifetimes::new(), not_utf8: Vec::new() };
@@ -94,7 +102,7 @@ fn to_server(context: &CommandContext, path: &Path, key: &str, mode: &ImportMode
         } else {
             "had expired when it was saved"
         };
-        return Err(Failure::plain(format_args!("{} {why}", terminal::name(key))));
+        return Err(CommandFailure::plain(format_args!("{} {why}", terminal::name(key))));
     };
 
     let mut backend = Backend::open(context, None)?;
@@ -108,7 +116,7 @@ fn to_server(context: &CommandContext, path: &Path, key: &str, mode: &ImportMode
     let omitted = saved.not_utf8.iter().map(|key| {
         format!("omitted {}: its name is not UTF-8; use --data-dir to restore it\n", terminal::quoted(key))
     });
-    Err(Failure::plain(omitted.collect::<String>().trim_end()))
+    Err(CommandFailure::plain(omitted.collect::<String>().trim_end()))
 }
 
 /// Returns whether `node` is the key of a lock or a lease, or a directory that contains only such keys. These
@@ -135,7 +143,7 @@ impl SavedKeys {
     fn document(&mut self, node: &Node) -> Option<Document> {
         // Skip users, roles and the keys of locks and leases. Only a full restore to a data directory
         // includes them.
-        if key_encoding::is_own(node.key()) || holds_only_leases(node) {
+        if key_encoding::is_reserved_key(node.key()) || holds_only_leases(node) {
             return None;
         }
         let key = key_encoding::to_wire(node.key());

@@ -8,15 +8,16 @@ use tempfile::NamedTempFile;
 
 use crate::cli::client::{ClientError, Request};
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{Failure, exit, explain};
+use crate::cli::failure::{CommandFailure, exit, explain};
 use crate::cli::output::{after_change, count};
 use crate::cli::signals;
 use crate::store::{BackupInfo, Store};
 
-pub(super) fn run(context: &CommandContext, path: &Path) -> Result<(), Failure> {
-    let wrong = |error: &dyn std::fmt::Display| Failure::plain(format_args!("{}: {error}", path.display()));
+pub(super) fn run(context: &CommandContext, path: &Path) -> Result<(), CommandFailure> {
+    let wrong =
+        |error: &dyn std::fmt::Display| CommandFailure::plain(format_args!("{}: {error}", path.display()));
     if path == Path::new("-") {
-        return Err(Failure::plain(
+        return Err(CommandFailure::plain(
             "a backup cannot be written to stdout: it is verified before the file appears; name a file",
         ));
     }
@@ -25,7 +26,7 @@ pub(super) fn run(context: &CommandContext, path: &Path) -> Result<(), Failure> 
     let directory = target.parent().filter(|directory| !directory.as_os_str().is_empty());
     let directory = directory.unwrap_or(Path::new("."));
     fs::metadata(directory)
-        .map_err(|error| Failure::plain(format_args!("{}: {error}", directory.display())))?;
+        .map_err(|error| CommandFailure::plain(format_args!("{}: {error}", directory.display())))?;
 
     // Download to a temporary file, which is deleted if anything fails. Only its owner can read it, which
     // matters because the backup contains password hashes.
@@ -44,7 +45,7 @@ pub(super) fn run(context: &CommandContext, path: &Path) -> Result<(), Failure> 
 
     let request = Request::new("GET", "/spinney/v1/snapshot").wait();
     context.cluster()?.download(&request, file.as_file_mut()).map_err(|errors| match &errors[..] {
-        [.., (_, ClientError::Unwritten(error))] => wrong(error),
+        [.., (_, ClientError::FileWrite(error))] => wrong(error),
         errors => download_failure(errors),
     })?;
 
@@ -85,7 +86,7 @@ fn finish(mut file: NamedTempFile, target: &Path, directory: &Path) -> Result<Ba
 
 /// Builds the error message for a failed download from the error of each endpoint, and adds advice for the
 /// common causes.
-fn download_failure(errors: &[(String, ClientError)]) -> Failure {
+fn download_failure(errors: &[(String, ClientError)]) -> CommandFailure {
     let mut text = "no server sent a complete backup".to_owned();
     for (endpoint, error) in errors {
         text += &format!("\n{endpoint}: {}", error.to_string().trim_end());
@@ -102,5 +103,5 @@ fn download_failure(errors: &[(String, ClientError)]) -> Failure {
         }
         _ => "",
     };
-    Failure::with_code(text, exit::SERVER_ERROR)
+    CommandFailure::with_code(text, exit::SERVER_ERROR)
 }

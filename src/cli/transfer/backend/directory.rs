@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{ApplyError, ImportStep, Precondition, StoredNode, StoredSubtree, checks, value_too_large};
 use crate::base::node::Node;
-use crate::cli::failure::{Failure, explain};
+use crate::cli::failure::{CommandFailure, explain};
 use crate::compat::key_encoding::{self, ROLES, USERS};
 use crate::consensus::wal::WalError;
 use crate::error::Error;
@@ -24,22 +24,25 @@ pub(super) fn open(path: &Path) -> Result<Store, Error> {
 /// If `error` means that a directory contains no store, returns a message suitable for commands that only
 /// read it. The error's own message is worded for commands that create a store. Returns `None` for other
 /// errors.
-pub(crate) fn not_a_data_directory(error: &Error) -> Option<Failure> {
+pub(crate) fn not_a_data_directory(error: &Error) -> Option<CommandFailure> {
     let (path, content) = match error {
         Error::Log(WalError::NotOurs { path, found }) => (path, format!("{found:?}, and no log")),
         Error::Log(WalError::NoLog { path }) => (path, "no log".to_owned()),
         _ => return None,
     };
-    Some(Failure::plain(format_args!("{} is not a data directory: it contains {content}", path.display())))
+    Some(CommandFailure::plain(format_args!(
+        "{} is not a data directory: it contains {content}",
+        path.display()
+    )))
 }
 
 /// Reads the node at `key` with all keys below it.
-pub(super) fn read(store: &Store, key: &str, hidden: bool) -> Result<StoredSubtree, Failure> {
+pub(super) fn read(store: &Store, key: &str, hidden: bool) -> Result<StoredSubtree, CommandFailure> {
     let view = store.view();
     let node = match view.get(key_encoding::to_tree(key.as_bytes())) {
         Ok(node) => Some(StoredNode::of(&node, store.now(), hidden)),
         Err(Error::KeyNotFound { .. }) => None,
-        Err(error) => return Err(Failure::plain(explain(&error))),
+        Err(error) => return Err(CommandFailure::plain(explain(&error))),
     };
     Ok(StoredSubtree { node, index: view.index().get(), has_hidden: hidden })
 }
@@ -64,7 +67,7 @@ pub(super) fn apply(
     };
 
     let changes = transaction.commit().map_err(|error| {
-        let failure = Failure::plain(explain(&error));
+        let failure = CommandFailure::plain(explain(&error));
         match error {
             Error::DirectoryNotEmpty { key, .. } => ApplyError::NotEmpty { key: key.to_string() },
             Error::TooLarge { what: "transaction", .. } => ApplyError::TooLarge(failure),

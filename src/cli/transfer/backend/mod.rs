@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 
 use super::current::StoredNode;
 use super::plan::{ImportStep, Precondition};
-use crate::cli::client::{ClientError, Cluster};
+use crate::cli::client::{ClientError, ClusterClient};
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{Failure, exit, explain};
+use crate::cli::failure::{CommandFailure, exit, explain};
 use crate::cli::secrets::Mask;
 use crate::cli::terminal;
 use crate::cli::transfer::reject_etcd_directory;
@@ -46,14 +46,14 @@ pub(crate) struct StoredSubtree {
 #[derive(Debug)]
 pub(crate) enum ApplyError {
     /// The changes are too large for one transaction or one request.
-    TooLarge(Failure),
+    TooLarge(CommandFailure),
     /// The store has refused one of the values because of its size.
-    ValueTooLarge(Failure),
+    ValueTooLarge(CommandFailure),
     /// The connection broke. Either the request was too large and the server closed the connection before
     /// reading all of it, or the server crashed, possibly after applying the changes.
-    Broken(Failure),
+    Broken(CommandFailure),
     /// Another client has changed or created one of the keys.
-    Conflict(Failure),
+    Conflict(CommandFailure),
     /// The server does not support transactions in the v2 API. This is the case for etcd.
     NoTransactions,
     /// The directory `key` could not be removed, because it contains keys that the import did not see: hidden
@@ -62,17 +62,17 @@ pub(crate) enum ApplyError {
     /// The server, or another member of its cluster, does not support jumping to a higher index.
     FixedIndex,
     /// The server has sent no result. It may have made the changes, or may still make them.
-    Unconfirmed(Failure),
+    Unconfirmed(CommandFailure),
     /// Any other error.
-    Failed(Failure),
+    Failed(CommandFailure),
 }
 
 impl<'a> Backend<'a> {
     /// Opens the data directory, or connects to the servers if `data_dir` is `None`. Does not create a
     /// missing directory: see [`Backend::create`].
-    pub(crate) fn open(context: &'a CommandContext, data_dir: Option<&Path>) -> Result<Self, Failure> {
+    pub(crate) fn open(context: &'a CommandContext, data_dir: Option<&Path>) -> Result<Self, CommandFailure> {
         if data_dir.is_some() && context.message().is_some() {
-            return Err(Failure::plain("--message needs a server; omit it, or --data-dir"));
+            return Err(CommandFailure::plain("--message needs a server; omit it, or --data-dir"));
         }
 
         if let Some(path) = data_dir
@@ -85,7 +85,7 @@ impl<'a> Backend<'a> {
     }
 
     /// Returns the connection to the servers, or `None` for a data directory.
-    pub(crate) fn cluster(&self) -> Option<&Cluster> {
+    pub(crate) fn cluster(&self) -> Option<&ClusterClient> {
         match self {
             Self::Server(server) => Some(&server.cluster),
             Self::Directory(_) | Self::Missing(_) => None,
@@ -93,7 +93,7 @@ impl<'a> Backend<'a> {
     }
 
     /// Returns a mask that redacts the secret values at and below `key` when they are printed.
-    pub(crate) fn mask(&self, context: &CommandContext, key: &str) -> Result<Mask, Failure> {
+    pub(crate) fn mask(&self, context: &CommandContext, key: &str) -> Result<Mask, CommandFailure> {
         match self {
             Self::Server(server) => Mask::new(context, &server.cluster, key.as_bytes()),
             Self::Directory(store) => Ok(Mask::of_store(context, store, key)),
@@ -102,11 +102,11 @@ impl<'a> Backend<'a> {
     }
 
     /// Creates the data directory if it is missing.
-    pub(crate) fn create(&mut self) -> Result<(), Failure> {
+    pub(crate) fn create(&mut self) -> Result<(), CommandFailure> {
         let Self::Missing(path) = self else { return Ok(()) };
         let created = directory::open(path);
         *self = Self::Directory(created.map_err(|error| {
-            Failure::plain(format_args!("cannot create {}: {}", path.display(), explain(&error)))
+            CommandFailure::plain(format_args!("cannot create {}: {}", path.display(), explain(&error)))
         })?);
         Ok(())
     }
@@ -115,7 +115,7 @@ impl<'a> Backend<'a> {
     pub(crate) fn open_read_only(
         context: &'a CommandContext,
         data_dir: Option<&Path>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, CommandFailure> {
         let backend = Self::open_by(context, data_dir, |path| Store::open_read_only(path))?;
         if let Self::Directory(store) = &backend {
             for warning in &store.status().warnings {
@@ -130,7 +130,7 @@ impl<'a> Backend<'a> {
         context: &'a CommandContext,
         data_dir: Option<&Path>,
         open: impl FnOnce(&Path) -> Result<Store, Error>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, CommandFailure> {
         let Some(path) = data_dir else {
             return Ok(Self::Server(Server { context, cluster: context.cluster()? }));
         };
@@ -151,16 +151,16 @@ impl<'a> Backend<'a> {
             let reason = explain(&error);
             if matches!(error, Error::Log(WalError::Io { .. } | WalError::NoSpace { .. })) {
                 // These messages name the directory already, as in `cannot open DIR: not a directory`.
-                return Failure::plain(reason);
+                return CommandFailure::plain(reason);
             }
-            Failure::plain(format_args!("cannot open {}: {reason}{hint}", path.display()))
+            CommandFailure::plain(format_args!("cannot open {}: {reason}{hint}", path.display()))
         });
         Ok(Self::Directory(opened?))
     }
 
     /// Reads the node at `key` with all keys below it. `hidden` includes hidden keys, if the server can list
     /// them.
-    pub(crate) fn read(&self, key: &str, hidden: bool) -> Result<StoredSubtree, Failure> {
+    pub(crate) fn read(&self, key: &str, hidden: bool) -> Result<StoredSubtree, CommandFailure> {
         match self {
             Self::Server(server) => server.read(key, hidden),
             Self::Directory(store) => directory::read(store, key, hidden),
@@ -208,14 +208,14 @@ impl<'a> Backend<'a> {
             Self::Server(server) => server.apply(steps, with_hidden, index),
             Self::Directory(store) => directory::apply(store, steps, with_hidden, index),
             Self::Missing(path) => {
-                Err(ApplyError::Failed(Failure::plain(format_args!("{} is missing", path.display()))))
+                Err(ApplyError::Failed(CommandFailure::plain(format_args!("{} is missing", path.display()))))
             }
         }
     }
 
     /// Raises the index of a server that cannot skip indexes, such as etcd. Writes a hidden key repeatedly
     /// until the index reaches `to`, and then removes the key. Returns the new index.
-    pub(crate) fn write_until(&self, to: u64) -> Result<u64, Failure> {
+    pub(crate) fn write_until(&self, to: u64) -> Result<u64, CommandFailure> {
         match self {
             Self::Server(server) => server.write_until(to),
             Self::Directory(_) | Self::Missing(_) => Ok(to),
@@ -246,9 +246,9 @@ fn checks(steps: &[ImportStep]) -> impl Iterator<Item = (&str, Option<u64>)> {
 
 /// Builds the error for a value that is too large. The store's message does not say which key is affected, so
 /// this adds the key of the largest value in `steps`.
-fn value_too_large(failure: &Failure, steps: &[ImportStep]) -> ApplyError {
+fn value_too_large(failure: &CommandFailure, steps: &[ImportStep]) -> ApplyError {
     let largest = steps.iter().max_by_key(|step| step.after.as_ref().map_or(0, Vec::len));
     let key = largest.map_or_else(String::new, |step| format!("{}: ", terminal::name(&step.key)));
     let text = format_args!("{key}{}", failure.text().trim_end());
-    ApplyError::ValueTooLarge(Failure::with_code(text, exit::SERVER_ERROR))
+    ApplyError::ValueTooLarge(CommandFailure::with_code(text, exit::SERVER_ERROR))
 }

@@ -4,23 +4,24 @@ use serde::Serialize;
 
 use super::{ApplyError, ImportStep, Precondition, StoredSubtree, checks, value_too_large};
 use crate::cli::client::{
-    Answer, ClientError, Cluster, ConnectionFault, Exist, Get, Put, Refusal as Refused, Remove, Request,
+    ClientError, ClusterClient, ConnectionFault, Exist, Get, KeysResponse, Put, Refusal as Refused, Remove,
+    Request,
 };
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{Failure, exit};
+use crate::cli::failure::{CommandFailure, exit};
 
 /// A connection to the servers given on the command line.
 pub(crate) struct Server<'a> {
     pub(super) context: &'a CommandContext,
-    pub(super) cluster: Cluster,
+    pub(super) cluster: ClusterClient,
 }
 
 impl Server<'_> {
-    pub(super) fn read(&self, key: &str, hidden: bool) -> Result<StoredSubtree, Failure> {
+    pub(super) fn read(&self, key: &str, hidden: bool) -> Result<StoredSubtree, CommandFailure> {
         let key = key.as_bytes();
         let get = Get { key, recursive: true, sorted: true, quorum: true, hidden, at: None };
         match self.cluster.get(&get, self.context.deadline()) {
-            Ok(Answer { node, index, has_hidden, .. }) => {
+            Ok(KeysResponse { node, index, has_hidden, .. }) => {
                 Ok(StoredSubtree { node: Some(node.into()), index, has_hidden })
             }
             // Code 100 is etcd's "Key not found".
@@ -90,7 +91,7 @@ impl Server<'_> {
         write(context, cluster, step, with_hidden).map_err(|error| classify_error(&error, steps))
     }
 
-    pub(super) fn write_until(&self, to: u64) -> Result<u64, Failure> {
+    pub(super) fn write_until(&self, to: u64) -> Result<u64, CommandFailure> {
         const KEY: &[u8] = b"/_spinney_index";
         let Self { context, cluster } = self;
         loop {
@@ -112,7 +113,7 @@ impl Server<'_> {
 /// Applies one change with a plain v2 request, and returns the index of that change.
 fn write(
     context: &CommandContext,
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     step: &ImportStep,
     with_hidden: bool,
 ) -> Result<u64, ClientError> {
@@ -225,7 +226,7 @@ fn transaction_request(
 /// Applies `steps` in one transaction, and returns the server's new index.
 fn transact(
     context: &CommandContext,
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     steps: &[ImportStep],
     with_hidden: bool,
     index: Option<u64>,
@@ -238,10 +239,10 @@ fn transact(
         // Either the server is an older Spinney that does not know the field `index`, or another member of
         // its cluster is too old to raise its index.
         (400 | 409, Ok(Refused { code: 210 | 300, .. })) if index.is_some() => Err(ApplyError::FixedIndex),
-        (401, Ok(refusal)) if index.is_some() => Err(ApplyError::Failed(Failure::with_code(
+        (401, Ok(refusal)) if index.is_some() => Err(ApplyError::Failed(CommandFailure::with_code(
             format_args!(
                 "{}\nThe file comes from a store with a higher index. Raising the index needs write permission for all keys.",
-                Failure::server(&ClientError::Refused(refusal)).text().trim_end()
+                CommandFailure::server(&ClientError::Refused(refusal)).text().trim_end()
             ),
             exit::SERVER_ERROR,
         ))),
@@ -269,16 +270,18 @@ fn classify_error(error: &ClientError, steps: &[ImportStep]) -> ApplyError {
             ApplyError::NotEmpty { key: refusal.cause.clone() }
         }
         ClientError::Connection { fault: ConnectionFault::Broken, .. } => {
-            ApplyError::Broken(Failure::server(error))
+            ApplyError::Broken(CommandFailure::server(error))
         }
         _ if error.is_unconfirmed() => ApplyError::Unconfirmed(timeout_hint(error)),
         ClientError::Refused(refusal)
             if is_about_value(refusal) || steps.len() == 1 && is_about_body(refusal) =>
         {
-            value_too_large(&Failure::server(error), steps)
+            value_too_large(&CommandFailure::server(error), steps)
         }
         // These codes are etcd's "Compare failed" and "Key already exists".
-        ClientError::Refused(Refused { code: 101 | 105, .. }) => ApplyError::Conflict(Failure::server(error)),
+        ClientError::Refused(Refused { code: 101 | 105, .. }) => {
+            ApplyError::Conflict(CommandFailure::server(error))
+        }
         _ => ApplyError::Failed(timeout_hint(error)),
     }
 }
@@ -297,12 +300,12 @@ fn is_about_body(refusal: &Refused) -> bool {
 
 /// Converts a client error into a message for the user. After a timeout, the message suggests the flags that
 /// allow more time.
-fn timeout_hint(error: &ClientError) -> Failure {
-    let failure = Failure::server(error);
+fn timeout_hint(error: &ClientError) -> CommandFailure {
+    let failure = CommandFailure::server(error);
     let hint = match error {
         ClientError::Deadline => "use --total-timeout 1m to wait longer",
         _ if error.is_header_timeout() => "use --timeout 1m --total-timeout 1m to wait longer",
         _ => return failure,
     };
-    Failure::with_code(format_args!("{}{hint}", failure.text()), failure.code())
+    CommandFailure::with_code(format_args!("{}{hint}", failure.text()), failure.code())
 }

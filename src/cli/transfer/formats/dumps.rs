@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::json::Fields;
 use super::{Doubt, FileContent, Metadata};
-use crate::cli::client::Node;
+use crate::cli::client::ResponseNode;
 use crate::cli::output::count;
 use crate::cli::terminal::{self, list};
 use crate::cli::transfer::document::{Children, Document, FormatError, add, below, check_level, name};
@@ -59,7 +59,7 @@ pub(super) fn recognise(text: &str, key: &str) -> Option<Result<FileContent, For
         return None;
     }
     field("action")?;
-    let node = Node::parse(field("node")?).ok()?;
+    let node = ResponseNode::parse(field("node")?).ok()?;
     if node.dir || node.modified_index > 0 { Some(etcd2(node, key)) } else { None }
 }
 
@@ -226,7 +226,7 @@ fn decode_base64(text: &str) -> Result<Vec<u8>, FormatError> {
 }
 
 /// Converts a dump of etcd's v2 API for an import into the directory `key`.
-fn etcd2(root: Node, key: &str) -> Result<FileContent, FormatError> {
+fn etcd2(root: ResponseNode, key: &str) -> Result<FileContent, FormatError> {
     let root_key = if root.key.is_empty() { "/".to_owned() } else { root.key.clone() };
     // An import into `/` keeps the full path of each key. For any other target, paths are relative to the
     // dumped directory.
@@ -304,7 +304,7 @@ struct Etcd2Dump<'a> {
 
 impl Etcd2Dump<'_> {
     /// Converts a node and its descendants. Returns `None` if the node is skipped because it was not UTF-8.
-    fn document(&mut self, node: &Node, level: usize) -> Result<Option<Document>, FormatError> {
+    fn document(&mut self, node: &ResponseNode, level: usize) -> Result<Option<Document>, FormatError> {
         check_level(level)?;
         let path = node.key.strip_prefix(self.directory).unwrap_or(&node.key).trim_start_matches('/');
         if node.key.contains('\u{fffd}') || node.value.contains('\u{fffd}') {

@@ -1,7 +1,7 @@
 //! Decides when a supervisor starts, terminates and kills its command.
 //!
 //! [`SupervisorMachine`] touches no process and reads no clock, so that tests can simulate it. With the limits in a
-//! [`Plan`], it guarantees the following:
+//! [`TimeLimits`], it guarantees the following:
 //!
 //! - The command starts only if more than `margin` is left before the deadline.
 //! - The command's processes receive SIGTERM at the earliest of three moments: `margin` before the deadline,
@@ -20,7 +20,7 @@ pub(crate) const DETACH_TIME: Duration = Duration::from_millis(200);
 
 /// The time limits that a supervisor enforces on its command.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Plan {
+pub(crate) struct TimeLimits {
     /// The longest time between SIGTERM and SIGKILL.
     pub(crate) grace: Duration,
     /// When the command is killed at the latest, for example because its lock may expire then. This is an
@@ -35,7 +35,7 @@ pub(crate) struct Plan {
 pub(crate) enum Order {
     /// Moves the command's deadline to this time on the monotonic clock.
     Deadline(Duration),
-    /// Stops the command with SIGTERM, followed by SIGKILL if it outlasts [`Plan::grace`].
+    /// Stops the command with SIGTERM, followed by SIGKILL if it outlasts [`TimeLimits::grace`].
     Stop,
     /// Forwards the signal with this number to the command.
     Signal(i32),
@@ -43,7 +43,7 @@ pub(crate) enum Order {
 
 /// How a supervised command ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Ending {
+pub(crate) enum CommandExit {
     /// The command exited with this exit code.
     Code(u8),
     /// The command was killed by the signal with this number.
@@ -63,25 +63,25 @@ pub(crate) enum SupervisorStep {
     /// for an event, but wake up at `until` at the latest.
     End { signal: Option<Signal>, until: Duration },
     /// No process of the command is left. Report this result to the wrapper, and exit.
-    Finish(Ending),
+    Finish(CommandExit),
 }
 
 /// The state machine of a supervisor. The caller reports what has happened, and asks [`SupervisorMachine::next`] what
 /// to do.
 #[derive(Debug, Default)]
 pub(crate) struct SupervisorMachine {
-    plan: Plan,
+    plan: TimeLimits,
     has_started: bool,
     /// When SIGTERM is due. `None` while there is no reason to stop the command.
     terminate_at: Option<Duration>,
-    /// The result to report: the command's exit status or [`Ending::Expired`], whichever occurred first.
-    ending: Option<Ending>,
+    /// The result to report: the command's exit status or [`CommandExit::Expired`], whichever occurred first.
+    ending: Option<CommandExit>,
     /// True once all processes of the command have exited.
     all_gone: bool,
 }
 
 impl SupervisorMachine {
-    pub(crate) fn new(plan: Plan) -> Self {
+    pub(crate) fn new(plan: TimeLimits) -> Self {
         Self { plan, ..Self::default() }
     }
 
@@ -96,9 +96,9 @@ impl SupervisorMachine {
 
     /// Records that the command's main process has exited, could not be started, or has run out of time, and
     /// schedules SIGTERM for the remaining processes. If this is called again, the first `ending` is kept.
-    pub(crate) fn record_ending(&mut self, now: Duration, ending: Ending) {
+    pub(crate) fn record_ending(&mut self, now: Duration, ending: CommandExit) {
         self.ending.get_or_insert(ending);
-        let terminate_at = if ending == Ending::Expired { now } else { now + DETACH_TIME };
+        let terminate_at = if ending == CommandExit::Expired { now } else { now + DETACH_TIME };
         self.stop(terminate_at);
     }
 
@@ -112,7 +112,7 @@ impl SupervisorMachine {
         // The command expires ahead of its deadline, so that it has time to shut down cleanly.
         let expires_at = self.plan.deadline.map(|deadline| deadline.saturating_sub(self.plan.margin));
         if expires_at.is_some_and(|expires_at| expires_at <= now) {
-            self.record_ending(now, Ending::Expired);
+            self.record_ending(now, CommandExit::Expired);
         }
 
         if let Some(ending) = self.ending

@@ -2,9 +2,10 @@
 //! makes sure that the command stops in time.
 //!
 //! The wrapper starts it as `spinney --supervise SOCKET PROGRAM…`, where `SOCKET` is the number of an
-//! inherited file descriptor. The two processes exchange JSON over that socket. The wrapper sends a [`Plan`]
-//! with the time limits, and then any number of [`Order`]s. The supervisor replies once, with the command's
-//! [`Ending`]. If the socket closes, the wrapper is gone, and the supervisor stops the command.
+//! inherited file descriptor. The two processes exchange JSON over that socket. The wrapper sends a
+//! [`TimeLimits`] with the time limits, and then any number of [`Order`]s. The supervisor replies once, with
+//! the command's [`CommandExit`]. If the socket closes, the wrapper is gone, and the supervisor stops the
+//! command.
 //!
 //! Start reading at [`machine`], which makes the decisions. This file carries them out, and [`terminal`]
 //! handles job control.
@@ -31,7 +32,7 @@ use super::{cannot_run, now};
 use crate::base::os::calls::unix::{die_with_parent, inherited};
 use crate::base::os::threads::spawn;
 use crate::cli::output;
-use machine::{Ending, Order, Plan, SupervisorMachine, SupervisorStep};
+use machine::{CommandExit, Order, SupervisorMachine, SupervisorStep, TimeLimits};
 use terminal::Terminal;
 
 /// If this is the first argument of `spinney`, the process runs as a supervisor.
@@ -49,7 +50,7 @@ pub(crate) fn run(words: &[OsString]) -> io::Result<()> {
     let socket = socket.to_str().and_then(|number| inherited(number.parse().ok()?)).ok_or_else(misuse)?;
     let socket = UnixStream::from(socket);
     let mut orders = Deserializer::from_reader(BufReader::new(socket.try_clone()?));
-    let (plan, wrapper_group) = <(Plan, i32)>::deserialize(&mut orders)?;
+    let (plan, wrapper_group) = <(TimeLimits, i32)>::deserialize(&mut orders)?;
 
     // When the wrapper is gone, the command is normally stopped gracefully. But wrappers can be nested, and
     // on a system where orphans cannot be found, an outer supervisor would not wait for this command. In that
@@ -97,7 +98,7 @@ struct Supervisor {
 
 impl Supervisor {
     /// Runs `command`, and returns how it ended once all its processes are gone.
-    fn run(mut self, mut command: Command) -> Ending {
+    fn run(mut self, mut command: Command) -> CommandExit {
         let mut family = Family::new(None, self.wrapper_group);
         let ending = loop {
             self.reap();
@@ -122,7 +123,7 @@ impl Supervisor {
 
         if let Some(terminal) = self.terminal {
             let was_in_foreground = terminal.take_back();
-            if was_in_foreground && ending == Ending::Signal(SIGINT) {
+            if was_in_foreground && ending == CommandExit::Signal(SIGINT) {
                 // The terminal sent Ctrl-C only to the command, but the user also meant to interrupt the
                 // script that called the wrapper.
                 terminal.signal_wrapper(Signal::INT);
@@ -166,8 +167,8 @@ impl Supervisor {
             }
 
             let ending = match status.terminating_signal() {
-                Some(signal) => Ending::Signal(signal),
-                None => Ending::Code(status.exit_status().unwrap_or_default() as u8),
+                Some(signal) => CommandExit::Signal(signal),
+                None => CommandExit::Code(status.exit_status().unwrap_or_default() as u8),
             };
             self.machine.record_ending(now(), ending);
             self.child = None;

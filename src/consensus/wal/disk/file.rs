@@ -209,8 +209,8 @@ impl Region for MappedFile {
         self.owns_blocks()
     }
 
-    fn moves_pages(&self) -> bool {
-        self.moves_pages()
+    fn is_copy_on_write(&self) -> bool {
+        self.is_copy_on_write()
     }
 
     fn is_removed(&self) -> bool {

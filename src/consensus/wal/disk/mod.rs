@@ -101,7 +101,7 @@ pub trait Region: Send {
 
     /// Whether the file system is copy-on-write. It then writes each changed page to a new place, so that
     /// even overwriting may need free space.
-    fn moves_pages(&self) -> bool {
+    fn is_copy_on_write(&self) -> bool {
         false
     }
 

@@ -487,7 +487,7 @@ impl Region for OpenFile {
         self.disk.0.lock().overwrite(self.id, offset, bytes)
     }
 
-    fn moves_pages(&self) -> bool {
+    fn is_copy_on_write(&self) -> bool {
         self.disk.0.lock().faults.copies_on_write
     }
 

@@ -31,7 +31,7 @@ fn a_log_works_in_real_files() {
             wal.sync().unwrap();
             wal.release(snapshot.index);
         }
-        if let Some(job) = wal.spare_wanted() {
+        if let Some(job) = wal.next_spare_job() {
             std::thread::spawn(|| job.run()).join().unwrap().unwrap();
         }
     }
@@ -322,7 +322,7 @@ fn holes_are_filled_when_the_log_is_opened() {
     let segments = || names(&directory).into_iter().filter(|name| name.ends_with(".wal"));
     let mut wal = Wal::create(open(&directory).unwrap(), CONFIG, IDENTITY, None).unwrap();
     wal.append(&append_of(1, 10)).unwrap();
-    wal.spare_wanted().unwrap().run().unwrap();
+    wal.next_spare_job().unwrap().run().unwrap();
     drop(wal);
     for name in segments() {
         let path = directory.path().join(name);
@@ -332,7 +332,7 @@ fn holes_are_filled_when_the_log_is_opened() {
         fs::OpenOptions::new().write(true).open(&path).unwrap().set_len(content.len() as u64).unwrap();
     }
     let mut wal = Recovery::scan(open(&directory).unwrap()).unwrap().into_wal(CONFIG).unwrap();
-    wal.spare_wanted().unwrap().run().unwrap();
+    wal.next_spare_job().unwrap().run().unwrap();
     assert_eq!(segments().count(), 2);
     for name in segments() {
         let metadata = fs::metadata(directory.path().join(name)).unwrap();

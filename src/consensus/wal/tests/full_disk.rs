@@ -9,12 +9,12 @@ const SEGMENT: u64 = 16 << 10;
 fn fill(wal: &mut Wal, jobs_run: bool) {
     for index in wal.last().index.get() + 1.. {
         let batch = append_of(index, 500);
-        match wal.ensure_space(600, Reserve::Ordinary) {
+        match wal.ensure_space(600, WriteClass::Ordinary) {
             Ok(()) => wal.append(&batch).unwrap(),
             Err(WalError::NoSpace { .. }) => return,
             Err(error) => panic!("{error}"),
         }
-        if jobs_run && let Some(job) = wal.spare_wanted() {
+        if jobs_run && let Some(job) = wal.next_spare_job() {
             let _ = job.run();
         }
     }
@@ -32,9 +32,9 @@ fn writes_that_free_space_succeed_on_a_full_disk() {
         // prepared a spare in time.
         let kept = if jobs_run { 18 } else { 9 };
         for index in full_at + 1..=full_at + kept {
-            wal.ensure_space(600, Reserve::Freeing).unwrap();
+            wal.ensure_space(600, WriteClass::Freeing).unwrap();
             wal.append(&append_of(index, 500)).unwrap();
-            assert!(matches!(wal.ensure_space(600, Reserve::Ordinary), Err(WalError::NoSpace { .. })));
+            assert!(matches!(wal.ensure_space(600, WriteClass::Ordinary), Err(WalError::NoSpace { .. })));
         }
         // The failed attempts left no files.
         assert!(disk.names().unwrap().iter().all(|name| name.ends_with(".wal")));
@@ -43,7 +43,7 @@ fn writes_that_free_space_succeed_on_a_full_disk() {
         assert_eq!(scan(&disk).unwrap().last(), last);
         disk.set_capacity(None);
         run_jobs(&mut wal);
-        wal.ensure_space(600, Reserve::Ordinary).unwrap();
+        wal.ensure_space(600, WriteClass::Ordinary).unwrap();
         wal.append(&append_of(last.index.get() + 1, 500)).unwrap();
     }
 }
@@ -78,12 +78,12 @@ fn releasing_entries_frees_space_on_a_full_disk() {
     for _ in 0..20 {
         fill(&mut wal, true);
         let snapshot = wal.last();
-        wal.ensure_space(100, Reserve::Freeing).unwrap();
+        wal.ensure_space(100, WriteClass::Freeing).unwrap();
         wal.append(&mark(snapshot)).unwrap();
         wal.sync().unwrap();
         wal.release(snapshot.index);
         run_jobs(&mut wal);
-        wal.ensure_space(600, Reserve::Ordinary).unwrap();
+        wal.ensure_space(600, WriteClass::Ordinary).unwrap();
     }
     assert!(wal.last().index > LogIndex::new(500));
 }
@@ -92,15 +92,15 @@ fn releasing_entries_frees_space_on_a_full_disk() {
 fn a_job_may_run_late_or_never() {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
-    let job = wal.spare_wanted().unwrap();
-    assert!(wal.spare_wanted().is_none(), "there is a job already");
+    let job = wal.next_spare_job().unwrap();
+    assert!(wal.next_spare_job().is_none(), "there is a job already");
     // The log needs a spare before the job runs, so it creates the spare itself.
     for index in 1..=60 {
         wal.append(&append_of(index, 500)).unwrap();
     }
     job.run().unwrap();
-    drop(wal.spare_wanted().unwrap());
-    let job = wal.spare_wanted().unwrap();
+    drop(wal.next_spare_job().unwrap());
+    let job = wal.next_spare_job().unwrap();
     drop(wal);
     let before = disk.names().unwrap();
     job.run().unwrap();
@@ -115,8 +115,8 @@ fn a_refused_write_does_not_cancel_the_next_attempt_to_create_a_spare() {
     disk.set_capacity(Some(2 * SEGMENT));
     fill(&mut wal, true);
     let attempt_after_refusal = |wal: &mut Wal| {
-        let job = wal.spare_wanted().unwrap();
-        assert!(matches!(wal.ensure_space(600, Reserve::Ordinary), Err(WalError::NoSpace { .. })));
+        let job = wal.next_spare_job().unwrap();
+        assert!(matches!(wal.ensure_space(600, WriteClass::Ordinary), Err(WalError::NoSpace { .. })));
         job.run()
     };
     // The job must really run and return its error, because the caller pauses between jobs only after an
@@ -124,7 +124,7 @@ fn a_refused_write_does_not_cancel_the_next_attempt_to_create_a_spare() {
     assert!(matches!(attempt_after_refusal(&mut wal), Err(WalError::NoSpace { .. })));
     disk.set_capacity(None);
     attempt_after_refusal(&mut wal).unwrap();
-    wal.ensure_space(600, Reserve::Ordinary).unwrap();
+    wal.ensure_space(600, WriteClass::Ordinary).unwrap();
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn the_log_waits_for_a_running_job() {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
     for round in 0..50_u64 {
-        let job = wal.spare_wanted();
+        let job = wal.next_spare_job();
         std::thread::scope(|scope| {
             if let Some(job) = job {
                 scope.spawn(move || job.run().unwrap());
@@ -159,7 +159,7 @@ fn segments_are_removed_in_order_despite_failures(syncs: u64) {
         // More attempts than segments: a failure must not prevent later removals.
         for _ in 0..10 {
             disk.fail_sync(failing);
-            while let Some(job) = wal.spare_wanted() {
+            while let Some(job) = wal.next_spare_job() {
                 let failed = job.run().is_err();
                 failures += usize::from(failed);
                 for seed in 0..10 {
@@ -192,16 +192,16 @@ fn a_full_copy_on_write_disk_refuses_writes_until_it_has_space() {
         let disk = SimulatedDisk::new();
         let mut wal = create(&disk);
         if spare {
-            wal.spare_wanted().unwrap().run().unwrap();
+            wal.next_spare_job().unwrap().run().unwrap();
         }
         wal.append(&append_of(1, 500)).unwrap();
         wal.sync().unwrap();
         disk.set_copies_on_write(true);
         disk.set_capacity(Some(disk.bytes()));
-        assert!(matches!(wal.ensure_space(600, Reserve::Ordinary), Err(WalError::NoSpace { .. })));
+        assert!(matches!(wal.ensure_space(600, WriteClass::Ordinary), Err(WalError::NoSpace { .. })));
         assert_eq!(wal.last(), id(1, 1));
         // A write that frees space may use the space of the spare.
-        assert_eq!(wal.ensure_space(600, Reserve::Freeing).is_ok(), spare);
+        assert_eq!(wal.ensure_space(600, WriteClass::Freeing).is_ok(), spare);
         assert_eq!(wal.append(&append_of(2, 500)).is_ok(), spare);
         wal.sync().unwrap();
         let last = if spare { 2 } else { 1 };
@@ -210,7 +210,7 @@ fn a_full_copy_on_write_disk_refuses_writes_until_it_has_space() {
         for _ in 0..20 {
             run_jobs(&mut wal);
         }
-        wal.ensure_space(600, Reserve::Ordinary).unwrap();
+        wal.ensure_space(600, WriteClass::Ordinary).unwrap();
         wal.append(&append_of(last + 1, 500)).unwrap();
         wal.sync().unwrap();
         assert_eq!(scan(&disk.durable()).unwrap().last(), id(1, last + 1));
@@ -233,11 +233,11 @@ fn a_log_on_a_full_copy_on_write_disk_can_be_opened() {
     let mut wal = reopen(&disk);
     assert_eq!(wal.last(), id(1, 60));
     assert_eq!(wal.entries(LogIndex::new(59), LogIndex::new(60), 10_000).unwrap().len(), 2);
-    assert!(matches!(wal.ensure_space(600, Reserve::Ordinary), Err(WalError::NoSpace { .. })));
+    assert!(matches!(wal.ensure_space(600, WriteClass::Ordinary), Err(WalError::NoSpace { .. })));
     assert!(matches!(wal.append(&append_of(61, 500)), Err(WalError::NoSpace { .. })));
     disk.set_capacity(None);
     run_jobs(&mut wal);
-    wal.ensure_space(600, Reserve::Ordinary).unwrap();
+    wal.ensure_space(600, WriteClass::Ordinary).unwrap();
     wal.append(&append_of(61, 500)).unwrap();
     wal.sync().unwrap();
     assert_eq!(scan(&disk.durable()).unwrap().last(), id(1, 61));

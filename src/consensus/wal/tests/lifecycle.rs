@@ -90,7 +90,7 @@ fn appended_entries_are_recovered() {
     for from in 0..=101 {
         assert_eq!(entries_of(&recovery, from), (from.max(1)..=100).collect::<Vec<_>>());
     }
-    assert_eq!(recovery.torn(), None);
+    assert_eq!(recovery.torn_write(), None);
     let mut wal = recovery.into_wal(CONFIG).unwrap();
     assert_eq!((wal.last(), wal.identity()), (id(1, 100), IDENTITY));
     wal.append(&append_of(101, 10)).unwrap();
@@ -195,10 +195,10 @@ fn segments_are_kept_until_the_snapshot_mark_is_durable() {
     run_jobs(&mut wal);
     wal.sync().unwrap();
     wal.release(LogIndex::new(100));
-    assert!(wal.spare_wanted().is_none(), "there is no snapshot mark");
+    assert!(wal.next_spare_job().is_none(), "there is no snapshot mark");
     wal.append(&mark(id(1, 90))).unwrap();
     wal.release(LogIndex::new(100));
-    assert!(wal.spare_wanted().is_none(), "the mark is not durable");
+    assert!(wal.next_spare_job().is_none(), "the mark is not durable");
     wal.sync().unwrap();
     run_jobs(&mut wal);
     assert!((60..=90).contains(&wal.first_index().get()), "entries after the mark are kept");
@@ -232,7 +232,7 @@ fn the_first_segment_may_overwrite_released_entries() {
     wal.sync().unwrap();
     wal.release(last.index);
     let mut first_indexes = Vec::new();
-    while let Some(job) = wal.spare_wanted() {
+    while let Some(job) = wal.next_spare_job() {
         job.run().unwrap();
         let recovery = scan(&disk).unwrap();
         assert_eq!((recovery.last(), recovery.snapshot_mark()), (last, Some(last)));
@@ -338,8 +338,8 @@ fn the_largest_payload_fits_and_a_larger_one_is_refused() {
     assert!(
         matches!(result, Err(WalError::TooLarge { bytes, limit: max }) if bytes == limit + 1 && max == limit)
     );
-    assert!(matches!(wal.ensure_space(limit + 1, Reserve::Freeing), Err(WalError::TooLarge { .. })));
-    wal.ensure_space(limit, Reserve::Ordinary).unwrap();
+    assert!(matches!(wal.ensure_space(limit + 1, WriteClass::Freeing), Err(WalError::TooLarge { .. })));
+    wal.ensure_space(limit, WriteClass::Ordinary).unwrap();
     wal.append(&append_of(4, 1)).unwrap();
     assert_eq!(scan(&disk).unwrap().last(), id(1, 4));
 }
@@ -383,7 +383,7 @@ fn a_failed_sync_poisons_the_log() {
         assert!(matches!(wal.append(&append_of(2, 10)), Err(WalError::Poisoned)));
         assert!(matches!(wal.sync(), Err(WalError::Poisoned)));
         assert!(matches!(wal.syncer().run(), Err(WalError::Poisoned)));
-        assert!(matches!(wal.ensure_space(10, Reserve::Freeing), Err(WalError::Poisoned)));
+        assert!(matches!(wal.ensure_space(10, WriteClass::Freeing), Err(WalError::Poisoned)));
         assert!(matches!(wal.close(), Err(WalError::Poisoned)));
         // Recovery must write the records again: the operating system treats them as written, but they are
         // lost.

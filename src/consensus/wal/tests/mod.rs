@@ -63,7 +63,7 @@ fn reopen(disk: &SimulatedDisk) -> Wal {
 
 /// Runs the log's background jobs on this thread, until none is left or one fails.
 fn run_jobs(wal: &mut Wal) {
-    while let Some(job) = wal.spare_wanted() {
+    while let Some(job) = wal.next_spare_job() {
         if job.run().is_err() {
             return;
         }

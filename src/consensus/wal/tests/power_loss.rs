@@ -168,7 +168,7 @@ impl PowerLossRun {
                 }
             }
             15..=16 => {
-                if let Some(job) = wal.spare_wanted()
+                if let Some(job) = wal.next_spare_job()
                     && !self.random.one_in(4)
                 {
                     let _ = job.run();

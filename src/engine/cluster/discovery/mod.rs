@@ -29,7 +29,7 @@ use crate::engine::clock::Clock;
 use crate::engine::ids::random;
 use crate::lineage::{
     Conflict, DataSummary, Decision, Profile, Reply, Response, StopKind, Target, WaitReason, decide,
-    disputes_log,
+    log_proves_fork,
 };
 use crate::state::replica::Input;
 pub(super) use founder_memory::InitialMemberMemory;
@@ -214,7 +214,7 @@ impl Discovery {
                         self.founders.review(local.replica.identity().cluster, &mut reply, Clock::instant());
                     }
                     if let Response::Member(peer) = &mut reply.response {
-                        peer.is_log_disputed |= disputes_log(&local.replica, &peer.data);
+                        peer.is_log_disputed |= log_proves_fork(&local.replica, &peer.data);
                         dial_members_of(local, peer);
                         self.consider(local, &reply);
                     }
@@ -271,7 +271,7 @@ impl Discovery {
     /// the response. We compare the two first, so that if a conflict makes this member stop, the response
     /// already says so.
     pub(super) fn answer_introduction(&mut self, local: &mut LocalMember, mut peer: Profile) -> JoinResponse {
-        let is_log_disputed = disputes_log(&local.replica, &peer.data);
+        let is_log_disputed = log_proves_fork(&local.replica, &peer.data);
         peer.is_log_disputed = is_log_disputed;
         self.consider(local, &Reply::told(peer));
         JoinResponse::Profile(Box::new(Profile { is_log_disputed, ..local.profile() }))

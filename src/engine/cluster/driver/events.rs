@@ -8,7 +8,7 @@ use crate::consensus::voters::Intent;
 use crate::consensus::wal::WalError;
 use crate::engine::cluster::local::pending_requests::PendingRequest;
 use crate::engine::result::responder::Responder;
-use crate::state::replica::{BackgroundJob, Captured, JobResult, SyncJob};
+use crate::state::replica::{BackgroundJob, CapturedSnapshot, JobResult, SyncJob};
 
 /// An event that another thread of this process sends to the member's event loop (the driver). Network events
 /// use a separate channel.
@@ -21,7 +21,7 @@ pub(crate) enum DriverEvent {
 /// A request that a call on the store passes to the member's event loop (the driver).
 pub(crate) enum HandleRequest {
     Submit { request: PendingRequest, deadline: Instant },
-    Capture { responder: Responder<Option<Captured>> },
+    Capture { responder: Responder<Option<CapturedSnapshot>> },
     TakeSnapshot { responder: Responder<Result<(), String>> },
     SetIntent(Intent),
     Close,

@@ -44,7 +44,7 @@ use crate::engine::shared::Shared;
 use crate::error::{Error, explain};
 use crate::lineage::{Reply, StopKind};
 use crate::state::replica::wire::{Extras, SpaceReport};
-use crate::state::replica::{Answer, Input, Output};
+use crate::state::replica::{CallerAnswer, Input, Output};
 use crate::state::tree::{Command, VERSION_WITH_LINEAGE};
 use events::{DriverEvent, HandleRequest, WakeSignal, Workers};
 use forwarded::ForwardedWrites;
@@ -510,7 +510,8 @@ impl Driver {
                     let _ = self.workers.jobs.send(job);
                 }
                 Output::Answer { token, answer } => {
-                    let is_write = matches!(answer, Answer::Written { .. } | Answer::WrittenV3 { .. });
+                    let is_write =
+                        matches!(answer, CallerAnswer::Written { .. } | CallerAnswer::WrittenV3 { .. });
                     if is_write {
                         answered.writes += 1;
                     } else {
@@ -559,12 +560,12 @@ impl Driver {
     /// of a leader is kept instead, and retried when there is one.
     ///
     /// Blocking writers do not wake until the caller of this function drops `openers`.
-    fn answer(&mut self, token: u64, answer: Answer, openers: &mut Vec<Opener>) {
+    fn answer(&mut self, token: u64, answer: CallerAnswer, openers: &mut Vec<Opener>) {
         if token == CATCH_UP {
             // This answers the read that a member makes at startup to catch up with its cluster. If the
             // member has stopped meanwhile, for example because its disk turned out to be an old copy, its
             // data is still stale.
-            if matches!(answer, Answer::Readable) && !self.local.replica.raft().is_stopped() {
+            if matches!(answer, CallerAnswer::Readable) && !self.local.replica.raft().is_stopped() {
                 self.local.status.update(|status| status.is_caught_up = true);
             }
             return;
@@ -574,66 +575,72 @@ impl Driver {
         // While a removed member joins again, Raft is stopped. Let requests wait as they do during an
         // election.
         let answer = match answer {
-            Answer::Refused(ProposalError::Stopped) if !self.local.has_stopped() => {
-                Answer::Refused(ProposalError::NoLeader)
+            CallerAnswer::Refused(ProposalError::Stopped) if !self.local.has_stopped() => {
+                CallerAnswer::Refused(ProposalError::NoLeader)
             }
             answer => answer,
         };
 
         match (request, answer) {
-            (request, Answer::Refused(ProposalError::NoLeader)) if self.local.close_deadline.is_none() => {
+            (request, CallerAnswer::Refused(ProposalError::NoLeader))
+                if self.local.close_deadline.is_none() =>
+            {
                 self.local.requests.park(token, request, deadline);
             }
             // When the leader's tree has no space for a forwarded write, the leader logs a no-op in its
             // place, which this member sees as `Late`. The write's deadline has not passed, so that must be
             // the cause here. See `forwarded.rs`.
-            (PendingRequest::Write { responder, .. }, Answer::Refused(ProposalError::Late))
+            (PendingRequest::Write { responder, .. }, CallerAnswer::Refused(ProposalError::Late))
                 if deadline > self.local.clock.monotonic() + TICK =>
             {
                 let what = "the tree of the leader cannot take the write (setting `tree_bytes`)".to_owned();
                 responder.send(Err(Error::NoSpace { what }));
             }
-            (request, Answer::Refused(ProposalError::Late)) => request.fail(false, Error::TimedOut),
-            (request, Answer::Refused(ProposalError::Busy)) => request.fail(false, Error::Busy),
-            (request, Answer::Refused(ProposalError::NoLeader)) => request.fail(false, Error::NoLeader),
-            (request, Answer::Refused(ProposalError::Stopped)) => request.fail(false, self.stop_error()),
-            (request, Answer::Unknown) => request.fail(true, self.stop_error()),
-            (PendingRequest::Write { responder, .. }, Answer::Written { result, .. }) => {
+            (request, CallerAnswer::Refused(ProposalError::Late)) => request.fail(false, Error::TimedOut),
+            (request, CallerAnswer::Refused(ProposalError::Busy)) => request.fail(false, Error::Busy),
+            (request, CallerAnswer::Refused(ProposalError::NoLeader)) => request.fail(false, Error::NoLeader),
+            (request, CallerAnswer::Refused(ProposalError::Stopped)) => {
+                request.fail(false, self.stop_error())
+            }
+            (request, CallerAnswer::Unknown) => request.fail(true, self.stop_error()),
+            (PendingRequest::Write { responder, .. }, CallerAnswer::Written { result, .. }) => {
                 self.local.health.commits.add(self.local.waited(deadline));
                 let result = result.map(|changes| WriteResult::new(changes.into_iter())).map_err(Error::from);
                 openers.extend(responder.send_in_batch(result));
             }
-            (PendingRequest::Write { responder, .. }, Answer::WrittenV3 { result, .. }) => {
+            (PendingRequest::Write { responder, .. }, CallerAnswer::WrittenV3 { result, .. }) => {
                 self.local.health.commits.add(self.local.waited(deadline));
                 openers.extend(responder.send_in_batch(Ok(WriteResult::V3(result))));
             }
-            (PendingRequest::Write { responder, .. }, Answer::NoSpace(what)) => {
+            (PendingRequest::Write { responder, .. }, CallerAnswer::NoSpace(what)) => {
                 responder.send(Err(Error::NoSpace { what }));
             }
-            (PendingRequest::Read { responder }, Answer::Readable) => responder.send(read_confirmed()),
-            (PendingRequest::CheckJoin { addresses, joiner }, Answer::Readable) => {
+            (PendingRequest::Read { responder }, CallerAnswer::Readable) => responder.send(read_confirmed()),
+            (PendingRequest::CheckJoin { addresses, joiner }, CallerAnswer::Readable) => {
                 self.join.checked.push(PendingJoin { addresses, joiner, deadline });
             }
-            (request @ PendingRequest::AskLeader { .. }, Answer::FromLeader(Err(LeaderError::NoLeader)))
-                if self.local.has_stopped() =>
-            {
+            (
+                request @ PendingRequest::AskLeader { .. },
+                CallerAnswer::FromLeader(Err(LeaderError::NoLeader)),
+            ) if self.local.has_stopped() => {
                 request.fail(false, self.stop_error());
             }
-            (request @ PendingRequest::AskLeader { .. }, Answer::FromLeader(Err(LeaderError::NoLeader)))
-                if self.local.close_deadline.is_none() =>
-            {
+            (
+                request @ PendingRequest::AskLeader { .. },
+                CallerAnswer::FromLeader(Err(LeaderError::NoLeader)),
+            ) if self.local.close_deadline.is_none() => {
                 self.local.requests.park(token, request, deadline);
             }
             (
                 request @ PendingRequest::AskLeader { .. },
-                Answer::FromLeader(Err(LeaderError::Unanswered)),
+                CallerAnswer::FromLeader(Err(LeaderError::Unanswered)),
             ) => {
                 request.fail(true, Error::NoLeader);
             }
-            (PendingRequest::AskLeader { responder, .. }, Answer::FromLeader(result)) => {
+            (PendingRequest::AskLeader { responder, .. }, CallerAnswer::FromLeader(result)) => {
                 responder.send(result.map_err(RequestError::Denied));
             }
-            (PendingRequest::Join { change, joiner }, Answer::FromLeader(result)) => {
+            (PendingRequest::Join { change, joiner }, CallerAnswer::FromLeader(result)) => {
                 self.join.handle_response(&self.local, change, joiner, result, deadline);
             }
             (request, _) => request.fail(true, Error::NoLeader),

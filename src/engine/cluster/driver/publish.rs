@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::{LogIndex, MemberId, Term};
-use crate::base::problem::{Problem, ProblemKind};
+use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::consensus::raft::Role;
 use crate::engine::cluster::local::LocalMember;
 use crate::engine::cluster::status::PeerStatus;
@@ -83,7 +83,7 @@ impl Publisher {
         let peers = peer_statuses(local);
         let mut problems = local.health.problems(now.running);
         if local.endpoint.has_later_boot() {
-            problems.push(Problem::new(ProblemKind::LaterBoot, LATER_BOOT));
+            problems.push(HealthProblem::new(ProblemKind::LaterBoot, LATER_BOOT));
         }
         problems.extend(snapshot_problems(local));
         problems.extend(fork_problems(local));
@@ -125,7 +125,7 @@ impl Publisher {
 
 /// Returns a problem for each member whose log has diverged from ours, because the writes that only it stores
 /// may be lost. The problem is reported until that member is replaced or removed.
-fn fork_problems(local: &LocalMember) -> Vec<Problem> {
+fn fork_problems(local: &LocalMember) -> Vec<HealthProblem> {
     if local.has_stopped() {
         return Vec::new();
     }
@@ -136,13 +136,13 @@ fn fork_problems(local: &LocalMember) -> Vec<Problem> {
             "acknowledged writes may be lost: member {name} has writes that this member lacks, because a member went back \
              to an old copy of its disk; read them there with `spinney export --all --data-dir DIR /`, then replace {name}"
         );
-        Some(Problem::new(ProblemKind::PeerForked, text).about(member))
+        Some(HealthProblem::new(ProblemKind::PeerForked, text).about(member))
     };
     local.standing.forked_members.iter().filter_map(problem_of).collect()
 }
 
 /// Problems of members that need a snapshot, and have published an address where they cannot be reached.
-fn snapshot_problems(local: &LocalMember) -> Vec<Problem> {
+fn snapshot_problems(local: &LocalMember) -> Vec<HealthProblem> {
     let raft = local.replica.raft();
     let snapshot = local.replica.last_snapshot().index;
     let problem_of = |(&member, addresses): (&MemberId, &MemberAddresses)| {
@@ -156,7 +156,7 @@ fn snapshot_problems(local: &LocalMember) -> Vec<Problem> {
             "member {name} needs a snapshot, but cannot be reached at its address, {error}: restart it with one \
              where it listens (setting `advertise`)"
         );
-        Some(Problem::new(ProblemKind::SnapshotUndeliverable, text).about(member))
+        Some(HealthProblem::new(ProblemKind::SnapshotUndeliverable, text).about(member))
     };
     let members = raft.membership().contacts.iter();
     members.filter(|(member, _)| local.sessions.contains_key(member)).filter_map(problem_of).collect()

@@ -24,7 +24,7 @@ use crate::base::model::entry::MemberAddresses;
 use crate::consensus::net::JoinRequest;
 use crate::consensus::raft::{LeaderError, LeaderResponse, Request};
 use crate::engine::clock::TIMEOUT_MAX;
-use crate::engine::result::pending::{Answer, WriteResult};
+use crate::engine::result::pending::{WriteAnswer, WriteResult};
 use crate::engine::result::responder::{Responder, ResultIfDropped};
 use crate::error::Error;
 use crate::state::replica::{Input, Proposal};
@@ -62,11 +62,11 @@ impl<T: Send + 'static> ResultIfDropped for Option<T> {
 pub(crate) enum PendingRequest {
     Write {
         command: Arc<[u8]>,
-        responder: Responder<Answer>,
+        responder: Responder<WriteAnswer>,
     },
     /// A linearizable read.
     Read {
-        responder: Responder<Answer>,
+        responder: Responder<WriteAnswer>,
     },
     /// A request that only the leader can do, such as a membership change.
     AskLeader {
@@ -316,6 +316,6 @@ impl PendingRequests {
 
 /// Returns the result of a successful linearizable read. It is empty, because the caller reads the tree
 /// itself.
-pub(crate) fn read_confirmed() -> Answer {
+pub(crate) fn read_confirmed() -> WriteAnswer {
     Ok(WriteResult::Many(Vec::new()))
 }

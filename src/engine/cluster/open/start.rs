@@ -56,7 +56,7 @@ impl BoundListeners {
         // before joining, because a member that is added and then fails this check would remain in the
         // membership without ever running.
         for listener in &listeners {
-            net::check(listener, config.may_be_reached(secret.as_ref()))?;
+            net::check(listener, config.may_listen_beyond_loopback(secret.as_ref()))?;
         }
         Ok(Self { listeners, secret, config, addresses })
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::base::model::ids::Timestamp;
-use crate::base::problem::{Problem, ProblemKind};
+use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::engine::SyncTimes;
 use crate::state::replica::ClockReading;
 
@@ -81,17 +81,17 @@ impl Health {
     }
 
     /// Reports slow syncs and clock differences.
-    pub(crate) fn problems(&self, now: Duration) -> Vec<Problem> {
+    pub(crate) fn problems(&self, now: Duration) -> Vec<HealthProblem> {
         let mut problems = Vec::new();
         let running = self.sync_start.map(|began| now.saturating_sub(began));
         if let Some(long) = running.filter(|long| *long >= STALL_MIN) {
             let text = format!("the disk stalls: a sync has not finished for {}", seconds(long));
-            problems.push(Problem::new(ProblemKind::StalledSync, text));
+            problems.push(HealthProblem::new(ProblemKind::StalledSync, text));
         } else if self.mean_sync >= SLOW_SYNC_MIN
             && now.saturating_sub(self.last_sync) < SLOW_SYNC_REPORT_TIME
         {
             let text = format!("the disk is slow: a sync takes {} ms", self.mean_sync.as_millis());
-            problems.push(Problem::new(ProblemKind::SlowDisk, text));
+            problems.push(HealthProblem::new(ProblemKind::SlowDisk, text));
         }
 
         let is_lasting = |since: Duration| now.saturating_sub(since) >= CLOCK_REPORT_DELAY;
@@ -105,7 +105,7 @@ impl Health {
             } else {
                 format!("this member's clock is {} behind the leader's", seconds(behind))
             };
-            problems.push(Problem::new(ProblemKind::ClockDiffers, text));
+            problems.push(HealthProblem::new(ProblemKind::ClockDiffers, text));
         }
         problems
     }
@@ -119,7 +119,7 @@ fn seconds(duration: Duration) -> String {
 mod tests {
     use super::*;
 
-    fn texts(problems: Vec<Problem>) -> Vec<String> {
+    fn texts(problems: Vec<HealthProblem>) -> Vec<String> {
         problems.into_iter().map(|problem| problem.text).collect()
     }
 

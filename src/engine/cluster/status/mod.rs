@@ -18,7 +18,7 @@ use parking_lot::{Condvar, Mutex};
 use super::join_place::{Refused, is_full};
 use crate::base::model::entry::{EntryId, Membership};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
-use crate::base::problem::{Problem, ProblemKind};
+use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::consensus::net::{Refusal, RefusedConnection};
 use crate::consensus::raft::Role;
 use crate::consensus::voters::Intent;
@@ -80,7 +80,7 @@ pub(crate) struct ClusterStatus {
     pub(crate) commits: SyncTimes,
     pub(crate) peers: Vec<PeerStatus>,
     /// Problems of this member's disk and clock.
-    pub(crate) problems: Vec<Problem>,
+    pub(crate) problems: Vec<HealthProblem>,
     /// If this member's log is too full to accept more data, the reason.
     pub(crate) why_full: Option<String>,
     /// If writes through this member are refused for lack of space, the reason. Deletes are still accepted.
@@ -130,7 +130,7 @@ impl ClusterStatus {
 
     /// Returns a problem if this status is old. The member's event loop publishes one at every tick, so it
     /// must be stuck.
-    pub(super) fn stall(&self) -> Option<Problem> {
+    pub(super) fn stall(&self) -> Option<HealthProblem> {
         let silence = Clock::since(self.published);
         if silence < STALL_MIN {
             return None;
@@ -139,7 +139,7 @@ impl ClusterStatus {
         let text = format!(
             "this member has not worked for {seconds:.1} s: its disk stalls, or the machine is overloaded"
         );
-        Some(Problem::new(ProblemKind::Stalled, text))
+        Some(HealthProblem::new(ProblemKind::Stalled, text))
     }
 
     /// Returns why a write through this member would be refused, or `None` if no reason is known.
@@ -160,9 +160,9 @@ impl ClusterStatus {
     }
 
     /// Returns all problems of the member `local` and its cluster.
-    pub(crate) fn problems(&self, local: MemberId) -> Vec<Problem> {
+    pub(crate) fn problems(&self, local: MemberId) -> Vec<HealthProblem> {
         let mut problems = self.problems.clone();
-        let mut add = |kind, text| problems.push(Problem::new(kind, text));
+        let mut add = |kind, text| problems.push(HealthProblem::new(kind, text));
 
         if let Some(why) = self.why_stopped() {
             add(if self.failure.is_some() { ProblemKind::LogFailed } else { ProblemKind::Stopped }, why);
@@ -204,19 +204,25 @@ impl ClusterStatus {
         self.add_peer_problems(&mut problems);
         problems.extend(self.voter_problems());
         if self.membership.is_joint() {
-            problems.push(Problem::new(ProblemKind::MembershipChange, "a membership change is in progress"));
+            problems.push(HealthProblem::new(
+                ProblemKind::MembershipChange,
+                "a membership change is in progress",
+            ));
         }
         if self.awaits_vote(local) {
-            problems.push(Problem::new(ProblemKind::Learner, "this member is a learner: it has no vote yet"));
+            problems.push(HealthProblem::new(
+                ProblemKind::Learner,
+                "this member is a learner: it has no vote yet",
+            ));
         }
         problems
     }
 
-    fn add_peer_problems(&self, problems: &mut Vec<Problem>) {
+    fn add_peer_problems(&self, problems: &mut Vec<HealthProblem>) {
         let mut add = |kind, peer: &PeerStatus, text| {
             let refusal = if kind == ProblemKind::PeerRefused { peer.refused.as_ref() } else { None };
             let subject = format!("{} {:?}", peer.member, refusal.map(|refused| &refused.refusal));
-            problems.push(Problem::new(kind, text).about(subject));
+            problems.push(HealthProblem::new(kind, text).about(subject));
         };
 
         // If voters are chosen automatically, do not report unreachable non-voting members (standbys). They
@@ -276,7 +282,7 @@ impl ClusterStatus {
 
     /// Returns warnings if one more failed voter would cost the majority, or if members are configured for
     /// different numbers of voters.
-    pub(crate) fn voter_problems(&self) -> impl Iterator<Item = Problem> {
+    pub(crate) fn voter_problems(&self) -> impl Iterator<Item = HealthProblem> {
         let shown = |count: Option<usize>| count.map_or("none".to_owned(), |count| count.to_string());
         let differing = self.votes.disagreeing.iter().map(move |(&member, &count)| {
             let name = self.name_of(member);
@@ -286,13 +292,13 @@ impl ClusterStatus {
                 "members differ in setting `voters`: {name} has {theirs}, and this member {own}; restart them with the \
                  same number"
             );
-            Problem::new(ProblemKind::VotersDiffer, text).about(member)
+            HealthProblem::new(ProblemKind::VotersDiffer, text).about(member)
         });
         self.no_spare_voter().into_iter().chain(differing)
     }
 
     /// Returns a warning if so many voters are unreachable that one more failure would cost the majority.
-    fn no_spare_voter(&self) -> Option<Problem> {
+    fn no_spare_voter(&self) -> Option<HealthProblem> {
         let voters = &self.membership.voters;
         let absent = || self.peers.iter().filter(|peer| !peer.is_connected && voters.contains(&peer.member));
         let first = absent().next()?.member;
@@ -314,7 +320,7 @@ impl ClusterStatus {
              {advice}",
             voters.len()
         );
-        Some(Problem::new(ProblemKind::NoSpareVoter, text))
+        Some(HealthProblem::new(ProblemKind::NoSpareVoter, text))
     }
 
     /// Iterates over the non-voting members (standbys) that once joined but are not connected now. Most of

@@ -14,7 +14,7 @@ use crate::base::model::ids::{ClusterId, Index, MemberId, Timestamp};
 use crate::base::os::calls::Process;
 use crate::base::os::threads::spawn;
 use crate::consensus::wal::Identity;
-use crate::engine::admission::Ticket;
+use crate::engine::admission::WriteReservations;
 use crate::engine::clock::TIMEOUT_MAX;
 use crate::engine::mirror::protocol::{Ask, check_succession};
 use crate::engine::result::pending;
@@ -128,7 +128,8 @@ impl MirrorEngine {
             let is_confirmed = inner.session.welcome().is_some_and(|welcome| welcome.has_leader);
             drop(inner);
             if !is_confirmed
-                && let Ok(read) = self.queue(Ask::Latest, Ticket::default(), Some(self.started + timeout))
+                && let Ok(read) =
+                    self.queue(Ask::Latest, WriteReservations::default(), Some(self.started + timeout))
             {
                 let _ = pending::wait(&read);
             }

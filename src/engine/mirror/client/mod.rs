@@ -48,11 +48,11 @@ use crate::base::model::ids::{ClusterId, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::base::os::calls::Process;
-use crate::base::problem::{Problem, ProblemKind};
-use crate::engine::admission::Ticket;
+use crate::base::problem::{HealthProblem, ProblemKind};
+use crate::engine::admission::WriteReservations;
 use crate::engine::clock::TIMEOUT_MAX;
-use crate::engine::mirror::protocol::{Ask, ConnectionId, Followed, Prefixes, Reply};
-use crate::engine::result::pending::{Answer, Queued, WriteResult};
+use crate::engine::mirror::protocol::{Ask, ConnectionId, Prefixes, Reply, ReportedSettings};
+use crate::engine::result::pending::{Queued, WriteAnswer, WriteResult};
 use crate::engine::result::responder::{Responder, ResultIfDropped};
 use crate::engine::shared::{Deadline, Shared};
 use crate::engine::{LogStats, StoreConfig};
@@ -124,7 +124,7 @@ struct MirrorState {
 /// Where the result of a request is delivered.
 enum ReplyTarget {
     /// Delivers the member's reply as a [`WriteResult`], the list of changes that a write has made.
-    Pending(Responder<Answer>),
+    Pending(Responder<WriteAnswer>),
     /// Delivers the member's reply without converting it. This is used for queries.
     Ask(Responder<Result<Reply, Error>>),
 }
@@ -217,13 +217,18 @@ impl MirrorEngine {
 
     /// Queues a request for the member. Returns a channel that receives the reply, converted to a
     /// [`WriteResult`].
-    pub(in crate::engine) fn queue(&self, ask: Ask, ticket: Ticket, deadline: Deadline) -> Queued {
+    pub(in crate::engine) fn queue(&self, ask: Ask, ticket: WriteReservations, deadline: Deadline) -> Queued {
         let (responder, result) = Responder::new();
         self.push(ask, deadline, ReplyTarget::Pending(responder.holding(ticket))).map(|()| result)
     }
 
     /// Queues a write.
-    pub(in crate::engine) fn submit(&self, command: Command, ticket: Ticket, deadline: Deadline) -> Queued {
+    pub(in crate::engine) fn submit(
+        &self,
+        command: Command,
+        ticket: WriteReservations,
+        deadline: Deadline,
+    ) -> Queued {
         // An `Unchanged` condition contains a number of nodes that the caller has counted in the local tree.
         // That number is only correct for keys that are mirrored.
         if let Some(transaction) = command.transaction() {
@@ -239,7 +244,7 @@ impl MirrorEngine {
 
     /// Tells the member which version of the settings in `directory` this process uses. `id` identifies the
     /// instance of the settings. A `state` of `None` means that the program has stopped using them.
-    pub(crate) fn report(&self, id: &str, directory: &Key, state: Option<Followed>) {
+    pub(crate) fn report(&self, id: &str, directory: &Key, state: Option<ReportedSettings>) {
         if self.process.is_current() {
             self.step_locked(&mut self.inner.lock(), |inner, _| inner.session.report(id, directory, state));
             self.cache_changed();
@@ -316,16 +321,19 @@ impl MirrorEngine {
 
     /// Returns the log statistics, which are always `None` because a mirror has no log, and the current
     /// problems.
-    pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<Problem>) {
+    pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<HealthProblem>) {
         let inner = self.inner.lock();
         let old = inner.session.problem().map(|cause| match cause {
-            Error::Stopped { .. } | Error::Closed => Problem::new(ProblemKind::Stopped, cause.to_string()),
-            _ => Problem::new(
+            Error::Stopped { .. } | Error::Closed => {
+                HealthProblem::new(ProblemKind::Stopped, cause.to_string())
+            }
+            _ => HealthProblem::new(
                 ProblemKind::NotCaughtUp,
                 format!("the content of this mirror may be old: {cause}"),
             ),
         });
-        let cache = inner.cache_failure.as_ref().map(|text| Problem::new(ProblemKind::CacheFailed, text));
+        let cache =
+            inner.cache_failure.as_ref().map(|text| HealthProblem::new(ProblemKind::CacheFailed, text));
         (None, [old, cache, self.shared.tree_problem()].into_iter().flatten().collect())
     }
 

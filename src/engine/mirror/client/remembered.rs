@@ -9,7 +9,7 @@ use super::Cache;
 use crate::base::model::ids::ClusterId;
 use crate::base::model::key::Key;
 use crate::base::model::lineage::{Lineage, Relation};
-use crate::base::model::settings_fallback::Standing;
+use crate::base::model::settings_fallback::SettingsProgress;
 use crate::engine::mirror::protocol::{CACHED_STATES_MAX, Image, Position, SentNode};
 
 /// The values that one instance of live settings (a `Live`) was last using in a mirror.
@@ -21,7 +21,7 @@ pub struct CachedSettings {
     /// 0 for the first settings that a program starts on this directory, 1 for the second, and so on.
     pub number: u32,
     /// The index of the values in use, and the reason why newer values were rejected, if they were.
-    pub standing: Standing,
+    pub standing: SettingsProgress,
     /// A copy of the directory as it was when the active values were read. `None` if it did not exist.
     pub content: Option<SentNode>,
 }
@@ -49,7 +49,7 @@ impl RememberedSettings {
         // there.
         if states.is_empty() {
             for directory in &cache.header.settings {
-                let standing = Standing { active: image.position.index, problem: None };
+                let standing = SettingsProgress { active: image.position.index, problem: None };
                 let content = image.root.descendant(directory).cloned().map(SentNode);
                 states.push(CachedSettings { directory: directory.clone(), number: 0, standing, content });
             }
@@ -99,7 +99,7 @@ impl RememberedSettings {
                 (&state.content, image.root.descendant(&state.directory))
                 && active == current
             {
-                state.standing = Standing { active: image.position.index, problem: None };
+                state.standing = SettingsProgress { active: image.position.index, problem: None };
             }
         }
         self.states

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::base::model::codec;
 use crate::base::model::ids::Timestamp;
-use crate::engine::mirror::protocol::{self, Answer, Ask, Reply, Request, ToMember};
+use crate::engine::mirror::protocol::{self, Ask, MemberAnswer, Reply, Request, ToMember};
 use crate::error::Error;
 use crate::state::tree::OperationRef;
 
@@ -260,7 +260,7 @@ impl<T> Requests<T> {
 
     /// Returns true if `answer` proves that the member can reach a majority of its cluster. Only successful
     /// writes and linearizable reads do, because a member can answer other requests on its own.
-    pub(super) fn shows_progress(&self, answer: &Answer) -> bool {
+    pub(super) fn shows_progress(&self, answer: &MemberAnswer) -> bool {
         let needs_majority = match self.sent.get(&answer.number) {
             Some((entry, _)) => matches!(entry.ask, Ask::Write(_) | Ask::Latest | Ask::Node(_)),
             None => self.check == Some(answer.number),
@@ -270,7 +270,7 @@ impl<T> Requests<T> {
 
     /// Completes the request that an answer refers to. Returns false if there is no such request, or if the
     /// reply is of the wrong kind.
-    pub(super) fn handle_answer(&mut self, Answer { number, result }: Answer) -> bool {
+    pub(super) fn handle_answer(&mut self, MemberAnswer { number, result }: MemberAnswer) -> bool {
         if self.check == Some(number) {
             self.check = None;
             return true;

@@ -26,7 +26,7 @@ const SIZE_TEXTS: &[&str] = &[
 
 /// An [`Error`] in the serializable form in which a member sends it to a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
+pub struct SentError {
     /// If the error was [`Error::Unavailable`], this is its `may_have_applied` flag, and `reason` is its root
     /// cause. `None` for all other errors.
     unavailable: Option<bool>,
@@ -77,7 +77,7 @@ impl<'de> Deserialize<'de> for Childless {
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for SentError {
     fn from(error: Error) -> Self {
         let unavailable = match error {
             Error::Unavailable { may_have_applied, .. } => Some(may_have_applied),
@@ -113,8 +113,8 @@ impl From<Error> for Failure {
     }
 }
 
-impl From<Failure> for Error {
-    fn from(failure: Failure) -> Self {
+impl From<SentError> for Error {
+    fn from(failure: SentError) -> Self {
         let error = match failure.reason {
             Reason::Other(code, message) => Self::Remote { code, message },
             Reason::KeyNotFound(key, index) => Self::KeyNotFound { key, index },

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ConnectionId, Failure, ImagePart, Prefixes, image};
+use super::{ConnectionId, ImagePart, Prefixes, SentError, image};
 use crate::base::model::edit::{Author, Edit};
 use crate::base::model::event::Change;
 use crate::base::model::ids::{ClusterId, Index, Timestamp};
@@ -22,7 +22,7 @@ use crate::state::tree::Command;
 pub enum ToMember {
     /// Introduces the mirror. This is the first frame that it sends on a connection.
     Hello(Hello),
-    /// A write or a query. The member responds to each request with one [`Answer`].
+    /// A write or a query. The member responds to each request with one [`MemberAnswer`].
     Request(Request),
     /// Tells the member which version of some settings the mirror is using. The member does not respond.
     Report(Report),
@@ -39,11 +39,11 @@ pub enum ToMirror {
     /// New changes to the mirrored keys. A frame without any changes is a heartbeat.
     Changes(Changes),
     /// The result of a request.
-    Answer(Answer),
+    Answer(MemberAnswer),
     /// The last frame of a connection. It contains an error if the member refuses the mirror. Requests that
     /// are still unanswered have not been applied and never will be, so the mirror can safely send them
     /// again.
-    Goodbye(Option<Failure>),
+    Goodbye(Option<SentError>),
     /// Identifies the store that all following data comes from. The member sends it before `Welcome`. A new
     /// store gets this identity only with its first write, so it sends this frame before its first change
     /// instead.
@@ -83,19 +83,19 @@ pub struct Position {
     ///
     /// A cluster that was wiped can reach the same id and index again with different data. To detect that, a
     /// member resumes from this position only if its history contains this change.
-    pub newest: Option<Stamp>,
+    pub newest: Option<ChangeId>,
 }
 
 /// Identifies a change by its index and the time at which it was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamp {
+pub struct ChangeId {
     /// Index of the change.
     pub index: Index,
     /// When the change was made, by the cluster's clock.
     pub time: Timestamp,
 }
 
-impl From<&Change> for Stamp {
+impl From<&Change> for ChangeId {
     fn from(change: &Change) -> Self {
         Self { index: change.index(), time: change.time }
     }
@@ -164,7 +164,8 @@ pub struct Changes {
 /// A write or a query that a mirror sends to its member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// The member repeats this number in its [`Answer`]. A mirror numbers its requests in increasing order.
+    /// The member repeats this number in its [`MemberAnswer`]. A mirror numbers its requests in increasing
+    /// order.
     pub number: u64,
     /// The time, by the cluster's clock, after which the request must not be applied.
     pub deadline: Timestamp,
@@ -205,11 +206,11 @@ pub enum Ask {
 
 /// A member's response to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Answer {
+pub struct MemberAnswer {
     /// Number of the request.
     pub number: u64,
     /// The result of the request.
-    pub result: Result<Reply, Failure>,
+    pub result: Result<Reply, SentError>,
 }
 
 /// Result of a request that succeeded.
@@ -256,12 +257,12 @@ pub struct Report {
     /// Directory of the settings.
     pub directory: Key,
     /// The state of the settings in the mirror, or `None` if the mirror has stopped using them.
-    pub state: Option<Followed>,
+    pub state: Option<ReportedSettings>,
 }
 
 /// Describes which version of some live settings a process is using, and whether it has rejected a newer one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Followed {
+pub struct ReportedSettings {
     /// The index of the version of the settings that the process is using.
     pub index: Index,
     /// If the process has rejected the newest edit of the settings, this is the reason.
@@ -283,7 +284,7 @@ pub struct MemberState {
     pub mirrors: u64,
     /// Which version of the settings this member or its mirrors use, and why they reject a newer one, if they
     /// do.
-    pub state: Followed,
+    pub state: ReportedSettings,
     /// True if the member that answered the request is connected to the member that this row describes.
     pub is_reachable: bool,
 }

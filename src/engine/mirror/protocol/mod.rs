@@ -21,8 +21,8 @@
 //!   transaction.
 //! - Keys below `/_spinney` are never sent. Neither are TTL renewals, except in the answer to the renewal
 //!   itself.
-//! - The member sends an [`Answer`] only after the changes that the request has made or seen, so a mirror can
-//!   read its own writes.
+//! - The member sends an [`MemberAnswer`] only after the changes that the request has made or seen, so a
+//!   mirror can read its own writes.
 //! - The member sends [`ToMirror::Goodbye`] only after it has answered every write that it ran. It runs no
 //!   further writes from that connection.
 
@@ -37,10 +37,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use failure::Failure;
+pub use failure::SentError;
 pub use frames::{
-    Answer, Ask, Changes, Fence, Followed, Hello, MemberState, Position, Reply, Report, Request, SentEdit,
-    SentNode, Stamp, ToMember, ToMirror, Welcome,
+    Ask, ChangeId, Changes, Fence, Hello, MemberAnswer, MemberState, Position, Reply, Report,
+    ReportedSettings, Request, SentEdit, SentNode, ToMember, ToMirror, Welcome,
 };
 pub use framing::{FRAME_BYTES_MAX, FrameError, HELLO_BYTES_MAX, decode, encode};
 pub use image::{Image, ImageLoader, ImagePart};
@@ -49,7 +49,7 @@ pub use succession::{ForeignData, check_succession};
 
 use crate::base::model::key::Key;
 pub use crate::base::model::settings_fallback::{
-    Candidate, FallbackPlan, FallbackQuestion, SavedState, Standing, StateSource,
+    Candidate, FallbackPlan, FallbackQuestion, SavedState, SettingsProgress, StateSource,
 };
 
 /// Path of the request that opens a connection.

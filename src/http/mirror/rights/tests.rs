@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::base::model::ids::{Index, Timestamp};
-use crate::engine::mirror::protocol::Failure;
+use crate::engine::mirror::protocol::SentError;
 use crate::state::tree::{
     AdvanceIndex, Condition, CreateInOrder, Delete, Operation, Put, PutMode, Transaction, Tree, Value,
 };
@@ -77,7 +77,7 @@ fn any_command() -> impl Strategy<Value = Command> {
 
 /// Applies `command` to a tree that contains `/app/x`, `/other/y` and `secret` (a path and a value). Returns
 /// the answer that a mirror would receive, the changed keys, and the tree's new index.
-fn run(command: &Command, secret: (&str, &str)) -> (Result<String, Failure>, Vec<Key>, Index) {
+fn run(command: &Command, secret: (&str, &str)) -> (Result<String, SentError>, Vec<Key>, Index) {
     let mut tree = Tree::new();
     let time = Timestamp::new(1);
     let mut effects = Vec::new();
@@ -85,7 +85,7 @@ fn run(command: &Command, secret: (&str, &str)) -> (Result<String, Failure>, Vec
         tree.apply(time, Command::Put(put(key(path), PutMode::Set, value)), &mut Vec::new()).unwrap();
     }
     let result =
-        tree.apply(time, command.clone(), &mut effects).map_err(|error| Failure::from(Error::from(error)));
+        tree.apply(time, command.clone(), &mut effects).map_err(|error| SentError::from(Error::from(error)));
     let changes: Vec<_> = effects.into_iter().map(|effect| effect.change).collect();
     let keys = changes.iter().map(|change| change.key().clone()).collect();
     (result.map(|_| format!("{changes:?}")), keys, tree.index())

@@ -69,7 +69,7 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, body: &mut Body)
             response::number(response.headers_mut(), X_ETCD_INDEX, index.get());
             response
         }
-        Err(error) => context.name_settings_in(error).into_response(),
+        Err(error) => context.rename_options_in(error).into_response(),
     };
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     response
@@ -155,7 +155,7 @@ fn authorize(body: &[u8], to_path: ToPath, rights: &Rights) -> Result<TxnOptions
     })?;
 
     if directory_checks > DIRECTORY_CHECKS_MAX {
-        return Err(ApiError::bad_request(209, "at most 100 checks can have `unchanged_since`"));
+        return Err(ApiError::without_index(209, "at most 100 checks can have `unchanged_since`"));
     }
 
     // Advancing the index affects the whole store, so it requires write permission for all keys.
@@ -184,7 +184,7 @@ fn prepare<'a>(store: &'a Store, body: &[u8], to_path: ToPath) -> Result<Transac
 }
 
 fn parse(body: &[u8], on_item: impl FnMut(TxnItem)) -> Result<TxnOptions, ApiError> {
-    request::parse(body, on_item).map_err(|cause| ApiError::bad_request(210, cause))
+    request::parse(body, on_item).map_err(|cause| ApiError::without_index(210, cause))
 }
 
 /// Adds one check or operation to `transaction`.
@@ -199,7 +199,7 @@ fn add(transaction: Transaction<'_>, item: TxnItem, to_path: ToPath) -> Result<T
             (None, None, Some(false)) => transaction.check(key).exists(),
             _ => {
                 let cause = format!("the check of {} needs exactly one of index, value and absent", item.key);
-                return Err(ApiError::bad_request(209, cause));
+                return Err(ApiError::without_index(209, cause));
             }
         },
         TxnAction::Unchanged(since) => {

@@ -22,7 +22,7 @@ use super::{ParameterReader, line, parameters};
 use crate::base::model::ids::Index;
 use crate::http::context::{ApiContext, WatchPermit};
 use crate::http::transport::response::{self, ApiResponse};
-use crate::http::transport::waiting::Waits;
+use crate::http::transport::waiting::WaitsForEvents;
 use crate::http::v2::error::ApiError;
 use crate::store::Store;
 
@@ -60,7 +60,7 @@ struct ChangesBody {
 pub(super) async fn start(context: &ApiContext, parts: &Parts) -> Result<ApiResponse, ApiError> {
     let visible = Visible::of(context, parts).await?;
     let after = ParameterReader(&parameters(parts.uri.query())?).number("after", 203)?;
-    context.wait_until_begun().await;
+    context.ensure_store_initialized().await;
 
     let store = context.store().clone();
     let now = Instant::now();
@@ -72,7 +72,7 @@ pub(super) async fn start(context: &ApiContext, parts: &Parts) -> Result<ApiResp
         ChangesBody { store, visible, after, ticks, next_heartbeat: now, end: now + LIFETIME, _permit };
 
     let mut response = response::json(StatusCode::OK, Body::new(changes));
-    response.extensions_mut().insert(Waits);
+    response.extensions_mut().insert(WaitsForEvents);
     Ok(response)
 }
 

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use crate::base::model::ids::MemberId;
-use crate::base::problem::{Problem, ProblemKind};
+use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::http::context::ApiContext;
-use crate::http::v2::members::{MemberEntry, Membership};
+use crate::http::v2::members::{MemberEntry, MembersAndLeader};
 use crate::store::Store;
 
 /// Describes the cluster as JSON. A standalone store is presented as a cluster with a single member.
@@ -15,12 +15,11 @@ pub(super) async fn describe(context: &ApiContext) -> Value {
     let problems = problems.into_iter();
     #[cfg(feature = "tls")]
     let problems = problems.chain(context.info().tls.iter().find_map(crate::http::Tls::certificate_problem));
-    let problem =
-        |Problem { kind, text, .. }| json!({"text": context.name_settings(&text), "remedy": remedy(kind)});
+    let problem = |HealthProblem { kind, text, .. }| json!({"text": context.rename_options(&text), "remedy": remedy(kind)});
 
     // Ask the other members for what only they know: their progress, and their number of mirrors.
     let store = context.store();
-    let Membership { members, leader, .. } = Membership::of(context);
+    let MembersAndLeader { members, leader, .. } = MembersAndLeader::of(context);
     let others = members.iter().filter(|entry| entry.id != context.member_id());
     let urls = others.filter_map(|entry| entry.client_urls.iter().find(|url| url.starts_with("http://")));
     let cluster = store.identity().cluster.to_string();

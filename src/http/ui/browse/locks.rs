@@ -9,7 +9,7 @@ use super::BrowseRequest;
 use super::nodes::{PREVIEW_BYTES, preview};
 use super::search::NODES_MAX;
 use crate::http::v2::error::ApiError;
-use crate::locks::listing::{self, Entry, State};
+use crate::locks::listing::{self, LockListEntry, LockRole};
 
 /// Lists the leased keys at and below the node of `request` that the user may read.
 pub(super) fn list(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
@@ -20,7 +20,7 @@ pub(super) fn list(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
 
     let mut locks = BTreeMap::<_, Vec<_>>::new();
     let mut registrations = Vec::new();
-    for Entry { key, state, mode, token, value, age_ms, file, .. } in readable.by_ref().take(limit) {
+    for LockListEntry { key, state, mode, token, value, age_ms, file, .. } in readable.by_ref().take(limit) {
         let Some(token) = token else {
             registrations.push(preview(request, &file));
             continue;
@@ -31,7 +31,7 @@ pub(super) fn list(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
             "key": file.key().as_str(),
             "token": token.get(),
             "mode": mode,
-            "holds": state == State::Holds,
+            "holds": state == LockRole::Holds,
             "value": shown_value,
             "since": age_ms.map(|age_ms| now.get().saturating_sub(age_ms)),
             "expires": file.deadline().map(|deadline| deadline.get()),

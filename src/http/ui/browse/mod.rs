@@ -66,7 +66,7 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, resource: Browse
         Browse::Cluster => Ok(json(cluster::describe(context).await)),
         Browse::Whoami => whoami(context, parts).await,
     };
-    let mut response = result.unwrap_or_else(|error| context.name_settings_in(error).into_response());
+    let mut response = result.unwrap_or_else(|error| context.rename_options_in(error).into_response());
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     // Without this header, a browser would store the values in its disk cache.
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -99,7 +99,7 @@ async fn read(
     if !visible.may_read(&key) && !visible.may_read_some_below(&key) {
         return Err(ApiError::unauthorized());
     }
-    context.wait_until_begun().await;
+    context.ensure_store_initialized().await;
 
     let store = context.store().clone();
     let uri = parts.uri.clone();
@@ -108,7 +108,7 @@ async fn read(
         let parameters = &ParameterReader(&parameters);
         let limit = parameters.number("limit", 209)?.unwrap_or(LIMIT_DEFAULT);
         if limit > LIMIT_MAX {
-            return Err(ApiError::bad_request(209, format!("\"limit\" is at most {LIMIT_MAX}")));
+            return Err(ApiError::without_index(209, format!("\"limit\" is at most {LIMIT_MAX}")));
         }
 
         // The parameter `index` asks for the node as it was after that change.
@@ -141,7 +141,7 @@ async fn read(
 
 fn parameters(query: Option<&str>) -> Result<Parameters<'_>, ApiError> {
     Parameters::parse(b"", query.unwrap_or_default().as_bytes())
-        .map_err(|cause| ApiError::bad_request(210, cause))
+        .map_err(|cause| ApiError::without_index(210, cause))
 }
 
 fn json(body: Value) -> ApiResponse {

@@ -27,7 +27,8 @@ const CONTEXT_CHARACTERS: usize = 30;
 pub(super) fn search(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
     let text = request.parameters.0.first("q").and_then(|text| str::from_utf8(text).ok());
     let text = text.filter(|text| (1..=TEXT_BYTES_MAX).contains(&text.len())).map(str::to_ascii_lowercase);
-    let invalid = || ApiError::bad_request(209, format!("\"q\" needs 1 to {TEXT_BYTES_MAX} bytes of UTF-8"));
+    let invalid =
+        || ApiError::without_index(209, format!("\"q\" needs 1 to {TEXT_BYTES_MAX} bytes of UTF-8"));
     let text = text.ok_or_else(invalid)?;
 
     let mut matches = Vec::new();

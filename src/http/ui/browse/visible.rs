@@ -37,7 +37,7 @@ impl Visible {
     }
 
     pub(super) fn may_read(&self, key: &Key) -> bool {
-        !key_encoding::is_own(key) && self.0.allows_path(Access::Read, &key_encoding::to_wire(key))
+        !key_encoding::is_reserved_key(key) && self.0.allows_path(Access::Read, &key_encoding::to_wire(key))
     }
 
     /// Whether the user may read every key below `dir`.
@@ -50,7 +50,7 @@ impl Visible {
     pub(super) fn may_read_some_below(&self, dir: &Key) -> bool {
         let prefix = with_slash(dir);
         let is_below = |pattern: &str| pattern.as_bytes().starts_with(&prefix);
-        !key_encoding::is_own(dir)
+        !key_encoding::is_reserved_key(dir)
             && (self.may_read_all_below(dir) || self.0.patterns(Access::Read).any(is_below))
     }
 

@@ -55,7 +55,7 @@ pub(crate) async fn revert(context: &ApiContext, parts: &Parts, path: &[u8]) -> 
 
 /// Turns a handler's result into a response, and adds the header with the cluster's id.
 fn finish(context: &ApiContext, result: Result<ApiResponse, ApiError>) -> ApiResponse {
-    let mut response = result.unwrap_or_else(|error| context.name_settings_in(error).into_response());
+    let mut response = result.unwrap_or_else(|error| context.rename_options_in(error).into_response());
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     response
 }
@@ -72,7 +72,7 @@ async fn read_history(context: &ApiContext, parts: &Parts, path: &[u8]) -> Resul
     let (KeysRequest::Get { key, scope }, mut permission) =
         parse(context, parts, path, &mut Body::empty()).await?
     else {
-        return Err(ApiError::bad_request(209, "a history cannot be watched: use /v2/keys with waitIndex"));
+        return Err(ApiError::without_index(209, "a history cannot be watched: use /v2/keys with waitIndex"));
     };
 
     let response = match at {
@@ -136,7 +136,7 @@ async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<
     let query = query(parts)?;
     let read = ParameterReader(&query);
     let index = read.number("index", 203)?;
-    let index = index.ok_or_else(|| ApiError::bad_request(203, "the parameter \"index\" is missing"))?;
+    let index = index.ok_or_else(|| ApiError::without_index(203, "the parameter \"index\" is missing"))?;
     let note = read.note()?.unwrap_or_default();
     let is_dry_run = read.flag("dry_run")?;
     let since = read.number("unchanged_since", 203)?.map(Index::new);
@@ -220,5 +220,5 @@ impl RevertRequest {
 
 fn query(parts: &Parts) -> Result<Parameters<'_>, ApiError> {
     let query = parts.uri.query().unwrap_or_default().as_bytes();
-    Parameters::parse(b"", query).map_err(|cause| ApiError::bad_request(210, cause))
+    Parameters::parse(b"", query).map_err(|cause| ApiError::without_index(210, cause))
 }

@@ -9,7 +9,7 @@ use std::vec;
 use crate::base::model::ids::Timestamp;
 use crate::base::node::Node;
 use crate::compat::key_encoding;
-use crate::http::transport::pieces::{Encoder, Output, Pieces};
+use crate::http::transport::pieces::{Encoder, JsonOutput, Pieces};
 use crate::http::v2::encode::{begin_node, end_node, field};
 
 /// Maximum number of a directory's children that are scanned or copied at once, so that each encoding step is
@@ -28,13 +28,13 @@ pub(super) struct ListingScope {
 
 impl ListingScope {
     fn includes(self, child: &Node) -> bool {
-        !child.is_hidden() || self.hidden && !key_encoding::is_own(child.key())
+        !child.is_hidden() || self.hidden && !key_encoding::is_reserved_key(child.key())
     }
 }
 
 /// Encodes the response to a read of `found`.
 pub(super) fn encode(found: Node, scope: ListingScope, now: Timestamp) -> Pieces<Listing> {
-    let mut out = Output::for_values(found.value().len());
+    let mut out = JsonOutput::for_values(found.value().len());
     out.text().extend_from_slice(br#"{"action":"get","node":"#);
     let mut listing = Listing { open: Vec::new(), scope, now };
     listing.add(&mut out, found, true);
@@ -52,7 +52,7 @@ pub(super) struct Listing {
 impl Listing {
     /// Writes the JSON of `node`. If `with_children` is true and the node is a non-empty directory, its
     /// object is left open and pushed onto `self.open`, so that later steps write the children.
-    fn add(&mut self, out: &mut Output, node: Node, with_children: bool) {
+    fn add(&mut self, out: &mut JsonOutput, node: Node, with_children: bool) {
         begin_node(out, &node, true, self.now);
         if with_children && node.entries().is_some_and(|entries| !entries.is_empty()) {
             self.open.push(DirectoryCursor::new(node));
@@ -63,7 +63,7 @@ impl Listing {
 }
 
 impl Encoder for Listing {
-    fn step(&mut self, out: &mut Output) -> bool {
+    fn step(&mut self, out: &mut JsonOutput) -> bool {
         let Some(directory) = self.open.last_mut() else {
             out.text().extend_from_slice(if self.scope.hidden { b",\"hidden\":true}\n" } else { b"}\n" });
             return false;

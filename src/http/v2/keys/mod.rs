@@ -41,7 +41,7 @@ use crate::http::transport::memory;
 use crate::http::transport::response::{
     self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX, X_RAFT_INDEX, X_RAFT_TERM, X_SPINNEY_LINEAGE,
 };
-use crate::http::transport::waiting::Waits;
+use crate::http::transport::waiting::WaitsForEvents;
 use crate::state::tree::{Command, Condition, PutMode};
 use crate::store::ReadResult;
 use permission::PathPermission;
@@ -69,7 +69,7 @@ pub(crate) async fn handle(
         Err(error) => Err(error),
     };
 
-    let mut response = result.unwrap_or_else(|error| context.name_settings_in(error).into_response());
+    let mut response = result.unwrap_or_else(|error| context.rename_options_in(error).into_response());
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     // The lineage identifies the history that this member's data belongs to. It is sent only on request, so
     // that all other responses remain identical to etcd's.
@@ -81,7 +81,7 @@ pub(crate) async fn handle(
     }
 
     // Open watches are left out of the latency metric.
-    if response.status().is_success() && response.extensions().get::<Waits>().is_none() {
+    if response.status().is_success() && response.extensions().get::<WaitsForEvents>().is_none() {
         context.request_metrics().record_duration(&parts.method, started.elapsed());
     }
     response
@@ -96,7 +96,7 @@ async fn parse<'a>(
 ) -> Result<(KeysRequest, PathPermission<'a>), ApiError> {
     let form = read_form(context, parts, path, body).await?;
     let query = parts.uri.query().unwrap_or_default().as_bytes();
-    let parameters = Parameters::parse(&form, query).map_err(|cause| ApiError::bad_request(210, cause))?;
+    let parameters = Parameters::parse(&form, query).map_err(|cause| ApiError::without_index(210, cause))?;
     let parameters = RequestParameters::parse(&parts.method, &parameters)?;
 
     if parameters.is_linearizable() {
@@ -119,7 +119,7 @@ async fn read_form(
         return Ok(Bytes::new());
     }
     let content_type = parts.headers.get(CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
-    if !form::is_form(content_type).map_err(|cause| ApiError::bad_request(210, cause))? {
+    if !form::is_form(content_type).map_err(|cause| ApiError::without_index(210, cause))? {
         return Ok(Bytes::new());
     }
 
@@ -167,7 +167,7 @@ fn watch(
         WatchStart::Found(change) => Ok(success(context, StatusCode::OK, encode::change(&change), index)),
         WatchStart::Open(body) => {
             let mut response = success(context, StatusCode::OK, body, index);
-            response.extensions_mut().insert(Waits);
+            response.extensions_mut().insert(WaitsForEvents);
             Ok(response)
         }
     }

@@ -82,12 +82,12 @@ impl RequestParameters {
         let quorum = read.flag("quorum")?;
         let stream = read.flag("stream")?;
         if wait && method != Method::GET {
-            return Err(ApiError::bad_request(209, r#""wait" can only be used with GET requests"#));
+            return Err(ApiError::without_index(209, r#""wait" can only be used with GET requests"#));
         }
 
         let prev_value = parameters.first("prevValue");
         if prev_value == Some(b"") {
-            return Err(ApiError::bad_request(201, r#""prevValue" cannot be empty"#));
+            return Err(ApiError::without_index(201, r#""prevValue" cannot be empty"#));
         }
 
         let no_value = read.flag("noValueOnSuccess")?;
@@ -100,10 +100,10 @@ impl RequestParameters {
         let refresh = read.nullable_flag("refresh")?.unwrap_or(false);
         let value = parameters.first("value").unwrap_or_default();
         if refresh && !value.is_empty() {
-            return Err(ApiError::bad_request(211, "A value was provided on a refresh"));
+            return Err(ApiError::without_index(211, "A value was provided on a refresh"));
         }
         if refresh && ttl.is_none() {
-            return Err(ApiError::bad_request(212, "No TTL value set"));
+            return Err(ApiError::without_index(212, "No TTL value set"));
         }
 
         let condition = if prev_value.is_some() || prev_index.is_some() {
@@ -187,20 +187,21 @@ impl ParameterReader<'_> {
             str::from_utf8(value).ok()?.parse().ok()
         };
         self.read(name, parse)
-            .map_err(|()| ApiError::bad_request(code, format!("invalid value for \"{name}\"")))
+            .map_err(|()| ApiError::without_index(code, format!("invalid value for \"{name}\"")))
     }
 
     /// Reads the parameter `note`, in which a user explains a write. Returns `None` if it is absent or empty.
     pub(super) fn note(&self) -> Result<Option<String>, ApiError> {
         let note = self.read("note", |note| String::from_utf8(note.to_vec()).ok());
-        let note = note.map_err(|()| ApiError::bad_request(209, "the note is not UTF-8"))?;
+        let note = note.map_err(|()| ApiError::without_index(209, "the note is not UTF-8"))?;
         Ok(note.filter(|note| !note.is_empty()))
     }
 
     /// Reads a boolean parameter. An absent parameter counts as false.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, ApiError> {
         let flag = self.read(name, parse_bool);
-        let flag = flag.map_err(|()| ApiError::bad_request(209, format!("invalid value for \"{name}\"")))?;
+        let flag =
+            flag.map_err(|()| ApiError::without_index(209, format!("invalid value for \"{name}\"")))?;
         Ok(flag.unwrap_or(false))
     }
 
@@ -208,7 +209,7 @@ impl ParameterReader<'_> {
     /// message does not quote the name, because etcd's message for these parameters does not.
     fn nullable_flag(&self, name: &str) -> Result<Option<bool>, ApiError> {
         let flag = self.read(name, parse_bool);
-        flag.map_err(|()| ApiError::bad_request(209, format!("invalid value for {name}")))
+        flag.map_err(|()| ApiError::without_index(209, format!("invalid value for {name}")))
     }
 
     /// Parses the first value of the parameter `name`. Returns `Ok(None)` if it is absent, and `Err` if it is

@@ -121,7 +121,7 @@ fn search_history(
 /// so that removing `/a` also matches a watch on `/ab`.
 fn matches_past(change: &Change, params: &WatchParams) -> bool {
     let key = change.key();
-    if change.refresh || key_encoding::is_own(key) {
+    if change.refresh || key_encoding::is_reserved_key(key) {
         return false;
     }
 

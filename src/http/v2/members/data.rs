@@ -29,13 +29,13 @@ pub(in crate::http) struct MemberEntry {
 
 /// The cluster's members and its leader, as the local member currently sees them.
 #[derive(Clone, Debug)]
-pub(in crate::http) struct Membership {
+pub(in crate::http) struct MembersAndLeader {
     /// Sorted by id.
     pub(in crate::http) members: Vec<MemberEntry>,
     pub(in crate::http) leader: Option<MemberId>,
     /// Time since `leader` last changed. `None` for a store without a cluster, which is always its own
     /// leader.
-    pub(in crate::http) leader_for: Option<Duration>,
+    pub(in crate::http) time_since_election: Option<Duration>,
 }
 
 /// A requested change of the membership.
@@ -56,7 +56,7 @@ pub(in crate::http) enum MemberChange {
     Transfer(Option<MemberId>),
 }
 
-impl Membership {
+impl MembersAndLeader {
     pub(in crate::http) fn of(context: &ApiContext) -> Self {
         #[cfg(feature = "cluster")]
         if let Some(cluster) = context.store().cluster() {
@@ -67,7 +67,7 @@ impl Membership {
                     .map(|member| cluster_member(context, cluster.peer_url_scheme(), member))
                     .collect(),
                 leader: cluster.leader(),
-                leader_for: Some(cluster.leader_for()),
+                time_since_election: Some(cluster.time_since_election()),
             };
         }
 
@@ -82,7 +82,7 @@ impl Membership {
             is_voter: true,
             is_reachable: true,
         };
-        Self { members: vec![member], leader: Some(id), leader_for: None }
+        Self { members: vec![member], leader: Some(id), time_since_election: None }
     }
 
     pub(in crate::http) fn member(&self, id: MemberId) -> Option<&MemberEntry> {
@@ -90,15 +90,15 @@ impl Membership {
     }
 }
 
-/// Returns all members. Unlike [`Membership::of`], this includes standbys (non-voting spare members) that are
-/// currently absent.
+/// Returns all members. Unlike [`MembersAndLeader::of`], this includes standbys (non-voting spare members)
+/// that are currently absent.
 pub(super) fn all_members(context: &ApiContext) -> Vec<MemberEntry> {
     #[cfg(feature = "cluster")]
     if let Some(cluster) = context.store().cluster() {
         let entry = |member| cluster_member(context, cluster.peer_url_scheme(), member);
         return cluster.members().into_iter().map(entry).collect();
     }
-    Membership::of(context).members
+    MembersAndLeader::of(context).members
 }
 
 /// Whether the cluster has a member with this id, even an absent standby that is not listed to clients.

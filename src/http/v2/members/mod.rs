@@ -24,7 +24,7 @@ use crate::http::transport::own_thread::NoThread;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use data::all_members;
 pub(in crate::http) use data::{
-    MemberChange, MemberEntry, Membership, change_members, is_member, rejected_connections,
+    MemberChange, MemberEntry, MembersAndLeader, change_members, is_member, rejected_connections,
 };
 
 /// The error message for a change of members in a store without a cluster.
@@ -68,7 +68,7 @@ pub(in crate::http) fn asks_for_roles(query: Option<&str>) -> bool {
 }
 
 fn list(context: &ApiContext, path: &[u8], query: Option<&str>) -> ApiResponse {
-    let membership = Membership::of(context);
+    let membership = MembersAndLeader::of(context);
     let mut out = Vec::new();
     match path {
         b"" | b"/" => {
@@ -101,7 +101,7 @@ fn list(context: &ApiContext, path: &[u8], query: Option<&str>) -> ApiResponse {
 
 async fn add(context: &ApiContext, parts: &Parts, body: &mut Body) -> Result<ApiResponse, ApiResponse> {
     let peer_urls = read_peer_urls(context, parts, body).await?;
-    let members = Membership::of(context).members;
+    let members = MembersAndLeader::of(context).members;
     if members.iter().any(|member| member.peer_urls.iter().any(|url| peer_urls.contains(url))) {
         return Err(url_exists());
     }
@@ -187,7 +187,7 @@ async fn read_peer_urls(
     let body = context
         .read_body(body)
         .await
-        .map_err(|error| response::message(error.status(), context.name_settings(&error.to_string())))?;
+        .map_err(|error| response::message(error.status(), context.rename_options(&error.to_string())))?;
     let urls = parse_peer_urls(&body).and_then(peer_urls);
     urls.map_err(|message| response::message(StatusCode::BAD_REQUEST, message))
 }
@@ -254,7 +254,7 @@ fn url_exists() -> ApiResponse {
 /// also states the reason when the status is 500.
 fn error_response(context: &ApiContext, error: &Error, member: MemberId) -> ApiResponse {
     match error {
-        Error::Alone => response::message(StatusCode::NOT_IMPLEMENTED, context.name_settings(NOT_A_CLUSTER)),
+        Error::Alone => response::message(StatusCode::NOT_IMPLEMENTED, context.rename_options(NOT_A_CLUSTER)),
         Error::Denied { reason: LeaderError::NoSuchMember } => no_such_member(member),
         Error::Denied { reason: LeaderError::Exists } => url_exists(),
         error => response::message(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),

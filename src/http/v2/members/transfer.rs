@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use serde::Deserialize;
 
-use super::data::{MemberChange, Membership, change_members};
+use super::data::{MemberChange, MembersAndLeader, change_members};
 use super::{error_response, list, no_thread, refuse_unless_root};
 use crate::base::model::ids::MemberId;
 use crate::consensus::raft::LeaderError;
@@ -43,7 +43,7 @@ async fn transfer(context: &ApiContext, body: &mut Body) -> Result<ApiResponse, 
     let body = context
         .read_body(body)
         .await
-        .map_err(|error| response::message(error.status(), context.name_settings(&error.to_string())))?;
+        .map_err(|error| response::message(error.status(), context.rename_options(&error.to_string())))?;
     let request = match &*body {
         b"" => TransferRequest::default(),
         body => serde_json::from_slice(body)
@@ -51,7 +51,7 @@ async fn transfer(context: &ApiContext, body: &mut Body) -> Result<ApiResponse, 
     };
 
     let find = |name: String| {
-        let member = find_member(&Membership::of(context), &name);
+        let member = find_member(&MembersAndLeader::of(context), &name);
         member.ok_or_else(|| response::message(StatusCode::NOT_FOUND, format!("No such member: {name}")))
     };
     let successor = request.member.map(find).transpose()?;
@@ -64,7 +64,7 @@ async fn transfer(context: &ApiContext, body: &mut Body) -> Result<ApiResponse, 
 }
 
 /// Finds a member by its id, or else by its name.
-fn find_member(Membership { members, .. }: &Membership, name: &str) -> Option<MemberId> {
+fn find_member(MembersAndLeader { members, .. }: &MembersAndLeader, name: &str) -> Option<MemberId> {
     let by_id = members.iter().find(|member| member.id.to_string() == name);
     by_id.or_else(|| members.iter().find(|member| member.name == name)).map(|member| member.id)
 }

@@ -9,7 +9,7 @@ use crate::base::model::ids::MemberId;
 use crate::compat::peer_urls::peer_urls;
 use crate::consensus::raft::LeaderError;
 use crate::error::Error;
-use crate::http::v2::members::{self, MemberChange, MemberEntry, Membership};
+use crate::http::v2::members::{self, MemberChange, MemberEntry, MembersAndLeader};
 use crate::http::v3::Call;
 use crate::http::v3::header::{current_header, header};
 use crate::http::v3::kv::latest_root;
@@ -84,7 +84,7 @@ pub(in crate::http::v3) async fn move_leader(
 ) -> Result<HeaderResponse, Status> {
     catch_up_as_root(&call).await?;
     let successor = existing_member(&call, request.target_id).or(Err(Status::BAD_LEADER_TRANSFEREE))?;
-    if Membership::of(&call.context).leader != Some(successor) {
+    if MembersAndLeader::of(&call.context).leader != Some(successor) {
         apply_change(&call, MemberChange::Transfer(Some(successor))).await?;
     }
     Ok(HeaderResponse { header: current_header(&call.context) })
@@ -98,7 +98,7 @@ fn member_list(call: &Call) -> MemberListResponse {
         client_urls: member.client_urls,
         is_learner: !member.is_voter,
     };
-    let members = Membership::of(&call.context).members.into_iter().map(to_message).collect();
+    let members = MembersAndLeader::of(&call.context).members.into_iter().map(to_message).collect();
     // As in etcd, this header has no revision.
     MemberListResponse { header: header(&call.context, 0), members }
 }

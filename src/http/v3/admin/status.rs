@@ -3,7 +3,7 @@
 use super::{ETCD_VERSION, require_root};
 use crate::base::model::ids::MemberId;
 use crate::base::problem::ProblemKind::{DiskFull, OnlyDeletes, TreeFull};
-use crate::http::v2::members::Membership;
+use crate::http::v2::members::MembersAndLeader;
 use crate::http::v3::Call;
 use crate::http::v3::header::current_header;
 use crate::http::v3::wire::messages::*;
@@ -12,7 +12,7 @@ use crate::http::v3::wire::{Code, Status};
 pub(in crate::http::v3) async fn status(call: Call, _: Empty) -> Result<StatusResponse, Status> {
     let context = &call.context;
     let store = call.store();
-    let membership = Membership::of(context);
+    let membership = MembersAndLeader::of(context);
     let leader = membership.leader;
     let applied = store.position().0.get();
 

@@ -25,7 +25,7 @@ use super::directory;
 use super::handle::Live;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
-use crate::base::model::settings_fallback::Standing;
+use crate::base::model::settings_fallback::SettingsProgress;
 use crate::base::node::Node;
 use crate::error::Error;
 use crate::settings::Problem;
@@ -137,7 +137,9 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
             let PreparedSettings { store, dir, reader, .. } = self.prepare()?;
             let view = store.latest().await?;
             let content = directory::find(view.root(), &dir);
-            let Err(problem) = reader.snapshot(content.clone(), view.index()) else { return Ok(Vec::new()) };
+            let Err(problem) = reader.read_and_check(content.clone(), view.index()) else {
+                return Ok(Vec::new());
+            };
 
             let found = BadKeys::find(&reader, &content, &directory::empty(&dir)).found;
             if found.is_empty() {
@@ -172,7 +174,7 @@ async fn catch_up(store: &Store) -> Result<bool, Error> {
 /// pairs the mirror's status at the time (the index that it had applied, and any error) with the directory's
 /// content. The list is empty if the store is not a mirror.
 #[cfg_attr(not(feature = "connect"), expect(unused_variables, reason = "only a mirror has a cache"))]
-fn cached_states(store: &Store, dir: &Key) -> Vec<(Standing, Node)> {
+fn cached_states(store: &Store, dir: &Key) -> Vec<(SettingsProgress, Node)> {
     #[cfg(feature = "connect")]
     if let Some(mirror) = store.engine().mirror() {
         let mut states = Vec::new();

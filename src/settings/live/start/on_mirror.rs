@@ -5,7 +5,7 @@ use super::plan::{Starter, plan};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::{
-    FallbackPlan, FallbackQuestion, SavedState, Standing, StateSource,
+    FallbackPlan, FallbackQuestion, SavedState, SettingsProgress, StateSource,
 };
 use crate::base::node::Node;
 use crate::engine::MirrorEngine;
@@ -61,7 +61,7 @@ async fn plan_with_old_member(
             problem.reason.clone_from(&own_problem.reason);
         }
         let presence = if is_reachable { Presence::Running } else { Presence::Unknown };
-        let standing = Standing { active: state.index, problem: state.problem };
+        let standing = SettingsProgress { active: state.index, problem: state.problem };
         let group = ReplicaGroup { count: mirrors.max(1), standing, has_guard: state.has_guard };
         fleet.groups.push((presence, group));
     }

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use crate::base::model::ids::Index;
 use crate::base::model::settings_fallback::{
-    Candidate, FallbackPlan, FallbackQuestion, Standing, StateSource,
+    Candidate, FallbackPlan, FallbackQuestion, SettingsProgress, StateSource,
 };
 use crate::settings::Problem;
 use crate::settings::reports::fleet::timeline::Timeline;
@@ -58,7 +58,7 @@ fn floor(question: &FallbackQuestion, fleet: &Fleet, timeline: &Timeline) -> Opt
     // values that they still use, even if somebody has applied newer ones. Otherwise an old version of the
     // program could not restart in the middle of a deploy. And after a typo, a single tool that accepts any
     // content would keep all other programs from starting.
-    let shares_the_problem = |standing: &&Standing| {
+    let shares_the_problem = |standing: &&SettingsProgress| {
         standing.refusal().is_some_and(|problem| {
             problem.index >= timeline.last_change() && is_same_problem(problem, &question.problem)
         })

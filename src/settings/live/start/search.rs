@@ -9,7 +9,7 @@ use super::plan::Starter;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::{
-    Candidate, FallbackPlan, FallbackQuestion, Standing, StateSource,
+    Candidate, FallbackPlan, FallbackQuestion, SettingsProgress, StateSource,
 };
 use crate::base::node::Node;
 use crate::engine::{Clock, sleep};
@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::live::directory;
 use crate::settings::live::handle::FirstValue;
-use crate::settings::live::reader::{CheckedValue, Reader};
+use crate::settings::live::reader::{CheckedValue, SettingsReader};
 use crate::store::Store;
 
 /// When a starting process cannot read the current settings, it waits at most this long for the running
@@ -39,9 +39,9 @@ const RETRIES_MAX: usize = 10;
 pub(in crate::settings) struct StartSearch<'a, T> {
     pub(in crate::settings) store: &'a Store,
     pub(in crate::settings) dir: &'a Key,
-    pub(in crate::settings) reader: &'a Reader<T>,
+    pub(in crate::settings) reader: &'a SettingsReader<T>,
     /// The earlier settings in a mirror's cache, as pairs of status and directory content. Empty on a member.
-    pub(in crate::settings) cached: Vec<(Standing, Node)>,
+    pub(in crate::settings) cached: Vec<(SettingsProgress, Node)>,
     /// Whether a leader has confirmed that the local data is up to date. Without a leader, other processes
     /// cannot publish which settings they have applied, so a starting process does not wait for them to do
     /// so.
@@ -58,7 +58,7 @@ impl<T> StartSearch<'_, T> {
         let mut retries = 0;
         loop {
             let (content, index) = self.current_content();
-            let problem = match self.reader.snapshot(content.clone(), index) {
+            let problem = match self.reader.read_and_check(content.clone(), index) {
                 Ok(snapshot) => return Ok(FirstValue { snapshot, problem: None, content, index }),
                 Err(problem) => problem,
             };
@@ -109,7 +109,7 @@ impl<T> StartSearch<'_, T> {
             // The cluster has no leader, but the mirror may still reach its member. Ask the member which
             // earlier settings may be used, because it knows more than the mirror's cache, which is the last
             // resort.
-            if self.store.engine().reaches_edits()
+            if self.store.engine().can_read_edits()
                 && let Ok(plan) = on_mirror::ask_for_plan(self.store, mirror, question).await
             {
                 return Ok(plan);
@@ -138,7 +138,7 @@ impl<T> StartSearch<'_, T> {
             if directory::is_missing(&content) && !candidate.may_be_missing {
                 continue;
             }
-            if let Ok(snapshot) = self.reader.snapshot(content, candidate.index) {
+            if let Ok(snapshot) = self.reader.read_and_check(content, candidate.index) {
                 return Ok(Some(snapshot));
             }
         }

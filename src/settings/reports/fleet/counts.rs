@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ReplicaGroup;
 use crate::base::model::ids::MemberId;
-use crate::base::model::settings_fallback::Standing;
+use crate::base::model::settings_fallback::SettingsProgress;
 use crate::base::model::{codec, key};
 use crate::base::node::Node;
 use crate::settings::reports::summary::{MirrorProblem, Summary};
@@ -89,7 +89,7 @@ impl Counts {
     pub(super) fn estimate(summary: &Summary) -> Self {
         let has_guard = summary.has_guard;
         if summary.problems.is_empty() {
-            let standing = Standing { active: summary.index, problem: None };
+            let standing = SettingsProgress { active: summary.index, problem: None };
             return Self {
                 groups: vec![ReplicaGroup { count: summary.mirrors, standing, has_guard }],
                 others: 0,
@@ -98,7 +98,7 @@ impl Counts {
 
         let mut groups = Vec::new();
         for MirrorProblem { active, problem, .. } in &summary.problems {
-            let standing = Standing { active: *active, problem: Some(problem.clone()) };
+            let standing = SettingsProgress { active: *active, problem: Some(problem.clone()) };
             groups.push(ReplicaGroup { count: 1, standing, has_guard });
         }
         Self { others: summary.mirrors.saturating_sub(groups.len() as u64), groups }

@@ -29,7 +29,7 @@ use super::record::{self, StoredRecord};
 use super::summary::Summary;
 use crate::base::model::ids::{Index, MemberId};
 use crate::base::model::key::Key;
-use crate::base::model::settings_fallback::{SavedState, Standing};
+use crate::base::model::settings_fallback::{SavedState, SettingsProgress};
 use crate::store::{Store, View};
 use counts::Counts;
 
@@ -63,7 +63,7 @@ pub(crate) struct Fleet {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReplicaGroup {
     pub(crate) count: u64,
-    pub(crate) standing: Standing,
+    pub(crate) standing: SettingsProgress,
     pub(crate) has_guard: bool,
 }
 
@@ -139,7 +139,7 @@ impl Fleet {
         if record.has_values() {
             self.saved.push(SavedState { index: record.index, record: Some(node.name().to_owned()) });
         }
-        let standing = Standing { active: record.index, problem: record.problem };
+        let standing = SettingsProgress { active: record.index, problem: record.problem };
         self.groups.push((presence, ReplicaGroup { count: 1, standing, has_guard: record.has_guard }));
     }
 
@@ -152,7 +152,7 @@ impl Fleet {
             // To save space, the member did not publish which settings some of its mirrors have applied.
             // `others` is their number. Assume that they run with the oldest settings in the member's summary
             // of its mirrors.
-            let standing = Standing { active: summary.index, problem: None };
+            let standing = SettingsProgress { active: summary.index, problem: None };
             let presence = if presence == Presence::Running { Presence::Unknown } else { presence };
             self.groups.push((presence, ReplicaGroup { count: others, standing, has_guard: false }));
         }

@@ -17,7 +17,7 @@ use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::state::watch::{Filter, Recorded};
+use crate::state::watch::{Filter, UndoableHistory};
 use crate::store::Store;
 
 /// The edits of one directory in a range of indexes.
@@ -167,7 +167,7 @@ fn filter_for(dir: &Key) -> Filter {
 
 /// Returns the index after which `history` contains only complete transactions. The history evicts changes
 /// one at a time, so the beginning of its oldest transaction may be missing.
-fn complete_since(history: &Recorded) -> Index {
+fn complete_since(history: &UndoableHistory) -> Index {
     if history.first.get() <= 1 {
         return Index::default();
     }

@@ -7,11 +7,11 @@ use serde::de::DeserializeOwned;
 
 use super::world::dir;
 use crate::base::model::ids::Index;
-use crate::base::model::settings_fallback::{FallbackPlan, Standing};
+use crate::base::model::settings_fallback::{FallbackPlan, SettingsProgress};
 use crate::base::node::Node;
 use crate::settings::guard::rules;
 use crate::settings::layers::environment::Environment;
-use crate::settings::live::reader::{CheckedValue, Reader};
+use crate::settings::live::reader::{CheckedValue, SettingsReader};
 use crate::settings::live::start::search::StartSearch;
 use crate::settings::reports::record::Record;
 use crate::settings::{Problem, SettingsBuilder};
@@ -61,13 +61,19 @@ impl<Pool, Timeout> From<CheckedValue<App<Pool, Timeout>>> for Active {
     }
 }
 
-/// A [`Reader`] with its settings type erased, so that the model can treat all versions of the program alike.
+/// A [`SettingsReader`] with its settings type erased, so that the model can treat all versions of the
+/// program alike.
 pub(super) trait Program {
     fn load(&self, content: &Node, index: Index) -> Result<Active, Problem>;
 
     /// Tries the earlier settings that `plan` lists, and returns the first that this version of the program
     /// can read, if any.
-    fn go_back(&self, store: &Store, cached: Vec<(Standing, Node)>, plan: &FallbackPlan) -> Option<Active>;
+    fn go_back(
+        &self,
+        store: &Store,
+        cached: Vec<(SettingsProgress, Node)>,
+        plan: &FallbackPlan,
+    ) -> Option<Active>;
 
     fn guard_accepts(&self, before: &Node, after: &Node, active: &Node) -> bool;
 
@@ -76,12 +82,17 @@ pub(super) trait Program {
     }
 }
 
-impl<Pool, Timeout> Program for Reader<App<Pool, Timeout>> {
+impl<Pool, Timeout> Program for SettingsReader<App<Pool, Timeout>> {
     fn load(&self, content: &Node, index: Index) -> Result<Active, Problem> {
-        self.snapshot(content.clone(), index).map(Active::from)
+        self.read_and_check(content.clone(), index).map(Active::from)
     }
 
-    fn go_back(&self, store: &Store, cached: Vec<(Standing, Node)>, plan: &FallbackPlan) -> Option<Active> {
+    fn go_back(
+        &self,
+        store: &Store,
+        cached: Vec<(SettingsProgress, Node)>,
+        plan: &FallbackPlan,
+    ) -> Option<Active> {
         let search = StartSearch { store, dir: &dir(), reader: self, cached, has_leader: true };
         let mut found = std::pin::pin!(search.first_readable(plan));
         block_on(|context| found.as_mut().poll(context)).unwrap().map(Active::from)
@@ -93,16 +104,16 @@ impl<Pool, Timeout> Program for Reader<App<Pool, Timeout>> {
 }
 
 pub(super) struct Programs {
-    old: Reader<App<u32, u32>>,
-    new: Reader<App<u32, Duration>>,
-    strict: Reader<App<u32, u32>>,
-    lax: Reader<App<String, String>>,
-    with_variable: Reader<App<u32, u32>>,
+    old: SettingsReader<App<u32, u32>>,
+    new: SettingsReader<App<u32, Duration>>,
+    strict: SettingsReader<App<u32, u32>>,
+    lax: SettingsReader<App<String, String>>,
+    with_variable: SettingsReader<App<u32, u32>>,
 }
 
 impl Programs {
     pub(super) fn new() -> Self {
-        fn reader<T: Send + Sync + 'static>(builder: SettingsBuilder<T>) -> Reader<T> {
+        fn reader<T: Send + Sync + 'static>(builder: SettingsBuilder<T>) -> SettingsReader<T> {
             builder.prepare().unwrap().reader
         }
         let store = Store::in_memory();

@@ -3,7 +3,7 @@
 
 use super::programs::{Active, Version};
 use super::world::{Process, World, dir};
-use crate::base::model::settings_fallback::{FallbackQuestion, Standing};
+use crate::base::model::settings_fallback::{FallbackQuestion, SettingsProgress};
 use crate::base::node::Node;
 use crate::settings::Problem;
 use crate::settings::live::directory;
@@ -89,7 +89,11 @@ impl World<'_> {
 
     /// Returns the request with which `replica` asks for earlier settings to start with, after the current
     /// ones failed with `problem`. Also returns the settings in its cache.
-    fn question(&self, replica: usize, problem: &Problem) -> (FallbackQuestion, Vec<(Standing, Node)>) {
+    fn question(
+        &self,
+        replica: usize,
+        problem: &Problem,
+    ) -> (FallbackQuestion, Vec<(SettingsProgress, Node)>) {
         let cache = self.replicas[replica].cache.iter();
         let cached = cache.clone().map(Process::standing).collect();
         let contents = cache.map(|cache| (cache.standing(), cache.active.content.clone())).collect();

@@ -7,7 +7,7 @@ use super::programs::{Active, Programs, Version};
 use crate::base::model::ids::{Index, MemberId};
 use crate::base::model::key::Key;
 use crate::base::model::random::Random;
-use crate::base::model::settings_fallback::Standing;
+use crate::base::model::settings_fallback::SettingsProgress;
 use crate::base::node::Node;
 use crate::settings::Problem;
 use crate::settings::live::directory;
@@ -77,8 +77,8 @@ pub(super) struct Process {
 }
 
 impl Process {
-    pub(super) fn standing(&self) -> Standing {
-        Standing { active: self.active.index, problem: self.problem.clone() }
+    pub(super) fn standing(&self) -> SettingsProgress {
+        SettingsProgress { active: self.active.index, problem: self.problem.clone() }
     }
 }
 
@@ -236,7 +236,8 @@ impl<'a> World<'a> {
         let has_space = copies::list(&self.store.view(), &dir()).len() < 3;
         for replica in self.mirrors_of(number) {
             let report = self.replicas[replica].delivered.clone();
-            if let Some(ReplicaGroup { standing: Standing { active, problem: Some(_) }, .. }) = &report
+            if let Some(ReplicaGroup { standing: SettingsProgress { active, problem: Some(_) }, .. }) =
+                &report
                 && has_space
                 && self.is_in_history(self.state_at(*active))
             {

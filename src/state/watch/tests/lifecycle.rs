@@ -122,7 +122,7 @@ fn a_watch_of_a_closed_hub_ends_at_once() {
     hub.close();
     hub.close();
     let (late, catch_up) = hub.watch(since(0, watch("/a")));
-    assert_eq!(catch_up, CatchUp::Served);
+    assert_eq!(catch_up, CatchUp::NotNeeded);
     let _ = publish(&hub, "/a", 1);
     assert_eq!(late.try_recv(), Err(TryRecvError::Disconnected));
     hub.run_catch_up(&|_| panic!("the catch-up returns at once"));

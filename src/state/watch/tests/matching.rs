@@ -20,7 +20,7 @@ fn a_change_reaches_its_key_and_recursive_watches_above() {
     let matching = matching.map(|request| begin(&hub, request));
     let others = others.map(|request| begin(&hub, request));
 
-    assert_eq!(publish(&hub, "/a/b", 1), CatchUp::Served);
+    assert_eq!(publish(&hub, "/a/b", 1), CatchUp::NotNeeded);
     assert!(matching.iter().all(|watch| queued(watch) == [1]));
     assert!(others.iter().all(|watch| queued(watch).is_empty()));
 }

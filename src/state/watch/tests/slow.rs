@@ -16,10 +16,10 @@ fn resync(event: Event) -> Arc<Resync> {
 fn a_full_channel_is_served_from_history() {
     let hub = hub(100);
     let watch = begin(&hub, capacity(2, watch("/a")));
-    assert_eq!(publish(&hub, "/a", 1), CatchUp::Served);
-    assert_eq!(publish(&hub, "/a", 2), CatchUp::Served);
+    assert_eq!(publish(&hub, "/a", 1), CatchUp::NotNeeded);
+    assert_eq!(publish(&hub, "/a", 2), CatchUp::NotNeeded);
     assert_eq!(publish(&hub, "/a", 3), CatchUp::Start, "the first watcher is lagging");
-    assert_eq!(publish(&hub, "/b", 4), CatchUp::Served, "requested once");
+    assert_eq!(publish(&hub, "/b", 4), CatchUp::NotNeeded, "requested once");
     hub.catch_up_not_started();
     assert_eq!(publish(&hub, "/a", 5), CatchUp::Start, "requested again after a failure");
     assert_eq!(hub.stats().lagging, 1);
@@ -28,7 +28,7 @@ fn a_full_channel_is_served_from_history() {
     let indexes = [(); 4].map(|()| next(&watch).index().get());
     assert_eq!(indexes, [1, 2, 3, 5]);
     wait_for_lagging(&hub, 0);
-    assert_eq!(publish(&hub, "/a", 6), CatchUp::Served);
+    assert_eq!(publish(&hub, "/a", 6), CatchUp::NotNeeded);
     assert_eq!(queued(&watch), [6], "the watcher is live again");
     hub.close();
     join(catch_up);
@@ -82,7 +82,7 @@ fn a_watch_from_the_past_gets_changes_from_the_history() {
         let _ = publish(&hub, if index == 4 { "/b" } else { "/a" }, index);
     }
     let (from_3, catch_up) = hub.watch(since(3, watch("/a")));
-    assert_eq!(catch_up, CatchUp::Served);
+    assert_eq!(catch_up, CatchUp::NotNeeded);
     let from_5 = begin(&hub, since(5, watch("/a")));
     let from_7 = begin(&hub, since(7, watch("/a")));
     let now = begin(&hub, watch("/a"));
@@ -133,7 +133,7 @@ fn watchers_continue_after_the_history_is_replaced() {
     assert_eq!([(); 4].map(|()| next(&seen).index().get()), [9, 10, 11, 12]);
     assert_eq!([(); 4].map(|()| next(&later).index().get()), [9, 10, 11, 12]);
     wait_for_lagging(&old, 0);
-    assert_eq!(publish(&old, "/a", 13), CatchUp::Served);
+    assert_eq!(publish(&old, "/a", 13), CatchUp::NotNeeded);
     assert_eq!((queued(&seen), queued(&later), queued(&much_later)), (vec![13], vec![13], vec![]));
     old.close();
     join(catch_up);

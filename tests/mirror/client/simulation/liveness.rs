@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use spinney::internals::mirror::{
-    self, Answer, Ask, Attempt, Changes, ConnectError, FRAME_BYTES_MAX, Prefixes, Reply, Request, Session,
-    ToMember,
+    self, Ask, Attempt, Changes, ConnectError, FRAME_BYTES_MAX, MemberAnswer, Prefixes, Reply, Request,
+    Session, ToMember,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::{Change, Error, Key, Store, Timestamp};
@@ -340,7 +340,7 @@ impl World {
         self.connection = Some(connection);
     }
 
-    fn finish_requests(&self, connection: &mut Connection) -> Vec<Answer> {
+    fn finish_requests(&self, connection: &mut Connection) -> Vec<MemberAnswer> {
         let mut answers = Vec::new();
         let works = self.works(connection.member);
         connection.running.retain(|(request, ready_at)| {
@@ -353,13 +353,13 @@ impl World {
             } else {
                 Ok(Reply::Changes(vec![Arc::clone(&self.change)]))
             };
-            answers.push(Answer { number: request.number, result });
+            answers.push(MemberAnswer { number: request.number, result });
             false
         });
         answers
     }
 
-    fn deliver(&mut self, index: u64, has_leader: bool, answers: Vec<Answer>) {
+    fn deliver(&mut self, index: u64, has_leader: bool, answers: Vec<MemberAnswer>) {
         let now = time(self.now);
         let frame = Changes {
             changes: Vec::new(),

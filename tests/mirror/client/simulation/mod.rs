@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spinney::internals::mirror::{
-    self, Address, Answer, Ask, Attempt, Changes, ConnectError, ConnectionId, FRAME_BYTES_MAX, Failure,
-    Greeting, Position, Prefixes, Reply, Request, Session, ToMember, ToMirror, Welcome,
+    self, Address, Ask, Attempt, Changes, ConnectError, ConnectionId, FRAME_BYTES_MAX, Greeting,
+    MemberAnswer, Position, Prefixes, Reply, Request, SentError, Session, ToMember, ToMirror, Welcome,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::{Change, ClusterId, Error, Index, Key, Store, Timestamp};
@@ -284,8 +284,8 @@ impl World {
             && (has_leader || request.deadline <= self.log_time())
             && !self.fault(2)
         {
-            let result = self.run(connection.id, request).map_err(Failure::from);
-            answers.push(ToMirror::Answer(Answer { number: request.number, result }));
+            let result = self.run(connection.id, request).map_err(SentError::from);
+            answers.push(ToMirror::Answer(MemberAnswer { number: request.number, result }));
             connection.running.pop_front();
         }
         let (position, time) =
@@ -296,7 +296,8 @@ impl World {
         // A member that closes gives up on writes that are still on their way to the leader.
         if connection.is_leaving && (connection.running.is_empty() || self.fault(3)) {
             let unknown = || Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) };
-            let answer = |request: &Request| Answer { number: request.number, result: Err(unknown().into()) };
+            let answer =
+                |request: &Request| MemberAnswer { number: request.number, result: Err(unknown().into()) };
             connection.to_mirror.extend(connection.running.iter().map(answer).map(ToMirror::Answer));
             connection.frozen_until = self.now + self.random.below(3_000);
             connection.to_mirror.push_back(ToMirror::Goodbye(None));

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use spinney::internals::entry::EntryId;
 use spinney::internals::lineage::{DataSummary, Gate, Lineage, OwnState, StopKind, StopReason};
 use spinney::internals::raft::{self, Role};
-use spinney::internals::replica::{Answer, BackgroundJob, Input, Output, Replica, SyncJob};
+use spinney::internals::replica::{BackgroundJob, CallerAnswer, Input, Output, Replica, SyncJob};
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::internals::{BootId, codec};
 use spinney::{Key, LogIndex, MemberId};
@@ -227,10 +227,10 @@ impl Process {
                 Output::Send(envelope) => self.send(envelope, truth),
                 Output::Sync(job) => self.sync = Some(job),
                 Output::Run(job) => self.jobs.push_back(job),
-                Output::Answer { token, answer: Answer::Readable } => {
+                Output::Answer { token, answer: CallerAnswer::Readable } => {
                     self.answered_read = self.answered_read.max(Some(token))
                 }
-                Output::Answer { token, answer: Answer::Written { .. } } if token != NO_TOKEN => {
+                Output::Answer { token, answer: CallerAnswer::Written { .. } } if token != NO_TOKEN => {
                     truth.acknowledged.push(token)
                 }
                 Output::Answer { .. } | Output::SnapshotWritten(_) => {}

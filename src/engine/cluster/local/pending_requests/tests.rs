@@ -38,7 +38,7 @@ fn step() -> impl Strategy<Value = RequestStep> {
 /// A write that the test has submitted. Its command is a single byte: its index in `Model::writes`.
 struct Write {
     deadline: Instant,
-    result: Arc<Oneshot<Answer>>,
+    result: Arc<Oneshot<WriteAnswer>>,
     is_with_replica: bool,
 }
 
