@@ -185,8 +185,7 @@ impl Engine {
         }
     }
 
-    /// Adds a guard, which validates writes to a directory before they are stored. See
-    /// [`guards`](super::guards).
+    /// Adds a guard, which validates writes to a directory before they are stored. See [`guards`].
     pub(crate) fn add_guard(&self, directory: &Arc<GuardedDirectory>) -> Result<(), Error> {
         self.check_process()?;
         self.check_mirrored(&directory.dir)?;

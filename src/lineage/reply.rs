@@ -1,4 +1,4 @@
-//! The inputs of [`decide`](super::decide): the state of this member, and what it has heard from others.
+//! The inputs of [`decide`](super::decide()): the state of this member, and what it has heard from others.
 
 use super::phase::RivalClaim;
 use super::profile::Profile;

@@ -14,7 +14,7 @@
 //!   /v2/auth, v3's Auth service ─► Administrator ─► the store, in a directory that no client can access
 //! ```
 //! Users and roles are JSON values in the store, so they are replicated and part of backups. Passwords are
-//! stored as Argon2 hashes; [`passwords`](crate::http::auth::passwords) verifies them.
+//! stored as Argon2 hashes; [`passwords`] verifies them.
 
 mod access;
 mod administration;

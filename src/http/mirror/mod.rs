@@ -2,7 +2,7 @@
 //!
 //! A *mirror* is a store in another process that keeps a live copy of some directories, its *prefixes*, and
 //! forwards its writes to a member. This folder is the member's side of their
-//! [protocol](crate::engine::mirror::protocol). Start reading at [`handle`], and continue in `session.rs`.
+//! [protocol]. Start reading at [`handle`], and continue in `session.rs`.
 //!
 //! ```text
 //!   upgrade ─► Hello ─► greeting: linearizable read, rights, fence, resume or image ─► session

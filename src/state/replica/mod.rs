@@ -228,7 +228,7 @@ pub struct Proposal {
     /// Encoded command of the tree.
     pub command: Arc<[u8]>,
     /// Time within which a leader has to append the command. No leader appends it later, so a delayed command
-    /// cannot overwrite newer values. Even if the answer is [`Unknown`](Answer::Unknown), the caller knows
+    /// cannot overwrite newer values. Even if the answer is [`Unknown`](CallerAnswer::Unknown), the caller knows
     /// that the command is either appended by then, or never runs.
     pub timeout: Duration,
 }
