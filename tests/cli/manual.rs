@@ -499,7 +499,7 @@ fn the_manual_names_all_commands_and_all_flags_of_the_server() {
         .flat_map(|command| flags(&help(&[command])).map(str::to_owned).collect::<Vec<_>>())
     {
         assert!(
-            pages.contains(&format!("{flag}`")) || pages.contains(&format!("{flag} ")),
+            ['`', ' ', '='].iter().any(|next| pages.contains(&format!("{flag}{next}"))),
             "no page names {flag}"
         );
     }

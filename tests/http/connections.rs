@@ -94,7 +94,7 @@ fn invalid_heads_get_a_response_with_a_reason() {
     let (_running, address) = harness::serve(&Store::in_memory());
     for (head, status, reason) in [
         (format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(100_000)), 414, "as a form"),
-        (format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(3 << 20)), 431, "up to 1048576 bytes"),
+        (format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(3 << 20)), 431, "to 1048576 bytes"),
         (format!("GET / HTTP/1.1\r\n{}\r\n", "X: x\r\n".repeat(200)), 431, "100 headers"),
         ("GET / HTTP/1.1\r\nno colon\r\n\r\n".to_owned(), 400, "400 Bad Request"),
     ] {

@@ -74,7 +74,9 @@ fn change(context: &CommandContext, change: &GrantRole, grant: bool) -> Result<(
         (false, true, false) => Access::Write,
         (false, false, true) => Access::ReadWrite,
         _ => {
-            return Err(CommandFailure::plain("Please specify exactly one of --read, --write or --readwrite"));
+            return Err(CommandFailure::plain(
+                "Please specify exactly one of --read, --write or --readwrite",
+            ));
         }
     };
     let role = name(&change.names)?;
