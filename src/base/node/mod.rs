@@ -1,13 +1,13 @@
 //! Nodes: the files and directories of which the tree of keys consists. A *file* stores a value, and a
 //! *directory* contains other nodes.
 //!
-//! Start reading at [`Node`]. `children/` implements the sorted map inside a directory, and `leased.rs`
-//! recognizes the keys that belong to locks and leases.
+//! Start reading at [`Node`]. `children/` implements the sorted map inside a directory, `metadata.rs` stores
+//! deadlines and v3 stamps, and `leased.rs` recognizes the keys that belong to locks and leases.
 //!
 //! ```text
-//!   Node ──► NodeData { key, created, modified, deadline, stamp, content }
-//!                                                                   ├─ File(value)
-//!                                                                   └─ Directory(children) ──► Node, Node, …
+//!   Node ──► NodeData { key, created, modified, metadata, content }
+//!                                                            ├─ File(value)
+//!                                                            └─ Directory(children) ──► Node, Node, …
 //! ```
 //! The tree is copy-on-write. A write copies the changed node and the directories above it, unless no other
 //! handle shares them. So a clone of the root is a consistent view of the whole tree.
@@ -17,6 +17,7 @@
 
 mod children;
 pub(crate) mod leased;
+mod metadata;
 
 use std::fmt;
 use std::hint::black_box;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 
 pub(crate) use children::{Children, Iter as ChildIter, Named};
+use metadata::NodeMetadata;
 
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::{self, Key};
@@ -53,36 +55,13 @@ pub(crate) struct NodeData {
     pub(crate) key: Key,
     pub(crate) created: Index,
     pub(crate) modified: Index,
-    pub(crate) deadline: Deadline,
-    /// The node's metadata for etcd's v3 API. It is boxed, so that it takes only one word in a store that
-    /// does not use v3. `state::tree::v3` explains what a stamp means on a directory.
-    pub(crate) stamp: Option<Box<Stamp>>,
+    pub(crate) metadata: NodeMetadata,
     pub(crate) content: Content,
 }
 
 // Keep nodes small: together with the reference counts of its `Arc`, a node must fit in an allocation of 96
 // bytes.
 const _: () = assert!(size_of::<NodeData>() <= 72);
-
-/// The time at which a node expires. The maximum timestamp means "never", which makes this type eight bytes
-/// smaller than an `Option<Timestamp>`.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Deadline(Timestamp);
-
-impl Deadline {
-    /// Deadline of a node that never expires.
-    pub(crate) const NEVER: Self = Self(Timestamp::new(u64::MAX));
-
-    pub(crate) fn get(self) -> Option<Timestamp> {
-        (self != Self::NEVER).then_some(self.0)
-    }
-}
-
-impl From<Option<Timestamp>> for Deadline {
-    fn from(moment: Option<Timestamp>) -> Self {
-        moment.map_or(Self::NEVER, Self)
-    }
-}
 
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Content {
@@ -115,34 +94,35 @@ impl Node {
         modified: Index,
         deadline: Option<Timestamp>,
         value: Box<[u8]>,
-        stamp: Option<Box<Stamp>>,
+        stamp: Option<Stamp>,
     ) -> Self {
         let content = Content::File(value);
-        Self::new(NodeData { key, created, modified, deadline: deadline.into(), stamp, content })
+        Self::new(NodeData { key, created, modified, metadata: NodeMetadata::new(deadline, stamp), content })
     }
 
     /// Creates a directory without children.
     pub(crate) fn directory(key: Key, created: Index, modified: Index, deadline: Option<Timestamp>) -> Self {
         let content = Content::Directory(Children::default());
-        Self::new(NodeData { key, created, modified, deadline: deadline.into(), stamp: None, content })
+        Self::new(NodeData { key, created, modified, metadata: NodeMetadata::new(deadline, None), content })
     }
 
     /// Returns the node with its v3 metadata set to `stamp`.
     pub(crate) fn with_stamp(mut self, stamp: Stamp) -> Self {
-        self.make_mut().stamp = Some(Box::new(stamp));
+        self.make_mut().metadata.set_stamp(stamp);
         self
     }
 
     /// Returns the v3 metadata that is stored in the node, if any. Unlike [`Node::stamp`], this supplies no
     /// default.
-    pub(crate) fn own_stamp(&self) -> Option<&Stamp> {
-        self.0.stamp.as_deref()
+    #[inline]
+    pub(crate) fn own_stamp(&self) -> Option<Stamp> {
+        self.0.metadata.stamp()
     }
 
     /// Returns the revisions, version and lease that the v3 API reports for this file. For a file that was
     /// written before v3 was enabled, this is [`Stamp::INITIAL`].
     pub(crate) fn stamp(&self) -> Stamp {
-        *self.own_stamp().unwrap_or(&Stamp::INITIAL)
+        self.own_stamp().unwrap_or(Stamp::INITIAL)
     }
 
     /// Lease of the v3 API that the file is attached to.
@@ -158,7 +138,7 @@ impl Node {
 
     /// Whether this is a directory that a v3 put created implicitly, as the parent of a key.
     pub(crate) fn is_implicit_dir(&self) -> bool {
-        self.own_stamp() == Some(&Stamp::MISSING)
+        self.own_stamp() == Some(Stamp::MISSING)
     }
 
     /// Returns mutable access to the node's data. If the node is shared, it is copied first. The copy is
@@ -191,7 +171,7 @@ impl Node {
         match &self.0.content {
             Content::Directory(children) if !children.is_empty() => Self::new(NodeData {
                 key: self.0.key.clone(),
-                stamp: self.0.stamp.clone(),
+                metadata: self.0.metadata.clone(),
                 content: Content::Directory(Children::default()),
                 ..*self.0
             }),
@@ -303,7 +283,7 @@ impl Node {
     /// clock: see [`Store::now`](crate::Store::now).
     #[must_use]
     pub fn deadline(&self) -> Option<Timestamp> {
-        self.0.deadline.get()
+        self.0.metadata.deadline()
     }
 
     /// Remaining time to live at the time `now`: zero if the deadline has passed, `None` if the node has no
@@ -485,7 +465,7 @@ impl fmt::Debug for Node {
             debug.field("deadline", &deadline.get());
         }
         if let Some(stamp) = self.own_stamp() {
-            debug.field("stamp", stamp);
+            debug.field("stamp", &stamp);
         }
         debug.finish()
     }

@@ -53,8 +53,8 @@ impl<'a> ContentImage<'a> {
         match (node.content(), node.own_stamp()) {
             (Content::Directory(_), None) => Self::Directory,
             (Content::File(value), None) => Self::File(Slice(value)),
-            (Content::Directory(_), Some(&stamp)) => Self::StampedDirectory(stamp),
-            (Content::File(value), Some(&stamp)) => Self::StampedFile(Slice(value), stamp),
+            (Content::Directory(_), Some(stamp)) => Self::StampedDirectory(stamp),
+            (Content::File(value), Some(stamp)) => Self::StampedFile(Slice(value), stamp),
         }
     }
 
@@ -72,7 +72,7 @@ impl<'a> ContentImage<'a> {
                 Node::directory(key, created, modified, deadline).with_stamp(stamp)
             }
             Self::StampedFile(value, stamp) => {
-                Node::stamped_file(key, created, modified, deadline, value.0.into(), Some(Box::new(stamp)))
+                Node::stamped_file(key, created, modified, deadline, value.0.into(), Some(stamp))
             }
         }
     }
@@ -212,7 +212,7 @@ impl Loader {
         if let (0, "", ContentImage::StampedDirectory(stamp)) = (depth, image.name, image.content)
             && (1..=REVISION_MAX).contains(&stamp.mod_revision)
         {
-            self.path[0].make_mut().stamp = Some(Box::new(stamp));
+            self.path[0].make_mut().metadata.set_stamp(stamp);
             return Ok(());
         }
 

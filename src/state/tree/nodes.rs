@@ -133,17 +133,16 @@ impl Nodes {
     /// Sets the deadline of the directory at `path`. The directory must exist.
     pub(super) fn set_deadline(&mut self, path: &str, deadline: Option<Timestamp>) {
         let directory = self.existing_mut(path).make_mut();
-        directory.deadline = deadline.into();
+        directory.metadata.set_deadline(deadline);
         // Read the deadline back, because a node stores the maximum timestamp as "no deadline".
-        let deadline = directory.deadline.get();
+        let deadline = directory.metadata.deadline();
         let key = directory.key.clone();
         self.edits.push_back(NodeEdit::DeadlineChanged(key, deadline));
     }
 
-    /// Returns mutable access to the root's stamp, which stores the v3 revision. A missing stamp is first set
-    /// to [`Stamp::INITIAL`].
-    pub(super) fn root_stamp_mut(&mut self) -> &mut Stamp {
-        self.root.make_mut().stamp.get_or_insert_with(|| Box::new(Stamp::INITIAL))
+    /// Sets the root's stamp, which stores the v3 revision.
+    pub(super) fn set_root_stamp(&mut self, stamp: Stamp) {
+        self.root.make_mut().metadata.set_stamp(stamp);
     }
 
     /// Returns mutable access to the node at `path`, which must exist. Shared directories above it are copied

@@ -48,19 +48,19 @@ impl Tree {
     pub fn raise_revision(&mut self, to: Revision) {
         if self.revision() != 0 {
             let revision = to.min(REVISION_MAX).max(self.revision());
-            *self.nodes.root_stamp_mut() =
-                Stamp { create_revision: revision, mod_revision: revision, ..Stamp::INITIAL };
+            let stamp = Stamp { create_revision: revision, mod_revision: revision, ..Stamp::INITIAL };
+            self.nodes.set_root_stamp(stamp);
         }
     }
 
     pub(super) fn enable_v3(&mut self) {
         if self.revision() == 0 {
-            *self.nodes.root_stamp_mut() = Stamp { create_revision: NEVER_COMPACTED, ..Stamp::INITIAL };
+            self.nodes.set_root_stamp(Stamp { create_revision: NEVER_COMPACTED, ..Stamp::INITIAL });
         }
     }
 
     pub(super) fn set_revision(&mut self, revision: Revision) {
-        self.nodes.root_stamp_mut().mod_revision = revision;
+        self.nodes.set_root_stamp(Stamp { mod_revision: revision, ..self.root().stamp() });
     }
 
     pub(super) fn compact(&mut self, revision: Revision) -> Result<(), Error> {
@@ -70,7 +70,7 @@ impl Tree {
         if revision > self.revision() {
             return Err(Error::FutureRevision);
         }
-        self.nodes.root_stamp_mut().create_revision = revision;
+        self.nodes.set_root_stamp(Stamp { create_revision: revision, ..self.root().stamp() });
         Ok(())
     }
 
@@ -83,14 +83,14 @@ impl Tree {
         path: &str,
         previous: Option<&Node>,
         refresh: bool,
-    ) -> Option<Box<Stamp>> {
+    ) -> Option<Stamp> {
         if self.revision() == 0 { None } else { self.next_stamp(path, previous, refresh) }
     }
 
-    fn next_stamp(&self, path: &str, previous: Option<&Node>, refresh: bool) -> Option<Box<Stamp>> {
+    fn next_stamp(&self, path: &str, previous: Option<&Node>, refresh: bool) -> Option<Stamp> {
         let stamp = previous.and_then(Node::own_stamp);
         if refresh {
-            return stamp.copied().map(Box::new);
+            return stamp;
         }
 
         // A file that is invisible to v3 gets no stamp. If the previous file was stamped, the path is known
@@ -102,7 +102,7 @@ impl Tree {
         // Build on the stamp from before the transaction, because v3 sees the whole transaction as one put,
         // even if it writes the key twice or deletes it first.
         let earlier = self.root_before.as_ref().map_or(previous, |root| file_at(root, path));
-        Some(Box::new(earlier.map_or(Stamp::MISSING, Node::stamp).after_put(self.revision() + 1, 0)))
+        Some(earlier.map_or(Stamp::MISSING, Node::stamp).after_put(self.revision() + 1, 0))
     }
 
     /// Updates the v3 state after an expiry, or after a command of the Rust API or the v2 API. If the changes

@@ -72,7 +72,7 @@ impl Tree {
         let stamp = stamp.after_put(revision, put.lease.unwrap_or(stamp.lease));
 
         let index = self.take_index();
-        let file = Node::stamped_file(path, index, index, deadline, value, Some(Box::new(stamp)));
+        let file = Node::stamped_file(path, index, index, deadline, value, Some(stamp));
         match previous {
             Some(_) => self.nodes.replace(file.clone()),
             None => self.insert_with_implicit_dirs(file.clone()),
@@ -103,7 +103,7 @@ impl Tree {
     /// original.
     fn recreate(&mut self, file: &Node, path: Key, effects: &mut Vec<Effect>) {
         let index = self.take_index();
-        let stamp = file.own_stamp().copied().map(Box::new);
+        let stamp = file.own_stamp();
         let moved = Node::stamped_file(path, index, index, file.deadline(), file.value().into(), stamp);
         self.insert_with_implicit_dirs(moved.clone());
         effects.push(self.effect(Action::Create, moved, None, false));

@@ -1,0 +1,129 @@
+//! Stores a node's deadline and its v3 stamp together in two words.
+//!
+//! A [`Stamp`] alone takes four words, which a store that does not use v3 should not pay for. But a separate
+//! allocation would add a quarter to the memory of a small key. Most v3 keys have no deadline, no lease and a
+//! small version, so their stamp is packed into the node, and only the others are boxed.
+
+use crate::base::model::ids::Timestamp;
+use crate::base::model::stamp::{Revision, Stamp};
+
+/// The deadline that stands for "never". It takes eight bytes less than an `Option<Timestamp>`.
+const NEVER: Timestamp = Timestamp::new(u64::MAX);
+
+/// A node's deadline and its stamp for etcd's v3 API, both of which are optional. `state::tree::v3` explains
+/// what a stamp means on a directory.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct NodeMetadata(MetadataLayout);
+
+/// The first variant that fits is always used, so equal metadata has an equal layout.
+#[derive(Clone, PartialEq, Eq)]
+enum MetadataLayout {
+    Unstamped {
+        deadline: Timestamp,
+    },
+    /// A stamp without a lease, on a node without a deadline.
+    Packed {
+        mod_revision: Revision,
+        /// The number of revisions between the key's creation and `mod_revision`.
+        age: u32,
+        version: u16,
+    },
+    Boxed(Box<BoxedMetadata>),
+}
+
+#[derive(Clone, PartialEq, Eq)]
+struct BoxedMetadata {
+    deadline: Timestamp,
+    stamp: Stamp,
+}
+
+impl NodeMetadata {
+    /// Combines a deadline and a stamp. The maximum timestamp counts as no deadline.
+    #[inline]
+    pub(crate) fn new(deadline: Option<Timestamp>, stamp: Option<Stamp>) -> Self {
+        let deadline = deadline.unwrap_or(NEVER);
+        let Some(stamp) = stamp else { return Self(MetadataLayout::Unstamped { deadline }) };
+
+        if deadline == NEVER
+            && stamp.lease == 0
+            && let Some(age) = stamp.mod_revision.checked_sub(stamp.create_revision)
+            && let Ok(age) = u32::try_from(age)
+            && let Ok(version) = u16::try_from(stamp.version)
+        {
+            return Self(MetadataLayout::Packed { mod_revision: stamp.mod_revision, age, version });
+        }
+        Self(MetadataLayout::Boxed(Box::new(BoxedMetadata { deadline, stamp })))
+    }
+
+    #[inline]
+    pub(crate) fn deadline(&self) -> Option<Timestamp> {
+        let deadline = match &self.0 {
+            MetadataLayout::Unstamped { deadline } => *deadline,
+            MetadataLayout::Packed { .. } => NEVER,
+            MetadataLayout::Boxed(boxed) => boxed.deadline,
+        };
+        if deadline == NEVER { None } else { Some(deadline) }
+    }
+
+    #[inline]
+    pub(crate) fn stamp(&self) -> Option<Stamp> {
+        match &self.0 {
+            MetadataLayout::Unstamped { .. } => None,
+            &MetadataLayout::Packed { mod_revision, age, version } => {
+                let create_revision = mod_revision - Revision::from(age);
+                Some(Stamp { create_revision, mod_revision, version: version.into(), lease: 0 })
+            }
+            MetadataLayout::Boxed(boxed) => Some(boxed.stamp),
+        }
+    }
+
+    pub(crate) fn set_deadline(&mut self, deadline: Option<Timestamp>) {
+        *self = Self::new(deadline, self.stamp());
+    }
+
+    pub(crate) fn set_stamp(&mut self, stamp: Stamp) {
+        *self = Self::new(self.deadline(), Some(stamp));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Numbers on both sides of each limit of the packed layout.
+    const EDGES: [i64; 9] = [i64::MIN, -1, 0, 1, (1 << 16) - 1, 1 << 16, (1 << 32) - 1, 1 << 32, i64::MAX];
+
+    /// Stores `stamp` with and without a deadline, and in either order.
+    fn assert_is_kept(stamp: Stamp) {
+        let deadline = Some(Timestamp::new(7));
+        let mut metadata = NodeMetadata::new(deadline, None);
+        assert_eq!((metadata.deadline(), metadata.stamp()), (deadline, None));
+
+        metadata.set_stamp(stamp);
+        assert_eq!((metadata.deadline(), metadata.stamp()), (deadline, Some(stamp)));
+
+        for deadline in [None, deadline] {
+            metadata.set_deadline(deadline);
+            assert_eq!((metadata.deadline(), metadata.stamp()), (deadline, Some(stamp)));
+        }
+    }
+
+    #[test]
+    fn stamps_and_deadlines_are_read_back_unchanged() {
+        for create_revision in EDGES {
+            for mod_revision in EDGES {
+                for version in EDGES {
+                    for lease in [-1, 0, 1] {
+                        assert_is_kept(Stamp { create_revision, mod_revision, version, lease });
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn an_ordinary_key_needs_no_allocation_even_in_an_old_store() {
+        let stamp = Stamp::MISSING.after_put(1 << 40, 0).after_put((1 << 40) + 1_000_000, 0);
+        assert!(matches!(NodeMetadata::new(None, Some(stamp)).0, MetadataLayout::Packed { .. }));
+    }
+}
