@@ -7,6 +7,9 @@
 mod data;
 pub(crate) mod transfer;
 
+use std::pin::pin;
+use std::time::Duration;
+
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
@@ -54,7 +57,17 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], bod
 /// Returns an error response unless the sender may change the members. Such a change cannot be conditional on
 /// users and roles, so this member catches up before it checks them.
 async fn refuse_unless_root(context: &ApiContext, parts: &Parts) -> Option<ApiResponse> {
-    match Requester::new(context, parts).latest_rights().await {
+    /// How long the request waits for an election. etcdctl gives up after a second, and should still learn that
+    /// the cluster has no leader.
+    const LEADER_WAIT: Duration = Duration::from_secs(1);
+
+    let mut latest_rights = pin!(Requester::new(context, parts).latest_rights());
+    let rights = match tokio::time::timeout(LEADER_WAIT, &mut latest_rights).await {
+        Ok(rights) => rights,
+        Err(_) if MembersAndLeader::of(context).leader.is_none() => Err(Error::NoLeader),
+        Err(_) => latest_rights.await,
+    };
+    match rights {
         Ok(rights) if rights.check_root().is_ok() => None,
         Ok(_) => Some(response::message(StatusCode::UNAUTHORIZED, "Insufficient credentials")),
         Err(error) => Some(error_response(context, &error, context.member_id())),
