@@ -202,10 +202,9 @@ fn an_error_names_the_file_that_has_the_value() {
     let edit = store.set("/app/limits/free", "").unwrap();
     wait_until("the edit is refused", || app.problem().is_some());
     let problem = app.problem().unwrap();
-    assert_eq!(
-        (problem.index, problem.to_string().split_once(": ").unwrap().0),
-        (edit.index(), "/app/limits/free")
-    );
+    assert_eq!(problem.to_string().split_once(": ").unwrap().0, "/app/limits/free");
+    // A mirror's member writes reports meanwhile, so the problem may be found at a later index.
+    assert!((edit.index()..=store.index()).contains(&problem.index), "{problem:?}");
 }
 
 #[test]
