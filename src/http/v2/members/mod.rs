@@ -57,8 +57,8 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], bod
 /// Returns an error response unless the sender may change the members. Such a change cannot be conditional on
 /// users and roles, so this member catches up before it checks them.
 async fn refuse_unless_root(context: &ApiContext, parts: &Parts) -> Option<ApiResponse> {
-    /// How long the request waits for an election. etcdctl gives up after a second, and should still learn that
-    /// the cluster has no leader.
+    /// How long the request waits for an election. A client should learn that the cluster has no leader
+    /// before its own timeout ends.
     const LEADER_WAIT: Duration = Duration::from_secs(1);
 
     let mut latest_rights = pin!(Requester::new(context, parts).latest_rights());
