@@ -113,6 +113,13 @@ enum Precedence {
 /// Decides which side continues when this member meets a peer from an unrelated cluster with a different id.
 fn precedence_of_clusters(state: &OwnState, peer: &Profile, reply: &Reply) -> Precedence {
     let own = &state.profile;
+
+    // A member that has run alone never stops for a cluster without keys. So that cluster has to give way.
+    // Otherwise both would serve, and the first write to the empty cluster would stop the member with the data.
+    let is_running_stray = peer.is_stray() && peer.runs_with_data() && peer.is_listening();
+    if own.phase == Phase::Empty && is_running_stray && is_meant_as_one_cluster(own, peer) {
+        return Precedence::Theirs;
+    }
     if !own.runs_with_data() || !peer.runs_with_data() {
         return Precedence::Own;
     }

@@ -184,6 +184,15 @@ fn an_empty_member_stops_no_member_with_data() {
 }
 
 #[test]
+fn a_cluster_without_keys_gives_way_to_its_member_that_has_run_alone() {
+    for_all_meetings(&[Phase::Empty], RUNNING, |empty, other, source| {
+        let has_run_alone = other.state.profile.is_outside_settings && other.data.generation == 0;
+        let is_its_member = empty.data.summary.cluster == CONFIGURED && other.describes(empty);
+        !has_run_alone || !is_its_member || empty.stop_for(other, source) == Some(StopKind::OtherCluster)
+    });
+}
+
+#[test]
 fn of_two_relatives_only_the_superseded_one_stops() {
     for_all_meetings(RUNNING, &[RUNNING, &[Phase::Stopped]].concat(), |one, other, source| {
         let stop = one.stop_for(other, source);
