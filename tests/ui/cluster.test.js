@@ -76,7 +76,7 @@ test("the page continues by itself after the leader, the majority and its member
   await assertAccessible(overview);
 
   await cluster.kill(third);
-  await see(page, "The cluster has no leader.");
+  await see(page, "This member has no leader.");
   await see(overview.locator(".picture"), "No leader");
   await overview.close();
 

@@ -173,7 +173,9 @@ test("the keyboard reaches a key, edits it, and saves it", async (t) => {
   await page.locator(".tree [data-key='/0keyboard/b']").waitFor();
   await press("ArrowDown", "ArrowDown", "Enter");
   await button(page, "Edit").waitFor();
-  await press("e", "End", "0", "Control+Enter");
+  await press("e");
+  await page.locator("textarea:focus").waitFor();
+  await press("End", "0", "Control+Enter");
   await see(page, "Ready to save.");
   await press("Enter");
   await see(page, "Saved 1 edit");

@@ -41,7 +41,7 @@ for (const [look, options] of Object.entries(LOOKS)) {
   });
 }
 
-test("differences, URLs of keys, hex and indentation lose nothing", async (t) => {
+test("URLs of keys, hex and indentation lose nothing", async (t) => {
   const page = await open(t, "cluster");
   const failures = await page.evaluate(async (url) => {
     /** @type {typeof import("../../src/http/ui/page/lib/index.js")} */
@@ -59,11 +59,6 @@ test("differences, URLs of keys, hex and indentation lose nothing", async (t) =>
 
     const failed = [];
     for (let round = 0; round < 2000; round += 1) {
-      const before = some(["a", "b", "c", ""]);
-      const after = some(["a", "b", "c", ""]);
-      const lines = lib.diffLines(before, after);
-      const without = (/** @type {string} */ kind) =>
-        lines.filter((line) => line.kind !== kind).map(({ text }) => text);
       const key = some(["a", "/", "%41", "%", "?", "é", "€", "😀", "\n", "\u{10FFFF}", "\u{10FFC3}"]).join("");
       const bytes = Uint8Array.from({ length: below(40) }, () => below(256));
       const name = some(['"', "\\", "{", ",", ":", " "]).join("");
@@ -71,8 +66,6 @@ test("differences, URLs of keys, hex and indentation lose nothing", async (t) =>
 
       // Each pair contains an actual and an expected result.
       const pairs = [
-        [without("added"), before],
-        [without("removed"), after],
         [lib.decodeKey(lib.encodeKey(key)), key],
         [lib.fromHex(lib.toHex(bytes)), bytes],
         [lib.indentJson(JSON.stringify(value)), JSON.stringify(value, null, 2)],

@@ -10,15 +10,17 @@
 // A view is a function that returns a description of elements. After any change of state, the whole page is
 // described again, and `lib/dom.js` applies the difference to the document.
 //
+// Only the Keys view is loaded at the start. `views/loader.js` fetches the rest once that view is visible.
+//
 // Start with `views/search.js`, which is a small but complete view. Then read `lib/frame.js` and
 // `lib/query.js` to see how views keep state and load data. A new file must be listed in `files.rs`.
 
 import {
-  currentRoute, discardDrafts, drafts, followChanges, isPending, pendingDrafts, redraw, setRootView,
+  currentRoute, discardDrafts, drafts, followChanges, isPending, pendingDrafts, redraw, session, setRootView,
 } from "./lib/index.js";
 import { escapeInvisible } from "./parts/index.js";
 import { shell } from "./shell.js";
-import { openReview } from "./views/saving.js";
+import { deferred, preloadDeferred } from "./views/loader.js";
 
 /** Interval between periodic redraws, which update the countdowns and start the queries that are due. */
 const TICK_MS = 1000;
@@ -38,7 +40,7 @@ function onKeyDown(event) {
   if (document.querySelector("dialog")) return;
 
   if (event.ctrlKey || event.metaKey) {
-    if (event.key === "Enter" && pendingDrafts().length > 0) openReview();
+    if (event.key === "Enter" && pendingDrafts().length > 0) deferred.views?.openReview();
     return;
   }
 
@@ -73,6 +75,9 @@ function onBeforeUnload(event) {
 }
 
 function onTick() {
+  // The Keys view has usually done this already, but the page may be showing the login instead.
+  if (session.me) preloadDeferred();
+
   if (!document.hidden) redraw();
 }
 

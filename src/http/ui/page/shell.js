@@ -1,27 +1,24 @@
 // Chooses the view for the current URL, and renders the layout around it: the top bar, the warning banners,
 // the tree of keys, and the bar that counts unsaved edits.
 
-import { capitalize, connection, currentRoute, h, mayReadAnyKey, session, viewUrl } from "./lib/index.js";
-import { badge, emptyState, icon, notice, overlays, whenLoaded } from "./parts/index.js";
-import { clusterQuery, clusterView, memberName } from "./views/cluster/members.js";
-import { historyView } from "./views/history/edits.js";
+import { capitalize, currentRoute, h, mayReadAnyKey, session, viewUrl } from "./lib/index.js";
+import { badge, emptyState, icon, overlays, whenLoaded } from "./parts/index.js";
+import { clusterQuery, connectionBanner, connectionStatus, staleness } from "./views/cluster/health.js";
 import { keysView } from "./views/keys/node.js";
 import { tree } from "./views/keys/tree.js";
-import { locksView } from "./views/locks.js";
+import { deferred, loadFailureBanner, renderDeferred } from "./views/loader.js";
 import { accountControls, noAccessView } from "./views/login.js";
-import { unsavedBar } from "./views/saving.js";
-import { searchView } from "./views/search.js";
-import { settingsView } from "./views/settings.js";
-import { verdictBanner } from "./views/verdict.js";
 
-/** The views that show a key or directory, by their name in the URL. The tree appears beside them. */
-const KEY_VIEWS = new Map(Object.entries({
-  keys: keysView,
-  history: historyView,
-  settings: settingsView,
-  locks: locksView,
-  search: searchView,
-}));
+/**
+ * The views that show a key or directory, by their name in the URL. The tree appears beside them.
+ * @type {Map<string, (route: Route) => Child>}
+ */
+const KEY_VIEWS = new Map();
+KEY_VIEWS.set("keys", keysView);
+KEY_VIEWS.set("history", (route) => renderDeferred((views) => views.historyView(route)));
+KEY_VIEWS.set("settings", (route) => renderDeferred((views) => views.settingsView(route)));
+KEY_VIEWS.set("locks", (route) => renderDeferred((views) => views.locksView(route)));
+KEY_VIEWS.set("search", (route) => renderDeferred((views) => views.searchView(route)));
 
 const TABS = ["keys", "history", "settings", "locks", "cluster"];
 
@@ -30,15 +27,22 @@ export function shell() {
   const route = currentRoute();
   const showsTree = KEY_VIEWS.has(route.view) && session.me && mayReadAnyKey();
 
+  // A member without a leader has stale keys, but what it reports about the cluster is current.
+  const isStale = route.view === "cluster" ? staleness() === "unreachable" : staleness() !== undefined;
+
+  // Samples are recorded in every view, so that the charts already contain data when the user opens them.
+  const cluster = clusterQuery().data;
+  if (cluster) deferred.views?.recordSample(cluster);
+
   return [
     topBar(route),
-    h("div.banner", connectionBanner(), verdictBanner()),
-    h("div.panes",
+    h("div.banner", connectionBanner(), loadFailureBanner(), deferred.views?.verdictBanner()),
+    h("div.panes", { "data-stale": isStale },
       showsTree && tree(route),
       // Because of `key`, each URL gets a new element, which starts scrolled to the top.
       h("main", { key: location.hash, tabindex: 0 }, currentView(route)),
     ),
-    unsavedBar(),
+    deferred.views?.unsavedBar(),
     overlays(),
   ];
 }
@@ -46,7 +50,7 @@ export function shell() {
 /** @param {Route} route */
 function currentView(route) {
   // The state of the cluster requires no permission, so it is shown without a login.
-  if (route.view === "cluster") return clusterView();
+  if (route.view === "cluster") return renderDeferred((views) => views.clusterView());
 
   const view = KEY_VIEWS.get(route.view);
   if (!view) {
@@ -57,15 +61,13 @@ function currentView(route) {
 
 /** @param {Route} route */
 function topBar(route) {
-  const cluster = clusterQuery().data;
-  const connectedMember = cluster?.members.find(({ id }) => id === cluster.member);
-  const problemCount = cluster?.problems.length ?? 0;
+  const problemCount = clusterQuery().data?.problems.length ?? 0;
 
   return h("header.top",
     h("a.brand", { href: viewUrl("keys"), "aria-label": "Spinney" }, icon("logo"), h("span", "Spinney")),
     h("nav", { "aria-label": "Views" }, TABS.map((view) => tab(view, route, problemCount))),
     mayReadAnyKey() && searchBox(route.searchText),
-    h("div.status", connectedMember && connectionStatus(connectedMember), accountControls()),
+    h("div.status", connectionStatus(), accountControls()),
   );
 }
 
@@ -85,22 +87,6 @@ function tab(view, route, problemCount) {
   );
 }
 
-/**
- * Renders the name of the member that the page is connected to, with a dot whose colour shows its health.
- * @param {Member} member
- */
-function connectionStatus(member) {
-  let tone = "good";
-  if (connection.error) {
-    tone = "bad";
-  } else if (!connection.hasLeader) {
-    tone = "warn";
-  }
-
-  const title = "The cluster member that this page is connected to";
-  return h("span.self", { title }, h(`span.dot.${tone}`), memberName(member));
-}
-
 /** @param {string} searchText */
 function searchBox(searchText) {
   /** @param {SubmitEvent & {target: HTMLFormElement}} event */
@@ -115,21 +101,4 @@ function searchBox(searchText) {
     h("input", { name: "q", value: searchText, "aria-label": label, placeholder: label, maxlength: 256 }),
     h("kbd", { "aria-hidden": true }, "/"),
   );
-}
-
-/** Renders a warning while the page cannot follow changes, or the cluster has no leader. */
-function connectionBanner() {
-  const { error, hasLeader } = connection;
-  if (error?.isTransient) {
-    return notice("bad", "The server is unreachable.",
-      "The data may be out of date. Your unsaved edits are kept, and the page reconnects automatically.");
-  }
-  if (error) {
-    return notice("bad", error.message, "This page requires a server that was built with the “ui” feature.");
-  }
-  if (!hasLeader) {
-    return notice("warn", "The cluster has no leader.",
-      "You cannot save until a majority of the voting members is reachable. Your unsaved edits are kept.");
-  }
-  return undefined;
 }

@@ -96,3 +96,11 @@ export function indentJson(json) {
   }
   return output.join("");
 }
+
+/**
+ * Replaces each CR LF and each lone CR by LF, as a `<textarea>` does.
+ * @param {string} text
+ */
+export function withLineFeeds(text) {
+  return text.replace(/\r\n?/g, "\n");
+}

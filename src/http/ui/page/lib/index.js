@@ -1,8 +1,8 @@
-// Re-exports this directory, so that the layers above it need only one import.
+// Re-exports this directory, so that the layers above it need only one import. It omits the modules that
+// the first view does not need, such as `diff.js` and `syntax/`, so that they are loaded later.
 
 export * from "./api.js";
 export * from "./bytes.js";
-export * from "./diff.js";
 export * from "./dom.js";
 export * from "./drafts.js";
 export * from "./format.js";

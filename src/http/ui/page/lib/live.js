@@ -4,6 +4,7 @@
 // The stream also reveals whether the member is reachable, and whether the cluster has a leader.
 
 import { apiPath, asApiError, sendRequest } from "./api.js";
+import { setState } from "./frame.js";
 import { invalidateKeys } from "./query.js";
 import { mayReadAnyKey, refreshSession, session } from "./session.js";
 
@@ -12,8 +13,9 @@ const SILENCE_MS_MAX = 6000;
 const RECONNECT_DELAY_MS = 1000;
 
 /**
- * The state of the connection to the server. `error` is set while connecting fails.
- * @type {{hasLeader: boolean, error?: ApiError}}
+ * The state of the connection to the server. `error` is set while connecting fails. `lastContact` is the time
+ * on the browser's clock at which the data was last known to be current.
+ * @type {{hasLeader: boolean, error?: ApiError, lastContact?: number}}
  */
 export const connection = { hasLeader: true };
 
@@ -36,13 +38,31 @@ export async function followChanges() {
 
 /** Reloads the user's permissions, then reads one stream. A failure is recorded in `connection`. */
 async function connectOnce() {
+  // A frozen member accepts the request but never answers, so do not wait for the request's long timeout.
+  const silence = setTimeout(recordFailure, SILENCE_MS_MAX);
   try {
-    await refreshSession();
-    connection.error = undefined;
-    if (mayReadAnyKey()) await readStream();
+    await refreshSession().finally(() => clearTimeout(silence));
+    if (mayReadAnyKey()) {
+      await readStream();
+    } else {
+      recordContact(true);
+    }
   } catch (error) {
-    connection.error = asApiError(error);
-    lastIndex = undefined;
+    recordFailure(error);
+  }
+}
+
+/** @param {unknown} [error] */
+function recordFailure(error) {
+  setState(connection, { error: asApiError(error) });
+  lastIndex = undefined;
+}
+
+/** @param {boolean} hasLeader */
+function recordContact(hasLeader) {
+  if (hasLeader) connection.lastContact = Date.now();
+  if (connection.error || connection.hasLeader !== hasLeader) {
+    setState(connection, { hasLeader, error: undefined });
   }
 }
 
@@ -80,5 +100,5 @@ function applyLine(line) {
   invalidateKeys(mayHaveMissedChanges ? ["/"] : line.keys);
 
   lastIndex = line.index;
-  connection.hasLeader = line.has_leader;
+  recordContact(line.has_leader);
 }

@@ -1,8 +1,8 @@
 // Small building blocks that all views share, such as buttons, notices and tables.
 
 import {
-  ERROR_CODE, capitalize, formatDuration, formatNumber, h, joinKey, remember, setState, splitKey, storeNow,
-  viewUrl,
+  ERROR_CODE, capitalize, connection, formatDuration, formatNumber, h, joinKey, remember, setState, splitKey,
+  storeNow, viewUrl,
 } from "../lib/index.js";
 import { icon } from "./icons.js";
 import { inlineText, keyText } from "./text.js";
@@ -81,7 +81,12 @@ export function emptyState(iconName, title, text, action) {
  * @param {(data: T) => Child} render
  */
 export function whenLoaded({ data, error }, render) {
-  if (data) return render(data);
+  if (data) {
+    // If the whole server is unreachable, a banner already says so.
+    const hasReloadFailed = error && !connection.error;
+    const warning = hasReloadFailed && notice("warn", "This may be out of date.", inlineText(error.message));
+    return [warning, render(data)];
+  }
   if (!error) return h("p.loading", { role: "status" }, "Loading…");
 
   if (error.isTransient) {

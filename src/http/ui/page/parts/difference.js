@@ -1,7 +1,8 @@
 // Displays the difference between two versions of a key, for the history and for the review before saving.
 
+import { diffLines, diffWords, pairLines } from "../lib/diff.js";
 import {
-  bytesOf, cached, commonEnds, diffLines, formatCount, h, indentJson, isJson, remember, setState, toHex,
+  bytesOf, cached, formatCount, h, indentJson, isJson, remember, setState, toHex,
 } from "../lib/index.js";
 import { badge, button, keyLink, paginate } from "./controls.js";
 import { markInvisible } from "./text.js";
@@ -15,9 +16,15 @@ import { maskedSecret } from "./value.js";
 /** @typedef {import("../lib/diff.js").DiffLine} DiffLine */
 
 /**
- * A row on the screen: either a line, or a gap that stands for several unchanged lines. If a line replaces
- * its neighbour or is replaced by it, `counterpart` is the neighbour's text.
- * @typedef {DiffLine & {counterpart?: string} | {kind: "gap", lineCount: number}} DiffRow
+ * Adjacent removed lines, and the lines that replace them. `pairs` is computed only if one of them is shown.
+ * @typedef {{removed: string[], added: string[], pairs?: ReturnType<typeof pairLines>}} Replacement
+ */
+
+/**
+ * A row on the screen is either a line, or a gap that stands for several unchanged lines. A changed line
+ * knows its `position` among the removed or the added lines of its replacement.
+ * @typedef {DiffLine & {replacement?: Replacement, position?: number}} LineRow
+ * @typedef {LineRow | {kind: "gap", lineCount: number}} DiffRow
  */
 
 /** Number of unchanged lines that are shown before and after each change. */
@@ -141,12 +148,21 @@ function toRows(lines) {
 
   /** @type {DiffRow[]} */
   const rows = [];
-  for (const [i, line] of lines.entries()) {
+  /** @type {Replacement | undefined} */
+  let replacement;
+  for (const [i, { kind, text }] of lines.entries()) {
+    if (kind !== "same") {
+      replacement ??= { removed: [], added: [] };
+      rows.push({ kind, text, replacement, position: replacement[kind].length });
+      replacement[kind].push(text);
+      continue;
+    }
+    replacement = undefined;
+
     const nearby = lines.slice(Math.max(0, i - CONTEXT_LINES), i + CONTEXT_LINES + 1);
     const lastRow = rows.at(-1);
-
-    if (nearby.some(({ kind }) => kind !== "same")) {
-      rows.push({ ...line, counterpart: counterpartOf(lines, i) });
+    if (nearby.some((line) => line.kind !== "same")) {
+      rows.push({ kind, text });
     } else if (lastRow?.kind === "gap") {
       lastRow.lineCount += 1;
     } else {
@@ -156,55 +172,38 @@ function toRows(lines) {
   return rows;
 }
 
-/**
- * A removed line that is directly followed by an added line counts as a replacement. If line `i` is part of
- * such a pair, returns the text of the other line.
- * @param {DiffLine[]} lines
- * @param {number} i
- */
-function counterpartOf(lines, i) {
-  if (lines[i].kind === "removed" && lines[i + 1]?.kind === "added") return lines[i + 1].text;
-  if (lines[i].kind === "added" && lines[i - 1]?.kind === "removed") return lines[i - 1].text;
-  return undefined;
-}
-
 /** @param {DiffRow} row */
 function diffRow(row) {
   if (row.kind === "gap") return h("div.gap.muted", formatCount(row.lineCount, "unchanged line"));
 
-  return h(LINE_TAGS[row.kind],
-    highlightChangedWords(row.text, row.counterpart ?? ""),
-    row.text.endsWith(CONTINUES) && h("span.muted", "…"),
-  );
+  const ellipsis = row.text.endsWith(CONTINUES) && h("span.muted", "…");
+  return h(LINE_TAGS[row.kind], highlightChangedWords(row), ellipsis);
 }
 
 /**
- * Renders a line. If it begins or ends with the same words as `counterpart`, the rest is highlighted.
- * @param {string} text
- * @param {string} counterpart
+ * Renders a line. If it is an edited version of another line, the words that differ are highlighted.
+ * @param {LineRow} row
  */
-function highlightChangedWords(text, counterpart) {
-  const words = splitIntoWords(text);
-  const { prefix, suffix } = commonEnds(words, splitIntoWords(counterpart));
-  if (prefix === 0 && suffix === 0) return renderWords(words);
+function highlightChangedWords({ kind, text, replacement, position }) {
+  if (!replacement) return lineText(text);
 
-  const suffixStart = words.length - suffix;
-  return [
-    renderWords(words.slice(0, prefix)),
-    h("mark", renderWords(words.slice(prefix, suffixStart))),
-    renderWords(words.slice(suffixStart)),
-  ];
+  const { removed, added } = replacement;
+  replacement.pairs ??= pairLines(removed, added);
+  const side = kind === "added" ? "after" : "before";
+  const pair = replacement.pairs.find((candidate) => candidate[side] === position);
+  if (!pair) return lineText(text);
+
+  // If the lines share nothing but white space, highlighting all their words would add only noise.
+  const runs = diffWords(removed[pair.before], added[pair.after]);
+  if (!runs.some((run) => run.kind === "same" && run.text.trim() !== "")) return lineText(text);
+
+  return runs.map((run) => {
+    if (run.kind === "same") return lineText(run.text);
+    return run.kind === kind && h("mark", lineText(run.text));
+  });
 }
 
-/**
- * Splits a line into words and the single characters between them, and drops the `CONTINUES` marker.
- * @param {string} text
- */
-function splitIntoWords(text) {
-  return text.match(/\w+|[^\n]/gu) ?? [];
-}
-
-/** @param {string[]} words */
-function renderWords(words) {
-  return markInvisible(words.join(""), "\t");
+/** @param {string} text */
+function lineText(text) {
+  return markInvisible(text.replace(CONTINUES, ""), "\t");
 }

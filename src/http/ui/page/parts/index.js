@@ -1,8 +1,8 @@
-// Re-exports this directory, so that the views need only one import.
+// Re-exports this directory, so that the views need only one import. It omits the modules that the first view
+// does not need, such as `difference.js`, so that they are loaded later.
 
 export * from "./controls.js";
 export * from "./dialog.js";
-export * from "./difference.js";
 export * from "./icons.js";
 export * from "./text.js";
 export * from "./value.js";

@@ -9,8 +9,9 @@ import {
   formatCount, formatDuration, h, pendingDrafts, rebaseDrafts, setState, transactionOf, ttlToWrite,
   validationError, viewUrl,
 } from "../lib/index.js";
+import { changeCard, difference } from "../parts/difference.js";
 import {
-  badge, button, changeCard, closeDialog, difference, field, inlineText, notice, openDialog, reportSuccess,
+  badge, button, closeDialog, field, inlineText, notice, openDialog, reportSuccess,
 } from "../parts/index.js";
 import { EditRefusedError, writeAndVerify } from "./verdict.js";
 

@@ -8,6 +8,7 @@ import { apiPath, formatCount, h, isWithin, mayRead, query, session, subtreeKey 
 import {
   badge, emptyState, heading, inlineText, keyLink, notice, paginate, section, table, whenLoaded,
 } from "../parts/index.js";
+import { staleness } from "./cluster/health.js";
 
 /** The reports of replicas do not appear in the stream of changes, so this view has to poll for them. */
 const POLLED = { isPolled: true };
@@ -122,7 +123,7 @@ function replicaBadge(replica, latestEdit) {
   if (!replica.is_reachable) return badge("warn", "unreachable");
   if (replica.problem) return badge("bad", `refuses edit ${replica.problem.index}`);
   if (latestEdit && replica.index <= latestEdit.previous) return badge("warn", "behind");
-  return badge("good", "up to date");
+  return staleness() ? badge("plain", "unknown") : badge("good", "up to date");
 }
 
 /**

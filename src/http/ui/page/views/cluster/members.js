@@ -1,28 +1,13 @@
 // The Cluster view. It shows the current problems, a diagram of the members, and charts of their activity.
 
 import {
-  apiPath, callApi, capitalize, formatCount, formatNumber, h, isUnrestricted, query,
+  apiPath, callApi, capitalize, formatCount, formatNumber, h, isUnrestricted,
 } from "../../lib/index.js";
 import {
   badge, button, inlineText, notice, openDialog, reportSuccess, section, whenLoaded,
 } from "../../parts/index.js";
-import { charts, recordSample } from "./charts.js";
-
-/**
- * Polls the state of the cluster, and records it for the charts. The top bar calls this in every view, so
- * the charts already contain data when the user opens them.
- */
-export function clusterQuery() {
-  /** @type {QueryResult<Cluster>} */
-  const result = query("cluster", apiPath("cluster"), { isPolled: true });
-  if (result.data) recordSample(result.data);
-  return result;
-}
-
-/** @param {Member} member */
-export function memberName({ name, id }) {
-  return inlineText(name || id);
-}
+import { charts } from "./charts.js";
+import { clusterQuery, memberName, memberPageUrl, staleness } from "./health.js";
 
 export function clusterView() {
   return [h("header.heading", h("h1", "Cluster")), whenLoaded(clusterQuery(), clusterOverview)];
@@ -44,12 +29,23 @@ function clusterOverview(cluster) {
       h("span", formatCount(members.length, "member")),
       h("span", formatCount(voterCount, "voter")),
       h("span", `Raft term ${cluster.term}`),
-      problems.length === 0 && cluster.leader && badge("good", "no problems"),
+      healthBadge(cluster),
     ),
     problemNotices(problems),
     section("Members", membersSubtitle, memberDiagram(cluster)),
     section("Activity", "The last two minutes, recorded while this page is open.", charts(cluster)),
   ];
+}
+
+/** Whether the view shows only the last response of a member that has stopped answering. */
+function isOutdated() {
+  return staleness() === "unreachable";
+}
+
+/** @param {Cluster} cluster */
+function healthBadge({ problems, leader }) {
+  if (isOutdated()) return badge("plain", "health unknown");
+  return problems.length === 0 && leader && !staleness() && badge("good", "no problems");
 }
 
 /**
@@ -94,6 +90,7 @@ function memberDiagram(cluster) {
  * @param {boolean} hasLeader
  */
 function replicationLine({ reachable, role, lag }, hasLeader) {
+  if (isOutdated()) return h("span.link.following", "unknown");
   if (!reachable) return h("span.link.broken", "unreachable");
 
   const selector = role === "voter" ? "span.link.voting" : "span.link.following";
@@ -109,15 +106,18 @@ function replicationLine({ reachable, role, lag }, hasLeader) {
 function memberCard(member, cluster) {
   const { id, role, reachable } = member;
   const isLeader = id === cluster.leader;
-  const canTakeOver = cluster.leader && !isLeader && reachable && role === "voter";
+  const canTakeOver = cluster.leader && !isLeader && reachable && role === "voter" && !staleness();
+
+  const href = id !== cluster.member && memberPageUrl(member);
+  const address = inlineText(member.client_urls?.[0] ?? id);
 
   return h(isLeader ? "div.card.member.leader" : "div.card.member", { "data-member": member.name },
     h("div.row",
-      h(reachable ? "span.dot.good" : "span.dot.bad"),
+      !isOutdated() && h(reachable ? "span.dot.good" : "span.dot.bad"),
       h("h3", memberName(member)),
-      isLeader ? badge("good", "leader") : badge("plain", role),
+      isLeader ? badge("good", isOutdated() ? "last known leader" : "leader") : badge("plain", role),
     ),
-    h("code.muted", inlineText(member.client_urls?.[0] ?? id)),
+    h("code.muted", href ? h("a", { href, target: "_blank" }, address) : address),
     canTakeOver && isUnrestricted() && button("Make leader…", () => openTransferDialog(member)),
     mirrorCount(member),
   );

@@ -1,7 +1,8 @@
 // Lists the changes of an edit or of a planned revert, each with the difference between its two values.
 
 import { apiPath, query, splitKey, subtreeKey } from "../../lib/index.js";
-import { changeCard, difference, paginate } from "../../parts/index.js";
+import { changeCard, difference } from "../../parts/difference.js";
+import { paginate } from "../../parts/index.js";
 
 const CHANGES_PER_PAGE = 10;
 const REMOVING_ACTIONS = ["delete", "compareAndDelete", "expire"];

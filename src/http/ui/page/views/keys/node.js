@@ -6,17 +6,19 @@ import {
 import {
   badge, button, countdown, emptyState, heading, inlineText, maskedSecret, notice, valueCard, whenLoaded,
 } from "../../parts/index.js";
+import { preloadDeferred, renderDeferred } from "../loader.js";
 import { directoryActions, directoryTable } from "./directory.js";
-import { editor } from "./editor.js";
 import { listingQuery } from "./listing.js";
 
 /** @param {Route} route */
 export function keysView({ key }) {
   const { result, options, setOptions } = listingQuery("table", key);
   const draft = drafts.get(key);
+  if (result.data || result.error) preloadDeferred();
 
   if (draft?.kind === "set") {
-    return [heading("keys", key), result.data && nodeFacts(result.data), editor(draft)];
+    const editor = renderDeferred((views) => views.editor(draft));
+    return [heading("keys", key), result.data && nodeFacts(result.data), editor];
   }
   if (result.error?.code === ERROR_CODE.keyNotFound) {
     return [heading("keys", key), draft ? draftNotice(draft) : missingKey(key)];

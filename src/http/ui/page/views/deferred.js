@@ -1,0 +1,12 @@
+// Lists the parts of the page that the first view does not need. `loader.js` fetches them afterwards.
+
+export { recordSample } from "./cluster/charts.js";
+export { clusterView } from "./cluster/members.js";
+export { historyView } from "./history/edits.js";
+export { openDownloadDialog, openNewKeyDialog, openTtlDialog } from "./keys/dialogs.js";
+export { editor } from "./keys/editor.js";
+export { locksView } from "./locks.js";
+export { openReview, unsavedBar } from "./saving.js";
+export { searchView } from "./search.js";
+export { settingsView } from "./settings.js";
+export { verdictBanner } from "./verdict.js";

@@ -1,0 +1,118 @@
+// The dialogs that create a key, set the TTL of a directory, and download a directory.
+
+import {
+  addDraft, apiPath, callApi, drafts, h, joinKey, mayWrite, nameOf, sendRequest, splitKey, subtreeKey,
+  viewUrl,
+} from "../../lib/index.js";
+import { FormError, field, keyText, openDialog, reportSuccess } from "../../parts/index.js";
+import { writeAndVerify } from "../verdict.js";
+
+/** The page cannot tell when the browser has saved a download, so it frees the data after this time. */
+const DOWNLOAD_LIFETIME_MS = 60_000;
+
+/**
+ * Asks for the name of a new key, and starts a draft for it. Nothing is written until the user saves.
+ * @param {string} dir
+ */
+export function openNewKeyDialog(dir) {
+  /** @param {Record<string, string>} fields */
+  async function submit({ name }) {
+    const key = joinKey(splitKey(`${dir}/${name}`));
+    if (key === dir) {
+      throw new FormError("Enter a name other than “/”, “.” or “..”.");
+    }
+    if (!mayWrite(key)) {
+      throw new FormError("You do not have permission to write this key. Choose another name.");
+    }
+    if (await keyExists(key)) {
+      throw new FormError("This key already exists. Choose another name, or cancel and edit that key.");
+    }
+
+    if (!drafts.has(key)) addDraft(key, name.endsWith("/") ? "mkdir" : "set");
+    location.hash = viewUrl("keys", key);
+  }
+
+  const placeholder = "For example, port or db/url";
+  openDialog(() => ({
+    title: ["New key in ", keyText(dir)],
+    body: [
+      field("Name", { name: "name", required: true, placeholder, autocapitalize: "none" }),
+      h("p.muted", "End the name with / to create a directory."),
+    ],
+    submitLabel: "Continue",
+    submit,
+  }));
+}
+
+/**
+ * Whether a key exists. Any error counts as "no", which is safe because saving checks it again.
+ * @param {string} key
+ */
+async function keyExists(key) {
+  try {
+    await callApi(apiPath("nodes", key, { limit: 1 }));
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/**
+ * Asks for a directory's TTL, and writes it immediately. It cannot be saved together with other edits,
+ * because a transaction cannot change the TTL of a directory.
+ * @param {string} dir
+ */
+export function openTtlDialog(dir) {
+  /** @param {Record<string, string>} fields */
+  async function submit({ ttl }) {
+    // If another client has replaced the directory by a file, the write below would erase that file's value.
+    const { node } = await callApi(apiPath("nodes", dir));
+    if (!node.dir) throw new FormError("This key is no longer a directory.");
+
+    const verdict = await writeAndVerify(apiPath("keys", dir, { dir: true, prevExist: true, ttl }), "PUT");
+    reportSuccess(ttl ? "The TTL was set." : "The directory will not expire.", verdict && ` ${verdict}`);
+  }
+
+  openDialog(() => ({
+    title: ["Set the TTL of ", keyText(dir)],
+    body: [
+      h("p",
+        "When the time to live (TTL) runs out, the directory and everything in it are deleted. ",
+        "The countdown starts as soon as you confirm."),
+      field("TTL in seconds", { name: "ttl", type: "number", min: 1, placeholder: "Never expires" }),
+    ],
+    submitLabel: "Set TTL",
+    submit,
+  }));
+}
+
+/** @param {string} dir */
+export function openDownloadDialog(dir) {
+  openDialog(() => ({
+    title: ["Download ", keyText(dir)],
+    body: [
+      h("p",
+        "The JSON file contains all keys in this directory, including secrets. You can load it with ",
+        h("code", "spinney import"), "."),
+      h("p.muted",
+        "Bytes that are not valid UTF-8 are lost. To keep binary values, use ",
+        h("code", "spinney export --format yaml"), " instead."),
+    ],
+    submitLabel: "Download",
+    submit: () => download(dir),
+  }));
+}
+
+/** @param {string} dir */
+async function download(dir) {
+  // A plain link to the API would not carry the user's password, so fetch the data and link to the copy.
+  const response = await sendRequest(apiPath("keys", subtreeKey(dir), { recursive: true, hidden: true }));
+  const url = URL.createObjectURL(await response.blob());
+
+  const link = document.createElement("a");
+  link.href = url;
+  link.download = `${nameOf(dir) || "keys"}.json`;
+  link.click();
+
+  setTimeout(() => URL.revokeObjectURL(url), DOWNLOAD_LIFETIME_MS);
+}
