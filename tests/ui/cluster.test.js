@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { PROGRAM, eventually, start } from "./support/cluster.js";
 import { client } from "./support/store.js";
 import { suite } from "./support/suite.js";
-import { assertAccessible, button, edit, expectTexts, row, see } from "./support/tab.js";
+import { assertAccessible, button, edit, expectTexts, go, row, see } from "./support/tab.js";
 
 const { cluster, open, store } = await suite();
 
@@ -77,11 +77,16 @@ test("the page continues by itself after the leader, the majority and its member
 
   await cluster.kill(third);
   await see(page, "This member has no leader.");
+  await see(page.locator("[data-stale] .tree"), "survivor");
+  await see(page.locator(".banner"), `Open ${cluster.names[third]}`);
   await see(overview.locator(".picture"), "No leader");
   await overview.close();
 
   await cluster.kill(own);
   await see(page, "The server is unreachable.");
+  await go(page, "cluster");
+  await see(page.locator("[data-stale]"), "health unknown");
+  await go(page, "keys/survivor");
   await button(page, "Review").click();
   await see(page, "The edits cannot be checked now.");
 
@@ -91,4 +96,22 @@ test("the page continues by itself after the leader, the majority and its member
   await expectTexts(page.locator("pre"), ["typed meanwhile"]);
   await client(url).set({ "/survivor": "live again" });
   await expectTexts(page.locator("pre"), ["live again"]);
+});
+
+test("the page of a frozen member claims no health, and links the other members", async (t) => {
+  const own = ((await cluster.leader()) + 1) % 3;
+  const other = (own + 1) % 3;
+  const page = await open(t, "cluster", { url: cluster.urls[own] });
+  await see(page, "last two minutes");
+
+  cluster.signal(own, "SIGSTOP");
+  await see(page.locator("[data-stale]"), "health unknown");
+  assert.doesNotMatch(await page.locator("main").innerText(), /no problems|in sync|Make leader/);
+  assert.equal(await page.locator(".dot.good").count(), 0);
+  const link = page.getByRole("link", { name: `Open ${cluster.names[other]}` });
+  assert.equal(await link.getAttribute("href"), `${cluster.urls[other]}/ui/#/cluster`);
+  await assertAccessible(page);
+
+  cluster.signal(own, "SIGCONT");
+  await page.locator("[data-stale]").waitFor({ state: "detached" });
 });

@@ -201,3 +201,43 @@ test("the page works below a path", async (t) => {
   await store.set({ "/mounted": "here" });
   await expectTexts(page.locator("pre"), ["here"]);
 });
+
+test("a key and its exact value are copied, also without the clipboard API of HTTPS", async (t) => {
+  await store.set({ "/clip/json": '{"a":\r\n1}' });
+  const page = await open(t, "keys/clip/json", { permissions: ["clipboard-read", "clipboard-write"] });
+  const clipboard = await page.evaluateHandle(() => navigator.clipboard);
+  await button(page, "Copy the key").click();
+  await see(page, "Copied the key.");
+  assert.equal(await clipboard.evaluate((api) => api.readText()), "/clip/json");
+
+  // Browsers trust 127.0.0.1, so remove the API as they do for any other host on plain HTTP.
+  await page.evaluate(() => Reflect.deleteProperty(Navigator.prototype, "clipboard"));
+  await button(page, "Copy the value").click();
+  await see(page, "Copied the value.");
+  assert.equal(await clipboard.evaluate((api) => api.readText()), '{"a":\r\n1}');
+});
+
+test("a v3 key without a leading slash is created, and its path is explained", async (t) => {
+  const page = await open(t, "keys");
+  await button(page, "New key").click();
+  await page.getByLabel("Name", { exact: true }).fill("traefik/../routes/");
+  await page.getByLabel("without a leading slash").check();
+  await button(page, "Continue").click();
+  await page.locator("textarea").fill("web");
+  await save(page);
+  const { kvs } = await store.call("POST", "v3/kv/range", { key: btoa("traefik/../routes/") });
+  assert.equal(atob(kvs[0].value), "web");
+
+  await see(page, "followed by its bytes in hex");
+  await go(page, "keys/~");
+  await see(page, "the keys of etcd's v3 API that have no leading slash");
+});
+
+test("the first view needs no editor and no other view, and says if they are missing", async (t) => {
+  await store.set({ "/early/a": "1" });
+  const page = await open(t, "keys/early");
+  await page.route(/\/(editor|diff|yaml|saving|members)\.js$/, (route) => route.abort());
+  await page.reload();
+  await row(page, "/early/a").waitFor();
+  await see(page, "A part of this page could not be loaded.");
+});

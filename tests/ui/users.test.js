@@ -15,6 +15,10 @@ const root = client(cluster.urls[0], "root:secret");
 
 test("a login leaves no password in the browser, and a logout leaves no data", async (t) => {
   const page = await open(t, "keys/private/pay");
+  // Password managers find the fields by these attributes.
+  assert.equal(await page.getByLabel("User name").getAttribute("autocomplete"), "username");
+  assert.equal(await page.getByLabel("Password").getAttribute("autocomplete"), "current-password");
+
   await logIn(page, "root", "wrong");
   await see(page, "The user name or password is incorrect.");
   await assertAccessible(page);

@@ -42,6 +42,7 @@ export function start(program, args, variables = {}) {
   return {
     output: () => output,
     isRunning: () => running.has(child),
+    signal: (/** @type {NodeJS.Signals} */ name) => child.kill(name),
     async kill() {
       child.kill("SIGKILL");
       await ended;
@@ -125,6 +126,12 @@ export async function startCluster({ members = 3, electionMs = 2000, flags = [] 
      * @param {number} i
      */
     kill: (i) => processes[i].kill(),
+    /**
+     * Freezes a member, or lets it continue.
+     * @param {number} i
+     * @param {"SIGSTOP" | "SIGCONT"} name
+     */
+    signal: (i, name) => processes[i].signal(name),
     /** Starts all members that were killed, and waits until all are healthy. */
     async heal() {
       for (const [i, member] of processes.entries()) {

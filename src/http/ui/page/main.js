@@ -32,6 +32,7 @@ const TICK_MS = 1000;
 const SHORTCUTS = new Map([
   ["/", ".search input"],
   ["e", ".button.edit"],
+  ["f", "input.filter"],
   ["n", ".button.new"],
 ]);
 

@@ -21,6 +21,8 @@
  * @property {boolean} [cut] Whether the value was truncated for a list.
  * @property {boolean} [secret] Whether a program has declared the value as a secret.
  * @property {boolean} [leased] Whether the key exists only as long as a process renews it.
+ * @property {string} [lease] The ID of the key's v3 lease, in hex.
+ * @property {number} [lease_expires] When that lease ends unless it is renewed.
  * @property {number} [modified] The index of the last change.
  * @property {number} [expires] The time of expiry, in milliseconds on the store's clock.
  * @property {string} [excerpt] In a search result, the text around the match.
@@ -29,7 +31,14 @@
 
 /**
  * A node as it was at `index`. For a directory, `children` is one page of its `total` children.
- * @typedef {{index: number, node: KeyNode, total: number, offset: number, children?: KeyNode[]}} Listing
+ * @typedef {object} Listing
+ * @property {number} index
+ * @property {KeyNode} node
+ * @property {number} total
+ * @property {number} offset
+ * @property {KeyNode[]} [children]
+ * @property {{index: number, time: number, author?: string, author_kind?: string, note?: string}} [edit] The
+ *   write that last changed the file or created the directory, if the history still contains it.
  */
 
 /**

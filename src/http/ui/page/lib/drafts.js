@@ -14,7 +14,8 @@ import { redraw } from "./frame.js";
  * @property {KeyNode} [base] The node as it was when the user began to edit. A new key has no base.
  * @property {number} index The store's index when `base` was read.
  * @property {string} text The content of the editor.
- * @property {"text" | "crlf" | "hex"} format How `text` encodes the value. See `toEditorText`.
+ * @property {"text" | "crlf" | "mixed" | "hex"} format How `text` encodes the value. See `toEditorText`.
+ * @property {string} [mixedOriginal] The value before the edit, if its format was "mixed".
  * @property {string} [ttl] The TTL in seconds, as typed. If it is missing, the key keeps its deadline.
  * @property {boolean} [isTouched] Whether the user has changed anything in the editor.
  */
@@ -39,8 +40,7 @@ export const drafts = new Map();
  */
 export function addDraft(key, kind, listing) {
   const base = listing?.node;
-  const { text, format } = toEditorText(base ?? {});
-  drafts.set(key, { key, kind, base, index: listing?.index ?? 0, text, format });
+  drafts.set(key, { key, kind, base, index: listing?.index ?? 0, ...toEditorText(base ?? {}) });
   redraw();
 }
 
@@ -68,18 +68,20 @@ export function rebaseDrafts(saved, restored) {
 }
 
 /**
- * Converts a value to text that a `<textarea>` can hold without damaging it.
+ * Chooses the format in which a value can be edited without damaging it.
  *
  * A textarea turns every line ending into LF. If all lines end with CR LF, the format "crlf" restores the
- * CRs when the draft is saved. Other values with a CR, and values that are not UTF-8, are edited as hex.
+ * CRs when the draft is saved. Other values with a CR are "mixed": the draft contains their exact text, and
+ * the editor restores the endings after each keystroke. Values that are not UTF-8 are edited as hex.
  * @param {Content} content
- * @returns {Pick<Draft, "text" | "format">}
+ * @returns {Pick<Draft, "text" | "format" | "mixedOriginal">}
  */
 function toEditorText(content) {
   const { value = "", base64 } = content;
   if (base64 === undefined) {
     if (!value.includes("\r")) return { text: value, format: "text" };
     if (!LONE_CR_OR_LF.test(value)) return { text: value.replaceAll("\r", ""), format: "crlf" };
+    return { text: value, format: "mixed", mixedOriginal: value };
   }
   return { text: toHex(bytesOf(content)), format: "hex" };
 }
@@ -90,7 +92,7 @@ function toEditorText(content) {
  * @returns {Content | undefined}
  */
 export function contentToWrite({ text, format }) {
-  if (format === "text") return { value: text };
+  if (format === "text" || format === "mixed") return { value: text };
   if (format === "crlf") return { value: text.replaceAll("\n", "\r\n") };
   return isHex(text) ? { base64: toBase64(fromHex(text)) } : undefined;
 }

@@ -51,6 +51,19 @@ export function formatDuration(ms) {
   return `${seconds}s`;
 }
 
+/**
+ * Formats the time since an event in its largest unit, as in `3 hours ago`.
+ * @param {number} ms
+ */
+export function formatAge(ms) {
+  const minutes = Math.floor(ms / 60_000);
+  const hours = Math.floor(minutes / 60);
+
+  if (hours >= 48) return `${formatCount(Math.floor(hours / 24), "day")} ago`;
+  if (minutes >= 120) return `${formatCount(hours, "hour")} ago`;
+  return minutes > 0 ? `${formatCount(minutes, "minute")} ago` : "just now";
+}
+
 /** @param {number} value */
 function twoDigits(value) {
   return String(value).padStart(2, "0");

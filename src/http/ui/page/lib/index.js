@@ -12,3 +12,4 @@ export * from "./live.js";
 export * from "./query.js";
 export * from "./route.js";
 export * from "./session.js";
+export * from "./v3.js";

@@ -104,8 +104,9 @@ export function whenLoaded({ data, error }, render) {
  * @param {string} view
  * @param {string} key
  * @param {Child} [actions]
+ * @param {Child} [besideTitle]
  */
-export function heading(view, key, actions) {
+export function heading(view, key, actions, besideTitle) {
   const names = splitKey(key);
   const rootLabel = view === "keys" ? "All keys" : capitalize(view);
 
@@ -115,7 +116,8 @@ export function heading(view, key, actions) {
     const href = viewUrl(view, joinKey(names.slice(0, depth)));
     return [h("a", { href }, inlineText(label)), h("span.slash", "/")];
   });
-  return h("header.heading", h("h1", { dir: "ltr" }, breadcrumbs), h("div.actions", actions));
+  const title = h("div.title", h("h1", { dir: "ltr" }, breadcrumbs), besideTitle);
+  return h("header.heading", title, h("div.actions", actions));
 }
 
 /**

@@ -47,12 +47,17 @@ export function closeDialog() {
   setState(currentDialog, { describe: undefined });
 }
 
+/** @param {Child} message */
+export function showToast(message) {
+  setState(toast, { message, visibleUntil: performance.now() + TOAST_MS });
+}
+
 /**
  * Shows a toast after a successful action, and reloads all data, because the action may have changed it.
  * @param {Child[]} message
  */
 export function reportSuccess(...message) {
-  setState(toast, { message, visibleUntil: performance.now() + TOAST_MS });
+  showToast(message);
   refreshAll();
 }
 

@@ -4,10 +4,28 @@
 // as `\n` or `U+202E`. Each name is also wrapped in `<bdi>`, so that right-to-left text cannot reorder the
 // text around it.
 
-import { RAW_BYTE_BASE, h, splitKey } from "../lib/index.js";
+import { RAW_BYTE_BASE, capitalize, h, splitKey } from "../lib/index.js";
 
-/** Matches control and format characters, line separators, and the bytes of a key that are not UTF-8. */
-const INVISIBLE = /([\p{Cc}\p{Cf}\p{Zl}\p{Zp}\u{10FF00}-\u{10FFFF}])/gu;
+/**
+ * Matches control and format characters, line separators, all spaces but the ordinary one, letters that look
+ * blank, and the bytes of a key that are not UTF-8.
+ */
+const INVISIBLE = /(?! )([\p{Cc}\p{Cf}\p{Z}\u115F\u1160\u2800\u3164\uFFA0\u{10FF00}-\u{10FFFF}])/gu;
+
+/** Matches the invisible characters other than line breaks and tabs. */
+export const UNUSUAL_CHARACTER = new RegExp(`(?![\\n\\r\\t])${INVISIBLE.source}`, "u");
+
+/**
+ * The invisible characters that most often arrive by copying from a document or web page.
+ * @type {Record<string, string>}
+ */
+const CHARACTER_NAMES = {
+  "\u00A0": "a no-break space",
+  "\u00AD": "a soft hyphen",
+  "\u200B": "a zero-width space",
+  "\u202F": "a narrow no-break space",
+  "\uFEFF": "a byte order mark",
+};
 
 /** @type {Record<string, string>} */
 const ESCAPES = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
@@ -24,6 +42,11 @@ function markOf(character) {
   return codePoint >= RAW_BYTE_BASE ? `\\x${hex.slice(-2)}` : `U+${hex}`;
 }
 
+/** @param {string} character */
+export function characterName(character) {
+  return CHARACTER_NAMES[character] ?? "an invisible character";
+}
+
 /**
  * Replaces invisible characters by visible marks, except for the characters in `allowed`.
  * @param {string} text
@@ -33,7 +56,8 @@ export function markInvisible(text, allowed = "") {
     // The pattern contains a group, so `split` returns its matches at the odd positions.
     const isInvisible = i % 2 === 1;
     if (!isInvisible || allowed.includes(part)) return part;
-    return h("span.mark", { dir: "ltr" }, markOf(part));
+    if (part in ESCAPES) return h("span.mark.ordinary", { dir: "ltr" }, markOf(part));
+    return h("span.mark", { dir: "ltr", title: capitalize(characterName(part)) }, markOf(part));
   });
 }
 

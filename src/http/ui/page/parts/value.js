@@ -4,6 +4,7 @@ import {
   HEX_BYTES_PER_LINE, bytesOf, cached, formatCount, formatSize, h, indentJson, isJson, remember, setState,
   toHex,
 } from "../lib/index.js";
+import { copyButton } from "./clipboard.js";
 import { paginate } from "./controls.js";
 import { exactText, markInvisible } from "./text.js";
 
@@ -13,8 +14,6 @@ const HEX_BYTES_PER_PAGE = 1024;
 
 /** The width of a full line of hex: two digits per byte, with spaces between the bytes. */
 const HEX_LINE_WIDTH = 3 * HEX_BYTES_PER_LINE - 1;
-
-const JSON_STRING = /("[^"\\\n]*(?:\\.[^"\\\n]*)*")/;
 
 /** Renders the dots that are shown instead of a secret value. */
 export function maskedSecret() {
@@ -36,8 +35,9 @@ export function valuePreview(node) {
 /**
  * Renders a whole value, with buttons that switch between the formats in which it can be shown.
  * @param {KeyNode} node
+ * @param {(node: KeyNode, text: string) => Child} [colour] Renders text in colour, once that code is loaded.
  */
-export function valueCard(node) {
+export function valueCard(node, colour) {
   const { key, value } = node;
   const json = cached(`json ${key}`, [value], () => (value && isJson(value) ? indentJson(value) : ""));
 
@@ -62,15 +62,21 @@ export function valueCard(node) {
   const pageSize = format === "Hex" ? HEX_BYTES_PER_PAGE : CHARACTERS_PER_PAGE;
   const { offset, buttons } = paginate(`${format} ${key}`, content.length, pageSize);
 
-  const page = cached(`visible ${key}`, [content, format, offset], () => {
+  const page = cached(`visible ${key}`, [content, format, offset, colour], () => {
     if (typeof content !== "string") return h("pre.hex", { tabindex: 0 }, hexDump(content, offset));
 
     const text = pageOfText(content, offset);
-    return h("pre", { dir: "ltr" }, format === "JSON" ? highlightJson(text) : markInvisible(text, "\n\t"));
+    return h("pre", { dir: "ltr" }, colour ? colour(node, text) : markInvisible(text, "\n\t"));
   });
 
+  // The clipboard receives the whole value as it is stored, and not the indented page on the screen.
+  const copy = format === "Hex"
+    ? copyButton("the value as hex", () => toHex(bytesOf(node)))
+    : copyButton("the value", () => value ?? "");
+
+  const size = h("span.muted", formatSize(node.size ?? 0));
   return h("div.card.value",
-    h("header", h("div.choice.grow", formatButtons), buttons, h("span.muted", formatSize(node.size ?? 0))),
+    h("header", h("div.choice.grow", formatButtons), buttons, size, copy),
     content.length > 0 ? page : h("p.muted", "The value is empty."),
   );
 }
@@ -92,21 +98,6 @@ function pageOfText(text, offset) {
 function characterBoundary(text, position) {
   const splitsPair = (text.codePointAt(position - 1) ?? 0) > 0xffff;
   return splitsPair ? position + 1 : position;
-}
-
-/**
- * Colours the field names and strings of indented JSON.
- * @param {string} json
- */
-function highlightJson(json) {
-  const parts = json.split(JSON_STRING);
-  return parts.map((part, i) => {
-    const isString = i % 2 === 1;
-    if (!isString) return markInvisible(part, "\n");
-
-    const isFieldName = parts[i + 1].startsWith(":");
-    return h(isFieldName ? "bdi.name" : "bdi.string", markInvisible(part));
-  });
 }
 
 /**

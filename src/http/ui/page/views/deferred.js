@@ -1,5 +1,6 @@
 // Lists the parts of the page that the first view does not need. `loader.js` fetches them afterwards.
 
+export { colouredText } from "../parts/code.js";
 export { recordSample } from "./cluster/charts.js";
 export { clusterView } from "./cluster/members.js";
 export { historyView } from "./history/edits.js";

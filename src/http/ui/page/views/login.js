@@ -30,9 +30,14 @@ function openLoginDialog() {
   openDialog(() => ({
     title: "Log in",
     body: [
-      field("User name", { name: "name", required: true, autocapitalize: "none" }),
-      field("Password", { name: "password", type: "password", required: true }),
-      h("p.muted", "Your password is not stored, so reloading the page logs you out."),
+      // Password managers recognise the fields by `autocomplete`.
+      field("User name", {
+        name: "username", autocomplete: "username", required: true, autocapitalize: "none",
+      }),
+      field("Password", {
+        name: "password", autocomplete: "current-password", type: "password", required: true,
+      }),
+      h("p.muted", "This page does not store your password, so reloading it logs you out."),
     ],
     submitLabel: "Log in",
     submit: submitLogin,
@@ -40,9 +45,9 @@ function openLoginDialog() {
 }
 
 /** @param {Record<string, string>} fields */
-async function submitLogin({ name, password }) {
+async function submitLogin({ username, password }) {
   try {
-    await logIn(name, password);
+    await logIn(username, password);
   } catch (error) {
     if (asApiError(error).code === ERROR_CODE.unauthorized) {
       throw new FormError("The user name or password is incorrect.");

@@ -34,7 +34,8 @@ export class Scanner {
     try {
       read();
     } catch (error) {
-      if (!(error instanceof ScanStopped)) throw error;
+      // A regular expression throws a `RangeError` if a line of many megabytes exhausts its stack.
+      if (!(error instanceof ScanStopped || error instanceof RangeError)) throw error;
     }
     return this.problem;
   }

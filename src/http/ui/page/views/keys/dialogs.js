@@ -1,8 +1,8 @@
 // The dialogs that create a key, set the TTL of a directory, and download a directory.
 
 import {
-  addDraft, apiPath, callApi, drafts, h, joinKey, mayWrite, nameOf, sendRequest, splitKey, subtreeKey,
-  viewUrl,
+  V3_OWN_VALUE, V3_RELATIVE_DIR, addDraft, apiPath, callApi, drafts, h, joinKey, mayCreateIn, mayWrite,
+  nameOf, pathOfRelativeKey, sendRequest, setState, splitKey, subtreeKey, viewUrl,
 } from "../../lib/index.js";
 import { FormError, field, keyText, openDialog, reportSuccess } from "../../parts/index.js";
 import { writeAndVerify } from "../verdict.js";
@@ -15,45 +15,65 @@ const DOWNLOAD_LIFETIME_MS = 60_000;
  * @param {string} dir
  */
 export function openNewKeyDialog(dir) {
+  const offersV3 = (dir === "/" || dir === V3_RELATIVE_DIR) && mayCreateIn(V3_RELATIVE_DIR);
+  const state = { isV3: dir === V3_RELATIVE_DIR };
+
   /** @param {Record<string, string>} fields */
   async function submit({ name }) {
-    const key = joinKey(splitKey(`${dir}/${name}`));
+    const key = state.isV3 ? await pathForNewV3Key(name) : joinKey(splitKey(`${dir}/${name}`));
     if (key === dir) {
       throw new FormError("Enter a name other than “/”, “.” or “..”.");
     }
     if (!mayWrite(key)) {
       throw new FormError("You do not have permission to write this key. Choose another name.");
     }
-    if (await keyExists(key)) {
+    if (await findNode(key)) {
       throw new FormError("This key already exists. Choose another name, or cancel and edit that key.");
     }
 
-    if (!drafts.has(key)) addDraft(key, name.endsWith("/") ? "mkdir" : "set");
+    if (!drafts.has(key)) addDraft(key, name.endsWith("/") && !state.isV3 ? "mkdir" : "set");
     location.hash = viewUrl("keys", key);
   }
 
+  const toggleV3 = () => setState(state, { isV3: !state.isV3 });
   const placeholder = "For example, port or db/url";
   openDialog(() => ({
     title: ["New key in ", keyText(dir)],
     body: [
       field("Name", { name: "name", required: true, placeholder, autocapitalize: "none" }),
-      h("p.muted", "End the name with / to create a directory."),
+      offersV3 && h("label.row",
+        h("input", { type: "checkbox", checked: state.isV3, onchange: toggleV3 }),
+        "A v3 key without a leading slash",
+      ),
+      state.isV3
+        ? h("p.muted", "Clients of v3 see the key exactly as you type it. This page lists it below ~.")
+        : h("p.muted", "End the name with / to create a directory."),
     ],
     submitLabel: "Continue",
     submit,
   }));
 }
 
+/** @param {string} v3Key */
+async function pathForNewV3Key(v3Key) {
+  if (v3Key.startsWith("/")) throw new FormError("Remove the leading slash, or clear the checkbox.");
+
+  const path = pathOfRelativeKey(v3Key);
+  const existing = await findNode(path);
+  return existing?.dir ? `${path}/${V3_OWN_VALUE}` : path;
+}
+
 /**
- * Whether a key exists. Any error counts as "no", which is safe because saving checks it again.
+ * Returns a node if it exists. Any error counts as "no", which is safe because saving checks it again.
  * @param {string} key
+ * @returns {Promise<KeyNode | undefined>}
  */
-async function keyExists(key) {
+async function findNode(key) {
   try {
-    await callApi(apiPath("nodes", key, { limit: 1 }));
-    return true;
+    const { node } = await callApi(apiPath("nodes", key, { limit: 1 }));
+    return node;
   } catch {
-    return false;
+    return undefined;
   }
 }
 

@@ -1,11 +1,14 @@
 // Shows a directory as a table of its children.
 
 import {
-  formatSize, h, mayCreateIn, mayRead, mayWrite, parentOf, pendingDrafts, subtreeKey, viewUrl,
+  formatCount, formatSize, h, mayCreateIn, mayRead, mayWrite, nameOf, parentOf, pendingDrafts, subtreeKey,
+  viewUrl,
 } from "../../lib/index.js";
 import { button, countdown, emptyState, inputValue, pager, table, valuePreview } from "../../parts/index.js";
 import { deferredAction } from "../loader.js";
 import { PAGE_SIZES, nodeLabel } from "./listing.js";
+
+/** @typedef {import("./listing.js").ListingOptions} ListingOptions */
 
 const COLUMNS = [
   { title: "Name", className: "name" },
@@ -13,6 +16,9 @@ const COLUMNS = [
   { title: "TTL", className: "number" },
   { title: "Size", className: "detail" },
 ];
+
+/** A character takes at most four bytes, so a filter of this length fits the server's limit of 256 bytes. */
+const FILTER_CHARACTERS_MAX = 64;
 
 /** Maximum length of an unsaved value in the table. The server truncates stored values similarly. */
 const PREVIEW_CHARACTERS_MAX = 200;
@@ -41,25 +47,41 @@ export function directoryActions(dir) {
 /**
  * Renders one page of a directory. New keys that are not saved yet are listed first.
  * @param {Listing} listing
- * @param {(options: import("./listing.js").ListingOptions) => void} setOptions
+ * @param {ListingOptions} options
+ * @param {(options: ListingOptions) => void} setOptions
  */
-export function directoryTable({ node, children = [], offset, total }, setOptions) {
-  const unsaved = unsavedChildren(node.key, children);
-  if (total === 0 && unsaved.length === 0) {
+export function directoryTable({ node, children = [], offset, total }, { filter, from }, setOptions) {
+  const unsaved = unsavedChildren(node.key, children)
+    .filter(({ key }) => nameOf(key).toLowerCase().includes(filter?.toLowerCase() ?? ""));
+  const isEmpty = total === 0 && unsaved.length === 0;
+
+  // Once the user has typed a filter, its input stays, so that it cannot lose the focus.
+  if (isEmpty && filter === undefined) {
     return emptyState("dir", "No keys yet", "Keys appear here as soon as they are written.");
   }
 
   const hasSeveralPages = total > PAGE_SIZES.table || offset > 0;
-  const pageControls = hasSeveralPages && h("header",
-    h("input", {
-      key: node.key,
+  const controls = h("header",
+    h("input.filter", {
+      type: "search",
+      "aria-label": "Filter by name",
+      placeholder: "Filter by name",
+      maxlength: FILTER_CHARACTERS_MAX,
+      oninput: (event) => setOptions({ filter: inputValue(event) }),
+    }),
+    hasSeveralPages && h("input", {
+      value: from ?? "",
       "aria-label": "Jump to a name",
       placeholder: "Jump to a name",
-      oninput: (event) => setOptions({ from: inputValue(event) || undefined }),
+      oninput: (event) => setOptions({ filter, from: inputValue(event) || undefined }),
     }),
-    pager(offset, PAGE_SIZES.table, total, (next) => setOptions({ offset: next })),
+    filter && h("span.muted", { role: "status" }, formatCount(total, "match", "matches")),
+    pager(offset, PAGE_SIZES.table, total, (next) => setOptions({ filter, offset: next })),
   );
-  return h("div.card.list", pageControls, table(COLUMNS, [...unsaved, ...children].map(childRow)));
+  if (!isEmpty) return h("div.card.list", controls, table(COLUMNS, [...unsaved, ...children].map(childRow)));
+
+  const link = h("a", { href: viewUrl("search", node.key, filter) }, "Search all names and values in it.");
+  return h("div.card.list", controls, filter && h("p.muted", "No name in this directory matches. ", link));
 }
 
 /**

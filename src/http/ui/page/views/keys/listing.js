@@ -1,6 +1,8 @@
 // The code that the tree and the table of a directory share: loading a page of children, and labelling them.
 
-import { apiPath, drafts, h, isPending, nameOf, query, remember, setState } from "../../lib/index.js";
+import {
+  V3_ESCAPE, V3_RELATIVE_DIR, apiPath, drafts, h, isPending, nameOf, query, remember, setState,
+} from "../../lib/index.js";
 import { exactText, icon } from "../../parts/index.js";
 
 /** Number of children per page. Only one page is loaded, so a huge directory is as cheap as a small one. */
@@ -10,6 +12,7 @@ export const PAGE_SIZES = { tree: 25, table: 50 };
  * @typedef {object} ListingOptions
  * @property {number} [offset] The position of the first child on the page.
  * @property {string} [from] Instead of `offset`, the name at which the page starts.
+ * @property {string} [filter] Lists only the children whose names contain this text.
  * @property {boolean} [reveal] Whether to load the node's value even if it is a secret.
  */
 
@@ -39,13 +42,15 @@ export function listingQuery(owner, key) {
 export function nodeLabel({ key, dir, v3 }) {
   // A key of etcd's v3 API that is not a valid path is stored under an escaped name. Show the original key,
   // because the user would not recognise the escaped one.
-  const isEscaped = nameOf(key).startsWith("_%");
+  const isEscaped = nameOf(key).startsWith(V3_ESCAPE);
   const name = v3 && isEscaped ? v3 : nameOf(key);
 
   const draft = drafts.get(key);
   return [
     icon(dir ? "dir" : "file"),
     h(draft?.kind === "remove" ? "s.label" : "span.label", exactText(name || "All keys")),
+    key === V3_RELATIVE_DIR && h("span.hint", { title: "The v3 keys without a leading slash" }, "v3 keys"),
+    isEscaped && h("span.hint", { title: "This v3 key is stored under an escaped name" }, "v3"),
     isPending(draft) && h("span.dot.warn", { role: "img", "aria-label": "unsaved", title: "Unsaved edit" }),
   ];
 }

@@ -1,13 +1,12 @@
 // The Keys view. It shows the selected key as a directory, as a value, or in the editor.
 
+import { ERROR_CODE, addDraft, discardDrafts, drafts, h, mayWrite, viewUrl } from "../../lib/index.js";
 import {
-  ERROR_CODE, addDraft, discardDrafts, drafts, formatCount, h, mayWrite, viewUrl,
-} from "../../lib/index.js";
-import {
-  badge, button, countdown, emptyState, heading, inlineText, maskedSecret, notice, valueCard, whenLoaded,
+  button, copyButton, emptyState, heading, maskedSecret, notice, valueCard, whenLoaded,
 } from "../../parts/index.js";
-import { preloadDeferred, renderDeferred } from "../loader.js";
+import { deferred, preloadDeferred, renderDeferred } from "../loader.js";
 import { directoryActions, directoryTable } from "./directory.js";
+import { nodeFacts } from "./facts.js";
 import { listingQuery } from "./listing.js";
 
 /** @param {Route} route */
@@ -17,11 +16,11 @@ export function keysView({ key }) {
   if (result.data || result.error) preloadDeferred();
 
   if (draft?.kind === "set") {
-    const editor = renderDeferred((views) => views.editor(draft));
-    return [heading("keys", key), result.data && nodeFacts(result.data), editor];
+    const editor = renderDeferred((views) => views.editor(draft, result));
+    return [keyHeading(key), result.data && nodeFacts(result.data), editor];
   }
   if (result.error?.code === ERROR_CODE.keyNotFound) {
-    return [heading("keys", key), draft ? draftNotice(draft) : missingKey(key)];
+    return [keyHeading(key), draft ? draftNotice(draft) : missingKey(key)];
   }
 
   const isMasked = result.data !== undefined && needsMask(result.data.node, options.reveal);
@@ -30,17 +29,25 @@ export function keysView({ key }) {
 
   /** @param {Listing} listing */
   function content(listing) {
-    if (listing.node.dir) return directoryTable(listing, setOptions);
-    if (!isMasked) return valueCard(listing.node);
+    if (listing.node.dir) return directoryTable(listing, options, setOptions);
+    if (!isMasked) return valueCard(listing.node, deferred.views?.colouredText);
 
     const hint = "This value is a secret. Choose Reveal to read or edit it.";
     return h("div.card", h("p.row", maskedSecret(), h("span.muted", hint)));
   }
 
   return [
-    heading("keys", key, actions),
+    keyHeading(key, actions),
     whenLoaded(result, (listing) => [nodeFacts(listing), draft && draftNotice(draft), content(listing)]),
   ];
+}
+
+/**
+ * @param {string} key
+ * @param {Child} [actions]
+ */
+function keyHeading(key, actions) {
+  return heading("keys", key, actions, key !== "/" && copyButton("the key", () => key));
 }
 
 /**
@@ -96,23 +103,6 @@ function draftNotice(draft) {
     title = "This key will be deleted when you save.";
   }
   return notice("warn", title, "", button("Discard", () => discardDrafts([draft])));
-}
-
-/**
- * Renders the line of details below the heading.
- * @param {Listing} listing
- */
-function nodeFacts({ node, total }) {
-  const event = node.dir ? "Created" : "Last modified";
-  return h("p.facts",
-    node.dir && h("span", formatCount(total, "key")),
-    Boolean(node.modified) && h("span", `${event} at index ${node.modified}`),
-    node.v3 && h("span", "Key in the v3 API: ", inlineText(node.v3)),
-    node.expires && h("span", "Expires in ", countdown(node.expires)),
-    node.leased && badge("info", "kept alive by a process"),
-    node.secret && badge("warn", "secret"),
-    !node.dir && !mayWrite(node.key) && badge("plain", "read-only"),
-  );
 }
 
 /** @param {string} key */
