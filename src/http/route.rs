@@ -61,6 +61,8 @@ pub(crate) enum Browse<'a> {
     Nodes(&'a [u8]),
     Search(&'a [u8]),
     Locks(&'a [u8]),
+    Edits(&'a [u8]),
+    Review,
     Changes,
     Cluster,
     Whoami,
@@ -96,6 +98,7 @@ impl<'a> Route<'a> {
         let route = route
             .or_else(|| below(b"/spinney/v1/nodes").map(Browse::Nodes).map(Self::Browse))
             .or_else(|| below(b"/spinney/v1/search").map(Browse::Search).map(Self::Browse))
+            .or_else(|| below(b"/spinney/v1/edits").map(Browse::Edits).map(Self::Browse))
             .or_else(|| below(b"/spinney/v1/locks").map(Browse::Locks).map(Self::Browse));
         route.unwrap_or_else(|| Self::of_exact_path(path))
     }
@@ -115,6 +118,8 @@ impl<'a> Route<'a> {
             b"/version" => Self::Status(StatusRoute::Version),
             b"/health" => Self::Status(StatusRoute::Health),
             b"/metrics" => Self::Metrics,
+            #[cfg(feature = "ui")]
+            b"/spinney/v1/review" => Self::Browse(Browse::Review),
             #[cfg(feature = "ui")]
             b"/spinney/v1/changes" => Self::Browse(Browse::Changes),
             #[cfg(feature = "ui")]

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::http::header::{CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION};
+use axum::http::header::{CONNECTION, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
 use axum::http::request::Parts;
 use axum::http::{Method, Request, Response, StatusCode};
 
@@ -24,10 +24,15 @@ use crate::http::transport::memory::RequestMemory;
 use crate::http::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
 use crate::http::transport::request_body;
 use crate::http::transport::response::{self, ApiResponse};
+use crate::http::transport::waiting::WaitsForEvents;
 #[cfg(feature = "ui")]
 use crate::http::ui;
 
 const CLOSE: HeaderValue = HeaderValue::from_static("close");
+
+/// By default, nginx holds a response back until its buffer is full, so the events of a stream would not arrive.
+/// This header turns that off for one response.
+const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// Handler of all requests to the API.
 pub(crate) struct ApiRouter {
@@ -90,6 +95,9 @@ impl Handler for ApiRouter {
         if !is_reusable {
             response.headers_mut().insert(CONNECTION, CLOSE);
         }
+        if response.extensions().get::<WaitsForEvents>().is_some() {
+            response.headers_mut().insert(X_ACCEL_BUFFERING, HeaderValue::from_static("no"));
+        }
 
         if is_open || *cors != Cors::Any {
             cors.apply(&parts.headers, response.headers_mut());
@@ -142,13 +150,13 @@ async fn dispatch(
             Box::pin(probes::handle(member, &parts.method, &parts.uri, probe, check)).await
         }
         #[cfg(feature = "ui")]
-        Route::Browse(resource) => Box::pin(super::ui::browse::handle(context, parts, resource)).await,
+        Route::Browse(resource) => Box::pin(super::ui::browse::handle(context, parts, resource, body)).await,
         #[cfg(feature = "v3")]
         Route::V3 => Box::pin(crate::http::v3::handle(context, parts, body, load)).await,
         Route::Unclean(clean) => redirect(parts, &clean),
         Route::Asterisk => close_with_bad_request(Response::new(Body::empty())),
         #[cfg(feature = "ui")]
-        Route::Unknown if context.info().has_ui && ui::is_page(parts.uri.path()) => ui::handle(parts),
+        Route::Unknown if context.info().has_ui && ui::is_for_page(parts) => ui::handle(parts),
         Route::Unknown => response::not_found(),
     }
 }

@@ -7,6 +7,7 @@ use crate::base::model::ids::{Index, Timestamp, millis};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::node::leased::is_leased;
+use crate::state::tree::is_permanent;
 
 /// One row of the listing: a holder or waiter of a lock, or another key that a process keeps alive.
 #[derive(Debug, Serialize)]
@@ -14,14 +15,19 @@ pub(crate) struct LockListEntry {
     /// Directory of the lock, or the registered key.
     pub(crate) key: Key,
     pub(crate) state: LockRole,
-    /// The lock mode: `exclusive`, `shared` or `permit-of-N`. It is `None` for a registration.
+    /// The lock mode: `exclusive`, `shared`, `permit-of-N`, `v3-lock` or `v3-election`. It is `None` for a
+    /// registration.
     pub(crate) mode: Option<String>,
+    /// The fencing token. In etcd's v3 API, this is the revision at which the contender's key was created.
     pub(crate) token: Option<Index>,
     pub(crate) value: String,
     /// The time since the holder or waiter joined the lock's queue. It is `None` for registrations and for
     /// older clients, which do not record that time.
     pub(crate) age_ms: Option<u64>,
     pub(crate) ttl_ms: Option<u64>,
+    /// The lease of the v3 API that keeps the file alive, in hexadecimal as `etcdctl` shows it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lease: Option<String>,
     /// The file that the process keeps alive. For a lock, this is the entry inside the lock's directory.
     #[serde(skip)]
     pub(crate) file: Node,
@@ -40,7 +46,21 @@ pub(crate) enum LockRole {
 /// entries of each lock are in queue order.
 #[cfg(feature = "client")]
 pub(crate) fn list(node: &Node, now: Timestamp) -> Vec<LockListEntry> {
-    std::iter::once(node).chain(node.descendants()).flat_map(|node| at(node, now)).collect()
+    // The escaped name of a v3 key begins with `_`, although its client has not chosen to hide it.
+    let is_listed =
+        |node: &&Node| !node.is_hidden() || node.name().starts_with(crate::state::tree::v3::ESCAPE);
+
+    let mut entries = Vec::new();
+    let mut pending = vec![node];
+    while let Some(node) = pending.pop() {
+        entries.extend(at(node, now));
+
+        // Reverse the children, so that they are popped in the order of their names.
+        let first_child = pending.len();
+        pending.extend(node.entries().into_iter().flat_map(|children| children.iter()).filter(is_listed));
+        pending[first_child..].reverse();
+    }
+    entries
 }
 
 /// Returns the entries for `node` alone, without recursing: one entry if it is a registered file, or its
@@ -54,11 +74,12 @@ pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<LockListEntry> {
         value: String::from_utf8_lossy(node.value()).into_owned(),
         age_ms: None,
         ttl_ms: node.ttl_at(now).map(millis),
+        lease: node.lease().map(|id| format!("{id:016x}")),
         file: node.clone(),
     };
 
     let mut entries = Vec::new();
-    if is_leased(node) && node.deadline().is_some() && Contender::read(node).is_none() {
+    if is_leased(node) && !is_permanent(node) && Contender::read(node).is_none() && !is_v3_contender(node) {
         entries.push(entry(node));
     }
 
@@ -79,7 +100,25 @@ pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<LockListEntry> {
             ..entry(file)
         });
     }
+
+    // In v3, the oldest key holds the lock. An election is the same queue, but its candidates publish a value.
+    let mut v3_queue: Vec<_> = node.children().filter(|file| is_v3_contender(file)).collect();
+    v3_queue.sort_by_key(|file| file.stamp().create_revision);
+    for (position, file) in v3_queue.into_iter().enumerate() {
+        entries.push(LockListEntry {
+            key: node.key().clone(),
+            state: if position == 0 { LockRole::Holds } else { LockRole::Waits },
+            mode: Some(if file.value().is_empty() { "v3-lock" } else { "v3-election" }.to_owned()),
+            token: Some(Index::new(file.stamp().create_revision.unsigned_abs())),
+            ..entry(file)
+        });
+    }
     entries
+}
+
+/// Whether `file` queues for a lock or an election of etcd's v3 API. Such a key is named after its own lease.
+fn is_v3_contender(file: &Node) -> bool {
+    file.lease().is_some_and(|id| i64::from_str_radix(file.name(), 16) == Ok(id))
 }
 
 /// Extracts the time at which a contender joined a lock's queue from the `value` of its key. Returns `None`

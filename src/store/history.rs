@@ -10,14 +10,15 @@ mod revert;
 
 use std::sync::Arc;
 
-use super::{Store, View, Waiter, parse};
+use super::{Store, View, Waiter, parse, parts};
+use crate::base::model::codec;
 use crate::base::model::edit::Edit;
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
-use crate::state::tree::{Command, undo, undo_edits};
+use crate::state::tree::{Command, Operation, Signed, Transaction, undo, undo_edits};
 use crate::state::watch::{Filter, UndoableHistory};
 use revert::Revert;
 
@@ -71,9 +72,7 @@ impl Store {
     /// Looks up at most `limit` edits that match `filter`, going back from the index `until`. Returns the
     /// oldest index that the edit log covers, and the edits, newest first.
     pub(crate) fn newest_edits(&self, filter: &Filter, until: Index, limit: usize) -> (Index, Vec<Edit>) {
-        // Wait until the watch history has caught up with the tree. The edit log is then up to date, too,
-        // because writes reach it first.
-        self.view_with_history(Index::new(u64::MAX));
+        self.view_with_edits();
         let log = self.engine().state().edits();
         (log.oldest(), log.edits(until, |change| filter.matches_key(change)).take(limit).collect())
     }
@@ -208,6 +207,13 @@ impl Store {
         }
     }
 
+    /// Returns a view of the current tree, once the edit log contains all edits that have led to it.
+    pub(crate) fn view_with_edits(&self) -> View {
+        // Wait until the watch history has caught up with the tree. The edit log is then up to date, too,
+        // because writes reach it first.
+        self.view_with_history(Index::new(u64::MAX)).0
+    }
+
     /// Returns a view of the current tree, and the changes that led to it from the index `from` on. Changes
     /// that the watch history has already dropped are missing.
     pub(crate) fn view_with_history(&self, from: Index) -> (View, UndoableHistory) {
@@ -228,6 +234,10 @@ impl Store {
     /// the changes that this made, which are empty if nothing differs.
     ///
     /// A key that had a TTL is restored with its original deadline, or deleted if that deadline has passed.
+    /// But if `dir` itself is a directory that has expired with permanent files in it, it returns without a TTL.
+    ///
+    /// A revert that exceeds [`Builder::transaction_bytes`](crate::Builder::transaction_bytes) takes several
+    /// transactions, and readers can see the states between them.
     ///
     /// Some keys belong to a process that keeps them alive: the keys of locks, registrations and leases
     /// (including those of etcd's v3 API), and any other file whose TTL was renewed. A revert does not
@@ -244,6 +254,8 @@ impl Store {
     /// # Errors
     ///
     /// - The errors of [`Store::get_at`] and [`Transaction::commit`](crate::Transaction::commit).
+    /// - [`Error::Unavailable`] with `may_have_applied` if only some of several transactions have succeeded.
+    ///   Repeat the revert to finish it.
     /// - [`Error::Busy`] if two hundred attempts conflicted with other writers.
     /// - [`Error::NotADirectory`] if a directory with permanent keys cannot be restored, because a key with a
     ///   v3 lease has taken its place.
@@ -274,13 +286,25 @@ impl Store {
         })
     }
 
-    /// Like [`Store::revert`], but the caller decides how to submit: the transaction of each attempt is
-    /// passed to `submit`.
+    /// Like [`Store::revert`], but the caller decides how to submit: each transaction is passed to
+    /// `submit`.
     pub(crate) fn revert_with<F: Future<Output = Result<Vec<Arc<Change>>, Error>> + Send>(
         &self,
         dir: Result<Key, Error>,
         index: Index,
         note: String,
+        submit: impl Fn(Command) -> F + Send + 'static,
+    ) -> Waiter<Vec<Arc<Change>>> {
+        self.revert_in_parts(dir, index, note, self.engine().config().transaction_bytes, submit)
+    }
+
+    /// Like [`Store::revert_with`], with transactions of at most `bytes_max`.
+    pub(crate) fn revert_in_parts<F: Future<Output = Result<Vec<Arc<Change>>, Error>> + Send>(
+        &self,
+        dir: Result<Key, Error>,
+        index: Index,
+        note: String,
+        bytes_max: usize,
         submit: impl Fn(Command) -> F + Send + 'static,
     ) -> Waiter<Vec<Arc<Change>>> {
         let store = self.clone();
@@ -301,39 +325,97 @@ impl Store {
             if let Some(read) = store.engine().start_linearizable_read::<()>() {
                 read.await?;
             }
-            let EarlierNode { node: wanted, includes_ttl_files: restores_ttls } =
-                store.earlier(&dir, index)?;
+            let wanted = store.earlier(&dir, index)?;
 
+            let mut changes = Vec::new();
             let mut is_strict = true;
-            for tries in 0..TRIES_MAX {
+            let mut failure = Error::Busy;
+            'attempts: for tries in 0..TRIES_MAX {
                 if tries >= STRICT_TRIES {
                     is_strict = false;
                 }
-                let view = store.view();
-                let mut transaction = store.txn().note(&note);
-                if is_strict {
-                    transaction = transaction.check_unchanged(&dir, &view);
-                }
-                let revert =
-                    Revert { transaction, now: store.now(), is_strict, restores_ttls, has_changes: false };
-                let revert = revert.restore(view.root().descendant(&dir), wanted.as_ref());
-                if !revert.has_changes {
-                    return Ok(Vec::new());
-                }
 
-                let result = submit(revert.transaction.into_command()?);
-                match result.await {
-                    Err(Error::CompareFailed { .. }) => {}
-                    // Another writer has created, deleted or replaced a key since it was read.
-                    Err(error) if !is_strict && error.index().is_some() => {}
-                    // A member is too old to support `check_unchanged`. Retry without it, so the last writer
-                    // wins.
-                    Err(Error::NotUpgraded { .. }) if is_strict => is_strict = false,
-                    result => return result,
+                // Each attempt starts from the current tree, so it skips what earlier attempts have restored.
+                let commands = match store.revert_commands(&dir, &wanted, is_strict, &note, bytes_max) {
+                    Ok(commands) => commands,
+                    Err(error) => {
+                        failure = error;
+                        break;
+                    }
+                };
+                for command in commands {
+                    let result = submit(command);
+                    match result.await {
+                        Ok(applied) => changes.extend(applied),
+                        Err(Error::CompareFailed { .. } | Error::KeyExists { .. }) => continue 'attempts,
+                        // Another writer has created, deleted or replaced a key since it was read.
+                        Err(error) if !is_strict && error.index().is_some() => continue 'attempts,
+                        // A member is too old to support `check_unchanged`. Retry without it, so the last
+                        // writer wins.
+                        Err(Error::NotUpgraded { .. }) if is_strict => {
+                            is_strict = false;
+                            continue 'attempts;
+                        }
+                        Err(error) => {
+                            failure = error;
+                            break 'attempts;
+                        }
+                    }
                 }
+                return Ok(changes);
             }
-            Err(Error::Busy)
+            Err(if changes.is_empty() { failure } else { parts::interrupted(failure) })
         })
+    }
+
+    /// Returns the operations that turn `dir` in `view` into what it was after the change `index`.
+    pub(crate) fn plan_revert(&self, dir: &Key, index: Index, view: &View) -> Result<Vec<Operation>, Error> {
+        self.revert_operations(dir, &self.earlier(dir, index)?, view, true)
+    }
+
+    fn revert_operations(
+        &self,
+        dir: &Key,
+        wanted: &EarlierNode,
+        view: &View,
+        is_strict: bool,
+    ) -> Result<Vec<Operation>, Error> {
+        let restores_ttls = wanted.includes_ttl_files;
+        let revert = Revert { transaction: self.txn(), now: self.now(), is_strict, restores_ttls };
+        revert.restore(view.root().descendant(dir), wanted.node.as_ref()).transaction.into_operations()
+    }
+
+    /// Returns the transactions of at most `bytes_max` that turn the current `dir` into `wanted`.
+    fn revert_commands(
+        &self,
+        dir: &Key,
+        wanted: &EarlierNode,
+        is_strict: bool,
+        note: &str,
+        bytes_max: usize,
+    ) -> Result<Vec<Command>, Error> {
+        let view = self.view();
+        let operations = self.revert_operations(dir, wanted, &view, is_strict)?;
+        if operations.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let checks = if is_strict { vec![parts::unchanged(&view, dir)] } else { Vec::new() };
+        let whole = parts::with_note(Transaction { checks, operations }, note);
+        if codec::encoded_len(&whole) <= bytes_max {
+            return Ok(vec![whole]);
+        }
+
+        // Do not start a revert that a guard or a lack of space would stop halfway. An error that a concurrent
+        // write has caused is ignored here, because the conditions of the parts deal with those.
+        let operations = Signed::from(whole).transaction.operations;
+        let trial = Command::Transaction(Transaction { checks: Vec::new(), operations: operations.clone() });
+        if let Err(error) = self.engine().check(&trial)
+            && error.index().is_none_or(|index| index == view.index())
+        {
+            return Err(error);
+        }
+        Ok(parts::split(&view, operations, note, bytes_max))
     }
 
     /// Before a mirror sends a revert to its member, runs the mirror's own guards (validators of writes) on
@@ -344,16 +426,13 @@ impl Store {
             return Ok(());
         }
         self.latest().await?;
-        let wanted = self.node_at(dir, index).await?;
+
+        // Guards do not care whether files with a TTL are restored, because guarded directories contain none.
+        let wanted = EarlierNode { node: self.node_at(dir, index).await?, includes_ttl_files: true };
         for _ in 0..TRIES_MAX {
             let view = self.view();
-            let transaction = self.txn();
-            let now = self.now();
-            // The value of `restores_ttls` does not matter to guards: guarded directories contain no TTLs.
-            let revert =
-                Revert { transaction, now, is_strict: true, restores_ttls: true, has_changes: false };
-            let command =
-                revert.restore(view.root().descendant(dir), wanted.as_ref()).transaction.into_command()?;
+            let operations = self.revert_operations(dir, &wanted, &view, true)?;
+            let command = Command::Transaction(Transaction { checks: Vec::new(), operations });
             match self.engine().check(&command) {
                 // Another writer has created, deleted or replaced a key since it was read.
                 Err(error) if error.index().is_some_and(|index| index > view.index()) => {}

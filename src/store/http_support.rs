@@ -134,9 +134,14 @@ impl Store {
     /// Returns a view of the current tree, provided that `key` has not been edited since the index `since`.
     /// Returns `None` if it was edited, or if the edit log does not reach back far enough to tell.
     pub(crate) fn view_without_edits(&self, key: &Key, since: Index) -> Option<View> {
-        let (view, _) = self.view_with_history(Index::new(u64::MAX));
+        let view = self.view_with_edits();
         let edits = self.engine().state().edits().between(key, since, view.index());
         if edits.ok()?.is_empty() { Some(view) } else { None }
+    }
+
+    /// Checks the length of the note of an edit.
+    pub(crate) fn check_note(&self, note: &str) -> Result<(), Error> {
+        self.limits().note(note)
     }
 
     /// Checks all size limits of a command that another process, such as a mirror, has built. Such a command

@@ -31,6 +31,7 @@ mod http_support;
 mod limits;
 #[cfg(feature = "cluster")]
 mod membership_changes;
+pub(crate) mod parts;
 mod put;
 mod recover;
 mod service;

@@ -43,6 +43,7 @@ struct Options {
     dir: bool,
     refresh: bool,
     in_order: bool,
+    keeps_lease: bool,
     exists: Option<bool>,
     condition: Condition,
 }
@@ -87,6 +88,13 @@ impl<'a> Put<'a> {
     /// [`Store::create_in_order`].
     pub fn in_order(mut self) -> Self {
         self.options.in_order = true;
+        self
+    }
+
+    /// Overwrites an existing file without detaching it from its lease of the v3 API. Do not combine this with
+    /// a condition.
+    pub(crate) fn keep_lease(mut self) -> Self {
+        self.options.keeps_lease = true;
         self
     }
 
@@ -151,7 +159,7 @@ impl<'a> Put<'a> {
             return Err(Error::InvalidRequest { reason });
         }
 
-        let Options { value, ttl, dir, refresh, in_order, exists, condition } = options;
+        let Options { value, ttl, dir, refresh, in_order, keeps_lease, exists, condition } = options;
         let value = value.unwrap_or_default();
         let ttl_ms = ttl.map(ttl_millis);
         if in_order {
@@ -164,6 +172,7 @@ impl<'a> Put<'a> {
             // A refresh requires an existing node. Unlike `Set`, `Update` also works on a directory, and
             // keeps the node's `created` index.
             None if refresh => PutMode::Update,
+            None if keeps_lease => PutMode::KeepLease,
             None => PutMode::Set,
             Some(true) => PutMode::Update,
             Some(false) => PutMode::Create,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::value::{IntoValue, value};
-use super::{Delete, Put, Store, View, Waiter, parse};
+use super::{Delete, Put, Store, View, Waiter, parse, parts};
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -13,7 +13,7 @@ use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
 use crate::state::tree::{
     ADVANCED_INDEX_MAX, Check, Command, Expect, Operation, Signature, Signed,
-    Transaction as TransactionCommand, find, newest_and_count,
+    Transaction as TransactionCommand,
 };
 
 /// Several operations under conditions, from [`Store::txn`]. They are applied together, at consecutive
@@ -146,10 +146,7 @@ impl<'a> Transaction<'a> {
             return self.fail(error);
         }
 
-        // A write shows as a newer index, but a delete shows only as a smaller number of nodes.
-        let node = find(view.root(), &key, view.index()).ok();
-        let (_, nodes) = node.map_or_else(Default::default, newest_and_count);
-        self.check(dir).expect(Expect::Unchanged { since: view.index(), nodes })
+        self.check(dir).expect(parts::unchanged(view, &key).expect)
     }
 
     /// Writes a file, as [`Store::set`] does.
@@ -282,6 +279,11 @@ impl<'a> Transaction<'a> {
         let command = Signed { transaction: self.command?, advance_to: self.advance_to, signature }.into();
         self.store.limits().transaction(&command)?;
         Ok(command)
+    }
+
+    /// Returns the operations added so far, however large they are together. Fails if one of them is invalid.
+    pub(crate) fn into_operations(self) -> Result<Vec<Operation>, Error> {
+        Ok(self.command?.operations)
     }
 
     /// Applies the operations added so far to a copy of the tree, ignoring the transaction's conditions.

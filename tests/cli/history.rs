@@ -208,3 +208,23 @@ fn the_transcript_about_the_state_of_settings_is_correct() {
     assert_eq!((code, err.as_str()), (1, "no member has settings in /none\n"));
     drop(guarded);
 }
+
+#[test]
+fn a_deleted_directory_is_exported_as_it_was_at_an_index() {
+    let mut server = Server::spinney(&[]);
+    good(&server, &["set", "/app/port", "80"]);
+    good(&server, &["set", "/app/_hidden", "1"]);
+    let then = good(&server, &["export", "--all", "/app"]);
+    assert_eq!(good(&server, &["diff", "/app", "--from", "5"]), "");
+    good(&server, &["rm", "--recursive", "/app"]);
+
+    let export = ["export", "--all", "--at", "5", "/app"];
+    assert_eq!(good(&server, &export), then);
+    let (code, _, err) = run(spinney(), &["--endpoints", &server.url, "export", "--at", "6", "/app"], "");
+    assert!(code != 0 && err.contains("/app did not exist at index 6"), "{err}");
+
+    server.kill();
+    let data = server.data();
+    let offline = [&export[..], &["--data-dir", data.to_str().unwrap()]].concat();
+    assert_eq!(run(spinney(), &offline, "").1, then);
+}

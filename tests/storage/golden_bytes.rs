@@ -55,6 +55,7 @@ fn commands() {
         "00022f6102017601010001",
     );
     let condition = Condition { value: Some(Value::new(*b"w")), index: Some(Index::new(300)) };
+    assert_golden(&Command::Put(put(PutMode::KeepLease)), "00022f61040176000000");
     assert_golden(&Command::Put(put(PutMode::Swap(condition.clone()))), "00022f610301017701fb2c010176000000");
     let delete = Delete { key: key("/a/b"), dir: true, recursive: false, condition: None };
     assert_golden(&Command::Delete(delete.clone()), "01042f612f62010000");

@@ -76,11 +76,13 @@ impl ClusterClient {
         &self,
         key: &[u8],
         recursive: bool,
+        hidden: bool,
         index: u64,
         deadline: Deadline,
     ) -> Result<KeysResponse, ClientError> {
         let request = Request::new("GET", path_in("/spinney/v1/history", key));
-        let reply = self.send(&request.query(format!("index={index}&recursive={recursive}")), deadline)?;
+        let query = format!("index={index}&recursive={recursive}&hidden={hidden}");
+        let reply = self.send(&request.query(query), deadline)?;
         if reply.status == 200 { answer(reply) } else { Err(refusal(&reply)) }
     }
 

@@ -218,7 +218,7 @@ impl ClusterClient {
     pub(crate) fn get(&self, get: &Get<'_>, deadline: Deadline) -> Result<KeysResponse, ClientError> {
         let Get { key, recursive, sorted, quorum, hidden, at } = *get;
         if let Some(index) = at {
-            return self.get_at(key, recursive, index, deadline);
+            return self.get_at(key, recursive, hidden, index, deadline);
         }
         let hidden = if hidden { "&hidden=true" } else { "" };
         let query = format!("quorum={quorum}&recursive={recursive}&sorted={sorted}{hidden}");

@@ -22,9 +22,14 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Comma
     }
 
     let backend = Backend::open_read_only(context, export.data_dir.as_deref())?;
-    let StoredSubtree { node, index, has_hidden } = backend.read(&key, true)?;
+    let StoredSubtree { node, index, has_hidden } = backend.read_at(&key, true, export.at)?;
     let Some(node) = node else {
-        return Err(CommandFailure::plain(format_args!("{shown} does not exist")));
+        return Err(CommandFailure::plain(match export.at {
+            Some(at) => {
+                format!("{shown} did not exist at index {at}; `spinney history {shown}` shows the indexes")
+            }
+            None => format!("{shown} does not exist"),
+        }));
     };
     if !node.is_dir() {
         return Err(CommandFailure::plain(format_args!(

@@ -124,9 +124,12 @@ pub(crate) fn list(context: &CommandContext, flags: &args::Locks) -> Result<(), 
         let value = terminal::excerpt(entry.value.as_bytes());
         let state = if entry.state == LockRole::Holds { "holds" } else { "waits" };
         let age = entry.age_ms.map(|age| format!("  age {} s", age / 1000)).unwrap_or_default();
+        let lease = entry.lease.map(|id| format!("  lease {id}")).unwrap_or_default();
         match entry.mode.zip(entry.token) {
-            Some((mode, token)) => writeln!(out, "{key}  {state}  {mode}  token {token}{age}  {value}")?,
-            None => writeln!(out, "{key}  registered  {value}")?,
+            Some((mode, token)) => {
+                writeln!(out, "{key}  {state}  {mode}  token {token}{age}{lease}  {value}")?
+            }
+            None => writeln!(out, "{key}  registered{lease}  {value}")?,
         }
     }
     Ok(out.flush()?)

@@ -205,8 +205,8 @@ impl Proxy {
             // Serve the proxy's own metrics, as etcd does. Forwarded metrics would jump whenever the proxy
             // switches to another member.
             "/metrics" => self.metrics(&parts.method),
-            path if ui::is_page(path) && self.has_ui => ui::handle(parts),
-            path if ui::is_page(path) => response::not_found(),
+            _ if ui::is_for_page(parts) && self.has_ui => ui::handle(parts),
+            _ if ui::is_for_page(parts) => response::not_found(),
             _ => match self.forward(parts, body, tunnel).await {
                 // The member has set the CORS headers.
                 Ok(response) => return response,

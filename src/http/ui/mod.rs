@@ -7,7 +7,7 @@ pub(super) mod browse;
 
 use axum::body::Body;
 use axum::http::request::Parts;
-use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
 
 use super::transport::response::{self, ApiResponse};
 
@@ -36,19 +36,31 @@ const HEADERS: [(HeaderName, &str); 6] = [
     (header::CACHE_CONTROL, "no-cache"),
 ];
 
-/// Whether `path` belongs to the page.
-pub(super) fn is_page(path: &str) -> bool {
-    path == "/ui" || path.starts_with("/ui/")
+/// Whether a request is for a file of the page, or comes from a browser that should be led there.
+pub(super) fn is_for_page(parts: &Parts) -> bool {
+    let path = parts.uri.path();
+    path == "/ui" || path.starts_with("/ui/") || (path == "/" && is_from_browser(parts))
 }
 
-/// Serves a file of the web page. The request's path must satisfy [`is_page`].
+/// Whether a request looks as if a person has typed its URL into a browser.
+fn is_from_browser(parts: &Parts) -> bool {
+    let text_of =
+        |name: HeaderName| parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+
+    // Java's HTTP client asks for HTML unless the program says otherwise.
+    parts.method == Method::GET
+        && text_of(header::ACCEPT).contains("text/html")
+        && !text_of(header::USER_AGENT).starts_with("Java")
+}
+
+/// Serves a file of the web page. The request must satisfy [`is_for_page`].
 pub(super) fn handle(parts: &Parts) -> ApiResponse {
     if let Some(response) = response::unless_allowed(&parts.method, "GET,HEAD") {
         return response;
     }
     let Some(path) = parts.uri.path().strip_prefix("/ui/") else {
-        // Redirect `/ui` to `/ui/`. The location is relative, because an application may nest the API below a
-        // prefix.
+        // Redirect `/` and `/ui` to `/ui/`. The location is relative, because an application may nest the API
+        // below a prefix.
         let mut response = response::text(StatusCode::FOUND, "");
         response.headers_mut().insert(header::LOCATION, HeaderValue::from_static("ui/"));
         return response;

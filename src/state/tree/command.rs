@@ -27,6 +27,9 @@ pub const VERSION_WITH_V3: u16 = 5;
 /// version on, members check that their data has the same origin.
 pub const VERSION_WITH_LINEAGE: u16 = 6;
 
+/// The first version of the protocol between members that supports [`PutMode::KeepLease`].
+pub const VERSION_WITH_KEPT_LEASES: u16 = 6;
+
 /// A request to change the tree. It is applied either completely or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
@@ -83,6 +86,9 @@ pub enum PutMode {
     Update,
     /// The node must be a file that meets this condition.
     Swap(Condition),
+    /// The node must be a file. It stays attached to its lease of the v3 API, from which any other write of a
+    /// value detaches it.
+    KeepLease,
 }
 
 /// Deletes the node at `key`.
@@ -259,6 +265,10 @@ impl<'a> OperationRef<'a> {
         matches!(self, Self::Delete(_))
     }
 
+    fn keeps_lease(self) -> bool {
+        matches!(self, Self::Put(Put { mode: PutMode::KeepLease, .. }))
+    }
+
     /// TTL that the operation sets.
     pub(crate) fn ttl_ms(self) -> Option<u64> {
         match self {
@@ -271,7 +281,7 @@ impl<'a> OperationRef<'a> {
     pub(crate) fn is_renewal(self) -> bool {
         let Self::Put(Put { mode, ttl_ms: Some(_), dir, refresh: true, .. }) = self else { return false };
         match mode {
-            PutMode::Update | PutMode::Swap(_) => true,
+            PutMode::Update | PutMode::Swap(_) | PutMode::KeepLease => true,
 
             // With `dir`, the put replaces the file by a directory, which is more than a change of the TTL.
             PutMode::Set => !dir,
@@ -435,6 +445,7 @@ impl Command {
         match self {
             Self::BeginLineage(_) => VERSION_WITH_LINEAGE,
             Self::V3(_) => VERSION_WITH_V3,
+            _ if self.operations().any(OperationRef::keeps_lease) => VERSION_WITH_KEPT_LEASES,
             Self::Signed(_) => VERSION_WITH_SIGNATURES,
             _ if checks.iter().any(|check| matches!(check.expect, Expect::Unchanged { .. })) => 3,
             Self::AdvanceIndex(_) => 2,

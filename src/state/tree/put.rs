@@ -27,6 +27,10 @@ impl Tree {
                 let existing = self.matching_file(&put.key, condition)?;
                 Ok(self.update_file(put, &existing, Action::CompareAndSwap))
             }
+            PutMode::KeepLease => {
+                let existing = self.matching_file(&put.key, &Condition::default())?;
+                Ok(self.update_file(put, &existing, Action::Update))
+            }
         }
     }
 
@@ -117,7 +121,11 @@ impl Tree {
         let value = if put.refresh { Box::from(existing.value()) } else { put.value.0 };
         let deadline = self.deadline(put.ttl_ms);
         let index = self.take_index();
-        let stamp = self.stamp_of_write(existing.key(), Some(existing), put.refresh);
+        let mut stamp = self.stamp_of_write(existing.key(), Some(existing), put.refresh);
+        if let (PutMode::KeepLease, Some(stamp)) = (&put.mode, &mut stamp) {
+            stamp.lease = existing.stamp().lease;
+        }
+
         let node =
             Node::stamped_file(existing.key().clone(), existing.created(), index, deadline, value, stamp);
         self.nodes.replace(node.clone());

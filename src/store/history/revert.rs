@@ -14,6 +14,7 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::node::leased::is_leased;
 use crate::engine::OWN_DIRECTORY;
+use crate::state::tree::is_permanent;
 use crate::state::tree::v3::OWN_VALUE;
 use crate::store::Transaction;
 
@@ -31,7 +32,6 @@ pub(super) struct Revert<'a> {
     /// Whether files with a TTL are restored. False if the record of the earlier content lacks such files, in
     /// which case the current ones are kept.
     pub(super) restores_ttls: bool,
-    pub(super) has_changes: bool,
 }
 
 /// Pending work in the walk over the tree. The walk uses an explicit stack, because a key can consist of a
@@ -45,7 +45,8 @@ impl Revert<'_> {
     /// Adds the operations that turn the node `current` into `wanted`. `None` stands for a node that does not
     /// exist. Keys that belong to locks or leases are left alone.
     pub(super) fn restore(mut self, current: Option<&Node>, wanted: Option<&Node>) -> Self {
-        let mut stack = vec![RevertStep::Restore { current, wanted }];
+        let revived = wanted.and_then(|wanted| self.revive(current, wanted));
+        let mut stack = vec![RevertStep::Restore { current, wanted: revived.as_ref().or(wanted) }];
         while let Some(step) = stack.pop() {
             let first_new = stack.len();
             self = match step {
@@ -56,6 +57,21 @@ impl Revert<'_> {
             stack[first_new..].reverse();
         }
         self
+    }
+
+    /// If `wanted` is a directory with permanent files whose deadline has passed, returns it without that deadline.
+    /// Whoever reverts this very directory wants its files back. If it exists now, it keeps its current deadline.
+    fn revive(&self, current: Option<&Node>, wanted: &Node) -> Option<Node> {
+        let has_expired = wanted.ttl_at(self.now) == Some(Duration::ZERO);
+        if !has_expired || !wanted.descendants_with_hidden().any(|node| !node.is_dir() && is_permanent(node))
+        {
+            return None;
+        }
+
+        let deadline = current.filter(|node| node.is_dir()).and_then(Node::deadline);
+        let mut revived = wanted.clone();
+        revived.make_mut().metadata.set_deadline(deadline);
+        Some(revived)
     }
 
     /// Adds the operations for one node, without descending into it. The remaining work, such as restoring
@@ -155,7 +171,6 @@ impl Revert<'_> {
         self.transaction = self
             .transaction
             .remove(node.key(), |delete| if is_recursive { delete.recursive() } else { delete.dir() });
-        self.has_changes = true;
         self
     }
 
@@ -177,7 +192,6 @@ impl Revert<'_> {
                 None => put,
             }
         });
-        self.has_changes = true;
         self
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use spinney::{Error, Index, NOTE_BYTES_MAX, Store};
 
 use crate::any_store_with;
-use crate::support::{directory, patiently};
+use crate::support::{directory, patiently, wait_until};
 
 const TTL: Duration = Duration::from_secs(900);
 
@@ -174,4 +174,47 @@ fn a_backup_has_the_name_of_a_store_without_a_cluster() {
     let edits = store.edits("/a").wait().unwrap();
     let authors: Vec<_> = edits.iter().map(|edit| edit.author.as_ref().unwrap().to_string()).collect();
     assert_eq!(authors, ["member old", "member new"]);
+}
+
+#[test]
+fn a_revert_that_exceeds_a_transaction_is_made_in_parts() {
+    let store = any_store_with(Store::builder().transaction_bytes(1_000));
+    for number in 0..40 {
+        store.set(format!("/app/{}/{number}", number % 3), "x".repeat(100)).unwrap();
+    }
+    let good = store.set("/app/larger-than-a-transaction", "x".repeat(2_000)).unwrap().index();
+    let content = || {
+        let app = store.get("/app").unwrap();
+        Vec::from_iter(app.descendants().map(|node| (node.key().clone(), node.value().to_vec())))
+    };
+    let before = content();
+    store.remove("/app").recursive().send().unwrap();
+    store.set("/app/1", "a file in place of a directory").unwrap();
+
+    // A guard that would refuse a late part refuses the whole revert.
+    let guard = store.guard("/app/2", |dir| if dir.is_some() { Err("retired".to_owned()) } else { Ok(()) });
+    let guard = guard.wait().unwrap();
+    assert!(matches!(store.revert("/app", good).wait(), Err(Error::Refused { .. })));
+    assert_eq!(content().len(), 1);
+    drop(guard);
+
+    assert_eq!(store.revert_with_note("/app", good, "back").wait().unwrap().len(), 45);
+    assert!(content() == before);
+    assert!(notes(&store, "/app").iter().filter(|note| *note == "back").count() > 4);
+}
+
+#[test]
+fn an_expired_directory_returns_without_its_ttl_if_the_revert_names_it() {
+    for history in [100, 0] {
+        let store = Store::builder().history(history).open().unwrap();
+        store.set("/app/dir/port", 80).unwrap();
+        let doomed =
+            store.put("/app/dir").dir().if_exists().ttl(Duration::from_millis(1)).send().unwrap().index();
+        wait_until("the directory expires", || store.get("/app/dir").is_err());
+
+        assert!(store.revert("/app", doomed).wait().unwrap().is_empty());
+        store.revert("/app/dir", doomed).wait().unwrap();
+        assert_eq!(store.get("/app/dir").unwrap().deadline(), None);
+        assert_eq!(store.get("/app/dir/port").unwrap().text(), Some("80"));
+    }
 }

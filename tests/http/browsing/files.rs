@@ -82,3 +82,28 @@ async fn the_page_works_below_a_path_of_another_router() {
     assert!(page.contains("<title>") && !page.contains("=\"/"), "{page}");
     assert_eq!(get("/admin/spinney/v1/nodes/").await.unwrap().status(), 200);
 }
+
+#[test]
+fn only_a_browser_is_led_from_the_root_to_the_page() {
+    let site = Site::with(&[]);
+    let html = ("Accept", "text/html,application/xhtml+xml,*/*;q=0.8");
+    assert_eq!(get(&site, "/", &[html]).head.header("Location"), Some("ui/"));
+    for headers in [&[][..], &[("Accept", "*/*")], &[html, ("User-Agent", "Java/17")]] {
+        assert_eq!(get(&site, "/", headers).head.status, 404, "{headers:?}");
+    }
+}
+
+#[test]
+fn the_page_proves_its_origin_behind_a_proxy_that_replaces_the_host() {
+    let site = Site::with(&[]);
+    let origin = ("Origin", "http://front.example");
+    let mark = ("X-Spinney-Same-Origin", "1");
+    let status = |headers: &[(&str, &str)]| get(&site, "/spinney/v1/nodes", headers).head.status;
+    assert_eq!(status(&[origin]), 403);
+    assert_eq!(status(&[origin, mark]), 200);
+    assert_eq!(status(&[origin, mark, ("Sec-Fetch-Site", "cross-site")]), 403);
+
+    // The mark proves something only as long as browsers do not let other pages send it.
+    let head = get(&site, "/version", &[origin]).head;
+    assert_eq!(head.header("Access-Control-Allow-Headers"), Some("accept, content-type, authorization"));
+}

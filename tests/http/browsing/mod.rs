@@ -2,9 +2,12 @@
 
 mod changes;
 mod cluster;
+mod edits;
 mod files;
 mod locks;
 mod nodes;
+mod review;
+mod review_model;
 mod rights;
 mod search;
 

@@ -127,3 +127,14 @@ fn a_file_has_its_v3_key_if_that_differs_from_its_path() {
         assert_eq!(site.get(&format!("nodes{}", path.replace('%', "%25")))["node"]["v3"].as_str(), key);
     }
 }
+
+#[test]
+fn a_filter_covers_all_readable_children() {
+    let mut site = Site::with(&["/d/a", "/d/a-Web", "/d/ab", "/d/awebs/x", "/d/web"]);
+    let page = site.get("nodes/d?filter=WEB&offset=1&limit=1");
+    assert_eq!((keys(&page["children"]), &page["total"]), (vec!["/d/awebs"], &json!(3)));
+    assert_eq!(site.call(&format!("nodes/d?filter={}", "x".repeat(257))).0, 400);
+
+    site.restrict(&["/d/a*"]);
+    assert_eq!(keys(&site.get("nodes/d?filter=web")["children"]), ["/d/a-Web", "/d/awebs"]);
+}

@@ -13,7 +13,7 @@ const FILES: [&str; 8] =
     ["/A", "/app/_h", "/app/db/key", "/app/web/a", "/app/web/b", "/app/webs", "/apple", "/z/a"];
 
 /// Routes that show keys.
-const ROUTES: [&str; 4] = ["nodes", "locks", "search?q=1", "changes"];
+const ROUTES: [&str; 5] = ["nodes", "edits", "locks", "search?q=1", "changes"];
 
 #[test]
 fn a_user_navigates_to_the_readable_keys_and_sees_no_others() {

@@ -87,6 +87,10 @@ fn key_requests(dir: &str) -> Vec<(String, Value)> {
             "POST /spinney/v1/txn".to_owned(),
             json!({"operations": [{"set": format!("{dir}/txn"), "value": "1"}]}),
         ),
+        (
+            "POST /spinney/v1/review".to_owned(),
+            json!({"intent": {"copy": {"from": "/app/secret", "to": format!("{dir}/copy")}}}),
+        ),
         v3("kv/range", key("/app/secret")),
         v3("kv/txn", json!({"compare": [key("/app/secret")]})),
         v3("kv/put", pair(format!("{dir}/v3"), "1")),

@@ -170,6 +170,7 @@ impl Model {
                 let entry = Entry { modified: self.index, deadline, ..previous.clone() };
                 Ok(self.event("update", path, entry, Some(previous), put.refresh))
             }
+            PutMode::KeepLease => unreachable!("`steps` makes no such write: see `tests/http/browsing/`"),
             PutMode::Swap(condition) => {
                 let previous = self.meets(path, &condition)?;
                 Ok(self.rewrite("compareAndSwap", path, previous, value, deadline, put.refresh))

@@ -146,6 +146,9 @@ pub(crate) struct Export {
     /// from there
     #[arg(long)]
     pub(crate) all: bool,
+    /// Export the directory as it was after the change with this index; `spinney history` shows the indexes
+    #[arg(long, value_name = "INDEX")]
+    pub(crate) at: Option<u64>,
     /// Include keys with a TTL as plain values; use --all to keep their TTLs
     #[arg(long, hide = true)]
     pub(crate) with_ttl: bool,

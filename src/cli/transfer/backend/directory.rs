@@ -36,10 +36,22 @@ pub(crate) fn not_a_data_directory(error: &Error) -> Option<CommandFailure> {
     )))
 }
 
-/// Reads the node at `key` with all keys below it.
-pub(super) fn read(store: &Store, key: &str, hidden: bool) -> Result<StoredSubtree, CommandFailure> {
+/// Reads the node at `key` with all keys below it, as it is now or as it was at the index `at`.
+pub(super) fn read(
+    store: &Store,
+    key: &str,
+    hidden: bool,
+    at: Option<u64>,
+) -> Result<StoredSubtree, CommandFailure> {
+    let key = key_encoding::to_tree(key.as_bytes());
+    if let Some(index) = at {
+        let node = store.get_at(key, index).map_err(|error| CommandFailure::plain(explain(&error)))?;
+        let node = node.map(|node| StoredNode::of(&node, store.now(), hidden));
+        return Ok(StoredSubtree { node, index, has_hidden: hidden });
+    }
+
     let view = store.view();
-    let node = match view.get(key_encoding::to_tree(key.as_bytes())) {
+    let node = match view.get(key) {
         Ok(node) => Some(StoredNode::of(&node, store.now(), hidden)),
         Err(Error::KeyNotFound { .. }) => None,
         Err(error) => return Err(CommandFailure::plain(explain(&error))),

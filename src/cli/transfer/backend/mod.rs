@@ -161,9 +161,19 @@ impl<'a> Backend<'a> {
     /// Reads the node at `key` with all keys below it. `hidden` includes hidden keys, if the server can list
     /// them.
     pub(crate) fn read(&self, key: &str, hidden: bool) -> Result<StoredSubtree, CommandFailure> {
+        self.read_at(key, hidden, None)
+    }
+
+    /// Like [`Backend::read`], but if `at` is given, reads the node as it was after the change with that index.
+    pub(crate) fn read_at(
+        &self,
+        key: &str,
+        hidden: bool,
+        at: Option<u64>,
+    ) -> Result<StoredSubtree, CommandFailure> {
         match self {
-            Self::Server(server) => server.read(key, hidden),
-            Self::Directory(store) => directory::read(store, key, hidden),
+            Self::Server(server) => server.read(key, hidden, at),
+            Self::Directory(store) => directory::read(store, key, hidden, at),
             Self::Missing(_) => Ok(StoredSubtree { node: None, index: 0, has_hidden: hidden }),
         }
     }

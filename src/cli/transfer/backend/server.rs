@@ -17,9 +17,14 @@ pub(crate) struct Server<'a> {
 }
 
 impl Server<'_> {
-    pub(super) fn read(&self, key: &str, hidden: bool) -> Result<StoredSubtree, CommandFailure> {
+    pub(super) fn read(
+        &self,
+        key: &str,
+        hidden: bool,
+        at: Option<u64>,
+    ) -> Result<StoredSubtree, CommandFailure> {
         let key = key.as_bytes();
-        let get = Get { key, recursive: true, sorted: true, quorum: true, hidden, at: None };
+        let get = Get { key, recursive: true, sorted: true, quorum: true, hidden, at };
         match self.cluster.get(&get, self.context.deadline()) {
             Ok(KeysResponse { node, index, has_hidden, .. }) => {
                 Ok(StoredSubtree { node: Some(node.into()), index, has_hidden })

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 use super::visible::Visible;
 use super::{ParameterReader, line, parameters};
+use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::http::context::{ApiContext, WatchPermit};
 use crate::http::transport::response::{self, ApiResponse};
@@ -101,9 +103,35 @@ impl ChangesBody {
             return None;
         }
 
+        self.visible_keys(&past.changes)
+    }
+
+    /// Returns the visible keys that edits after the index `from` have changed, which excludes heartbeats. If
+    /// they are unknown or too many to list, returns the root.
+    fn edited_keys(&mut self, from: Index) -> BTreeSet<String> {
+        let log = self.store.engine().state().edits();
+        let changes = log.since(from).map(|effects| {
+            let covered = effects.skip_while(|effect| effect.change.index() > self.after);
+            Vec::from_iter(covered.take(CHANGES_MAX + 1).map(|effect| Arc::clone(&effect.change)))
+        });
+        drop(log);
+
+        if let Ok(changes) = changes
+            && changes.len() <= CHANGES_MAX
+            && from <= self.after
+            && self.visible.refresh(&self.store).is_ok()
+            && let Some(keys) = self.visible_keys(&changes)
+        {
+            return keys;
+        }
+        BTreeSet::from(["/".to_owned()])
+    }
+
+    /// Returns the keys of `changes` that the user may see, or `None` if they are too long for one line.
+    fn visible_keys(&self, changes: &[Arc<Change>]) -> Option<BTreeSet<String>> {
         let mut keys = BTreeSet::new();
         let mut key_bytes = 0;
-        for change in past.changes.iter().filter(|change| self.visible.contains(&change.node)) {
+        for change in changes.iter().filter(|change| self.visible.contains(&change.node)) {
             key_bytes += change.key().len();
             if key_bytes > KEY_BYTES_MAX {
                 return None;
@@ -129,8 +157,10 @@ impl http_body::Body for ChangesBody {
                 return Poll::Ready(None);
             }
 
+            let from = self.after;
             let keys = self.advance();
-            let has_news = keys.as_ref().is_none_or(|keys| !keys.is_empty());
+            let edited = self.edited_keys(from);
+            let has_news = !edited.is_empty() || keys.as_ref().is_none_or(|keys| !keys.is_empty());
             if has_news || now >= self.next_heartbeat {
                 self.next_heartbeat = now + SILENCE_MAX;
                 let body = json!({
@@ -139,6 +169,7 @@ impl http_body::Body for ChangesBody {
                     "has_leader": self.store.leader_and_version().0,
                     "reset": keys.is_none().then_some(true),
                     "keys": keys.unwrap_or_default(),
+                    "edited": edited,
                 });
                 return Poll::Ready(Some(Ok(Frame::data(line(body).into()))));
             }

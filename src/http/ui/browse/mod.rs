@@ -3,20 +3,24 @@
 //!
 //! ```text
 //!   request ─┬─► cluster, whoami
-//!            └─► Visible ─┬─► changes ──────────────────────────► a line of JSON per tick
-//!                         └─► own thread: nodes, search, locks ─► one JSON object
+//!            ├─► review
+//!            └─► Visible ─┬─► changes ─────────────────────────────────► a line of JSON per tick
+//!                         └─► own thread: nodes, search, locks, edits ─► one JSON object
 //! ```
-//! All of these routes are read-only. Every node must pass the permission check of [`Visible`] before it is
-//! included in a response.
+//! Only [`review`] can write. Every node must pass the permission check of [`Visible`] before it is included
+//! in a response.
 
 mod changes;
 mod cluster;
+mod edits;
 mod locks;
 mod nodes;
 pub(crate) mod peers;
+mod review;
 mod search;
 mod visible;
 
+use axum::body::Body;
 use axum::http::header::CACHE_CONTROL;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
@@ -32,7 +36,8 @@ use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::v2::error::ApiError;
 use crate::http::v2::keys::{ParameterReader, parse_key};
 use crate::settings::Outline;
-use crate::store::ReadResult;
+use crate::store::{ReadResult, Store};
+use nodes::NodeFormat;
 use visible::Visible;
 
 /// The number of nodes in a response if the request gives no `limit`. It is enough to fill a few screens.
@@ -46,22 +51,29 @@ const LIMIT_MAX: u64 = 1_000;
 struct BrowseRequest<'a> {
     node: &'a Node,
     now: Timestamp,
-    /// Tells which values are secrets.
-    settings: &'a Outline,
-    visible: &'a Visible,
+    store: &'a Store,
+    format: NodeFormat<'a>,
     parameters: &'a ParameterReader<'a>,
     limit: usize,
 }
 
 /// Handles a request for `resource`.
-pub(crate) async fn handle(context: &ApiContext, parts: &Parts, resource: Browse<'_>) -> ApiResponse {
-    if let Some(response) = response::unless_allowed(&parts.method, "GET") {
+pub(crate) async fn handle(
+    context: &ApiContext,
+    parts: &Parts,
+    resource: Browse<'_>,
+    body: &mut Body,
+) -> ApiResponse {
+    let method = if matches!(resource, Browse::Review) { "POST" } else { "GET" };
+    if let Some(response) = response::unless_allowed(&parts.method, method) {
         return response;
     }
     let result = match resource {
         Browse::Nodes(path) => read(context, parts, path, nodes::page).await,
         Browse::Search(path) => read(context, parts, path, search::search).await,
         Browse::Locks(path) => read(context, parts, path, locks::list).await,
+        Browse::Edits(path) => edits::list(context, parts, path).await,
+        Browse::Review => review::handle(context, parts, body).await,
         Browse::Changes => changes::start(context, parts).await,
         Browse::Cluster => Ok(json(cluster::describe(context).await)),
         Browse::Whoami => whoami(context, parts).await,
@@ -95,10 +107,7 @@ async fn read(
     describe: fn(&BrowseRequest<'_>) -> Result<Value, ApiError>,
 ) -> Result<ApiResponse, ApiError> {
     let key = parse_key(path)?;
-    let mut visible = Visible::of(context, parts).await?;
-    if !visible.may_read(&key) && !visible.may_read_some_below(&key) {
-        return Err(ApiError::unauthorized());
-    }
+    let mut visible = Visible::near(context, parts, &key).await?;
     context.ensure_store_initialized().await;
 
     let store = context.store().clone();
@@ -106,10 +115,7 @@ async fn read(
     let work = move || {
         let parameters = parameters(uri.query())?;
         let parameters = &ParameterReader(&parameters);
-        let limit = parameters.number("limit", 209)?.unwrap_or(LIMIT_DEFAULT);
-        if limit > LIMIT_MAX {
-            return Err(ApiError::without_index(209, format!("\"limit\" is at most {LIMIT_MAX}")));
-        }
+        let limit = read_limit(parameters.number("limit", 209)?)?;
 
         // The parameter `index` asks for the node as it was after that change.
         let ReadResult { node, index, now } = store.read(&key);
@@ -122,21 +128,25 @@ async fn read(
             return Err(ApiError::new(100, key.as_str(), index));
         };
 
-        let settings = &Outline::read(&store.view(), &key);
-        let request = BrowseRequest {
-            node: &node,
-            now,
-            settings,
-            visible: &visible,
-            parameters,
-            limit: limit as usize,
-        };
+        let view = store.view_with_edits();
+        let format =
+            NodeFormat { root: view.root(), settings: &Outline::read(&view, &key), visible: &visible };
+        let request = BrowseRequest { node: &node, now, store: &store, format, parameters, limit };
         let mut body = describe(&request)?;
         body["index"] = index.get().into();
         body["now"] = now.get().into();
         Ok(json(body))
     };
     context.threads().run(work).await?
+}
+
+/// Checks the `limit` that a request gives, or returns the default.
+fn read_limit(limit: Option<u64>) -> Result<usize, ApiError> {
+    let limit = limit.unwrap_or(LIMIT_DEFAULT);
+    if limit > LIMIT_MAX {
+        return Err(ApiError::without_index(209, format!("\"limit\" is at most {LIMIT_MAX}")));
+    }
+    Ok(limit as usize)
 }
 
 fn parameters(query: Option<&str>) -> Result<Parameters<'_>, ApiError> {

@@ -6,26 +6,56 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::BrowseRequest;
+use super::search::TEXT_BYTES_MAX;
 use super::visible::Visible;
+use super::{BrowseRequest, edits};
+use crate::base::model::event::{Action, Change};
 use crate::base::node::leased::is_leased;
 use crate::base::node::{Children, Node};
 use crate::compat::{json_writer, key_encoding};
 use crate::http::v2::error::ApiError;
+use crate::settings::Outline;
 use crate::state::tree::v3;
 
 /// Values in a list are truncated to about this many bytes, which is more than a row of the web page can
 /// show.
 pub(super) const PREVIEW_BYTES: usize = 200;
 
+/// Maximum total size of the whole values in a list of changes. Further values are truncated as in a list of nodes.
+const CHANGED_BYTES_MAX: usize = 16 << 20;
+
+/// What is needed to describe nodes to one user.
+#[derive(Clone, Copy)]
+pub(super) struct NodeFormat<'a> {
+    /// The current tree, which contains the deadlines of v3's leases.
+    pub(super) root: &'a Node,
+    /// Tells which values are secrets.
+    pub(super) settings: &'a Outline,
+    pub(super) visible: &'a Visible,
+}
+
 /// Describes the node of `request` with its whole value, and the children that the request asks for.
 pub(super) fn page(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
-    let &BrowseRequest { node, visible, parameters, limit, .. } = request;
-    let mut body = json!({"node": describe(request, node, node.value().len(), parameters.flag("reveal")?)});
+    let &BrowseRequest { node, store, format, parameters, limit, .. } = request;
+    let visible = format.visible;
+    let mut body = json!({"node": describe(format, node, node.value().len(), parameters.flag("reveal")?)});
+
+    // A directory is often created for a key inside it, so the note of that edit may be about any such key.
+    if !node.is_dir() || visible.may_read_all_below(node.key()) {
+        body["edit"] = edits::origin_of(store, node.modified()).into();
+    }
     let Some(children) = node.entries() else { return Ok(body) };
 
+    let filter = parameters.0.first("filter").unwrap_or_default();
+    if filter.len() > TEXT_BYTES_MAX {
+        return Err(ApiError::without_index(
+            209,
+            format!("\"filter\" is at most {TEXT_BYTES_MAX} bytes long"),
+        ));
+    }
+
     // The page starts at the name in `from`, or at `offset`. Offsets count only the children that the user sees.
-    let ranges = visible_ranges(visible, node, children);
+    let ranges = visible_ranges(visible, node, children, filter);
     let count_before = |end: usize| ranges.iter().map(|range| (range.start..range.end.min(end)).len()).sum();
     let total: usize = count_before(children.len());
     let offset = match parameters.0.first("from") {
@@ -41,11 +71,19 @@ pub(super) fn page(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
     Ok(body)
 }
 
-/// Returns the positions of the children of `dir` that the user may see. They are returned as ranges, so that
-/// the caller can skip to a page without visiting the children before it.
-fn visible_ranges(visible: &Visible, dir: &Node, children: &Children<Node>) -> Vec<Range<usize>> {
-    if !visible.may_read_all_below(dir.key()) {
-        let seen = children.iter().enumerate().filter(|(_, child)| visible.contains(child));
+/// Returns the positions of the children of `dir` that the user may see and that match `filter`. They are
+/// returned as ranges, so that the caller can skip to a page without visiting the children before it.
+fn visible_ranges(
+    visible: &Visible,
+    dir: &Node,
+    children: &Children<Node>,
+    filter: &[u8],
+) -> Vec<Range<usize>> {
+    if !filter.is_empty() || !visible.may_read_all_below(dir.key()) {
+        let seen = children
+            .iter()
+            .enumerate()
+            .filter(|(_, child)| matches_filter(child, filter) && visible.contains(child));
         return seen.map(|(position, _)| position..position + 1).collect();
     }
 
@@ -59,6 +97,15 @@ fn visible_ranges(visible: &Visible, dir: &Node, children: &Children<Node>) -> V
 
     let all = 0..children.len();
     vec![all]
+}
+
+/// Whether the name of `node` contains `filter`, ignoring ASCII case. For an escaped name, the v3 key counts too,
+/// because the page shows that instead.
+fn matches_filter(node: &Node, filter: &[u8]) -> bool {
+    let is_in = |text: &[u8]| text.windows(filter.len()).any(|window| window.eq_ignore_ascii_case(filter));
+    filter.is_empty()
+        || is_in(&key_encoding::to_wire(node.name()))
+        || (node.name().starts_with(v3::ESCAPE) && v3::key_of(node.key()).is_some_and(|key| is_in(&key)))
 }
 
 /// Returns the number of children whose names sort before `name`.
@@ -80,14 +127,14 @@ fn position(children: &Children<Node>, name: &str) -> usize {
 /// Describes a node as a row of a list, with a truncated value. The caller must check that the user may see
 /// it.
 pub(super) fn preview(request: &BrowseRequest<'_>, node: &Node) -> Value {
-    describe(request, node, PREVIEW_BYTES, false)
+    describe(request.format, node, PREVIEW_BYTES, false)
 }
 
 /// Describes a node as JSON, with its value truncated to about `value_bytes`. The value of a secret setting
 /// is omitted unless `reveal` is true. The caller must check that the user may see the node.
-fn describe(request: &BrowseRequest<'_>, node: &Node, value_bytes: usize, reveal: bool) -> Value {
+fn describe(format: NodeFormat<'_>, node: &Node, value_bytes: usize, reveal: bool) -> Value {
     let key = node.key();
-    let visible = request.visible;
+    let visible = format.visible;
 
     // A flag that is false becomes `null` here, and is left out of the response.
     let mut fields = json!({"key": key.as_str(), "dir": node.is_dir().then_some(true)});
@@ -104,11 +151,15 @@ fn describe(request: &BrowseRequest<'_>, node: &Node, value_bytes: usize, reveal
         return fields;
     }
 
-    let is_secret = request.settings.is_secret(node.key());
+    let is_secret = format.settings.is_secret(node.key());
     fields["v3"] = v3::other_key(key).map(|key| key_encoding::to_tree(&key).into_owned()).into();
     fields["size"] = node.value().len().into();
     fields["leased"] = is_leased(node).then_some(true).into();
     fields["secret"] = is_secret.then_some(true).into();
+    if let Some(id) = node.lease() {
+        fields["lease"] = format!("{id:016x}").into();
+        fields["lease_expires"] = v3::lease(format.root, id).map(|lease| lease.deadline.get()).into();
+    }
 
     if reveal || !is_secret {
         let (shown, rest) = json_writer::split(node.value(), value_bytes);
@@ -119,4 +170,57 @@ fn describe(request: &BrowseRequest<'_>, node: &Node, value_bytes: usize, reveal
         }
     }
     fields
+}
+
+/// Describes the changes in one response, with whole values as long as they fit into [`CHANGED_BYTES_MAX`].
+pub(super) struct ChangeFormat<'a> {
+    nodes: NodeFormat<'a>,
+    /// Whether the values of secrets are included.
+    reveal: bool,
+    bytes_left: usize,
+}
+
+impl<'a> ChangeFormat<'a> {
+    pub(super) fn new(nodes: NodeFormat<'a>, reveal: bool) -> Self {
+        Self { nodes, reveal, bytes_left: CHANGED_BYTES_MAX }
+    }
+
+    /// Describes a node before and after `change`. The caller must check that the user may see the new node.
+    pub(super) fn change(&mut self, change: &Change) -> Value {
+        let before = change.prev_node.as_ref().map(|node| self.stored(node));
+        let after = if change.action.is_removal() { None } else { Some(self.version(&change.node)) };
+        let expired = (change.action == Action::Expire).then_some(true);
+        json!({"key": change.key().as_str(), "before": before, "after": after, "expired": expired})
+    }
+
+    /// Describes a node of the store. If the user may not read it, the result only says that it exists.
+    pub(super) fn stored(&mut self, node: &Node) -> Value {
+        if self.nodes.visible.contains(node) {
+            return self.version(node);
+        }
+        json!({"key": node.key().as_str(), "dir": node.is_dir().then_some(true), "unreadable": true})
+    }
+
+    /// Treats a node that has already been described as a secret.
+    pub(super) fn mark_secret(&self, fields: &mut Value) {
+        fields["secret"] = true.into();
+        if !self.reveal {
+            fields["value"] = Value::Null;
+            fields["base64"] = Value::Null;
+        }
+    }
+
+    fn version(&mut self, node: &Node) -> Value {
+        let value_bytes =
+            if node.value().len() <= self.bytes_left { node.value().len() } else { PREVIEW_BYTES };
+        self.bytes_left = self.bytes_left.saturating_sub(value_bytes);
+        let mut fields = describe(self.nodes, node, value_bytes, self.reveal);
+
+        // A change stores a directory without its children, so their number would always be 0.
+        fields["count"] = Value::Null;
+        if !node.is_dir() || self.nodes.visible.may_read_all_below(node.key()) {
+            fields["expires"] = node.deadline().map(|deadline| deadline.get()).into();
+        }
+        fields
+    }
 }

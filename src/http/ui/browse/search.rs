@@ -16,7 +16,7 @@ const BYTES_MAX: usize = 256 << 20;
 
 /// Maximum length of the search text. It is limited because the time spent on each node grows with this
 /// length.
-const TEXT_BYTES_MAX: usize = 256;
+pub(super) const TEXT_BYTES_MAX: usize = 256;
 
 /// An excerpt of a value starts this many characters before the match, which is few enough that a narrow row
 /// still shows the match.
@@ -35,7 +35,7 @@ pub(super) fn search(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
     let mut searched = 0;
     let mut bytes = 0;
     let mut stopped = None;
-    for node in request.visible.below(request.node) {
+    for node in request.format.visible.below(request.node) {
         if searched >= NODES_MAX || bytes >= BYTES_MAX {
             stopped = Some("work");
             break;
@@ -45,7 +45,7 @@ pub(super) fn search(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
 
         // Ignore matches in secret values, because repeated searches would let a client guess the secret.
         let mut excerpt = excerpt(node, &text);
-        if excerpt.is_some() && request.settings.is_secret(node.key()) {
+        if excerpt.is_some() && request.format.settings.is_secret(node.key()) {
             excerpt = None;
         }
         if excerpt.is_none() && !ends_in_name(node, &text) {

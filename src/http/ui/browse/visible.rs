@@ -15,12 +15,26 @@ use crate::store::Store;
 pub(super) struct Visible(Rights);
 
 impl Visible {
+    pub(super) fn new(rights: Rights) -> Self {
+        Self(rights)
+    }
+
     /// Looks up what the request's user may see. Fails if the credentials are wrong, or do not allow reading
     /// any key.
     pub(super) async fn of(context: &ApiContext, parts: &Parts) -> Result<Self, ApiError> {
         let mut visible = Self(Requester::new(context, parts).local_rights().await);
         visible.refresh(context.store())?;
         Ok(visible)
+    }
+
+    /// Like [`Visible::of`], but also fails unless the user may read `key` or something below it.
+    pub(super) async fn near(context: &ApiContext, parts: &Parts, key: &Key) -> Result<Self, ApiError> {
+        let visible = Self::of(context, parts).await?;
+        if visible.may_read(key) || visible.may_read_some_below(key) {
+            Ok(visible)
+        } else {
+            Err(ApiError::unauthorized())
+        }
     }
 
     /// Applies the current users and roles. Call this after reading nodes and before filtering them. Fails if

@@ -10,6 +10,7 @@
 //! These routes take the same parameters and require the same permissions as `/v2/keys`. A revert requires
 //! both write and read permission.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -202,19 +203,31 @@ impl RevertRequest {
         let author = rights.author();
         let conditions = rights.write_conditions(store);
         let writer = store.clone();
-        store.revert_with(Ok(self.key.clone()), self.index, self.note.clone(), move |command| {
-            let command = command.only_if(conditions.clone());
-            // This check finds edits between `unchanged_since` and now. Later edits are caught by the command
-            // itself, which fails if the key has changed since the command was built.
-            let result = if self.is_outdated(&writer) {
-                Err(Error::Busy)
-            } else if self.is_dry_run {
-                writer.preview_changes(command)
-            } else {
-                writer.engine().submit(writer.sign(command, author.clone(), None)).wait()
-            };
-            std::future::ready(result.map_err(hide_failed_condition))
-        })
+
+        // A dry run is never split, because each part builds on the ones before it.
+        let bytes_max = if self.is_dry_run { usize::MAX } else { store.engine().config().transaction_bytes };
+        let follows_own_part = Cell::new(false);
+        store.revert_in_parts(
+            Ok(self.key.clone()),
+            self.index,
+            self.note.clone(),
+            bytes_max,
+            move |command| {
+                let command = command.only_if(conditions.clone());
+                // This check finds edits between `unchanged_since` and now. Later edits are caught by the command
+                // itself, which fails if the key has changed since the command was built. The earlier parts of a
+                // large revert are edits too, so only the first part of each attempt is checked.
+                let result = if !follows_own_part.get() && self.is_outdated(&writer) {
+                    Err(Error::Busy)
+                } else if self.is_dry_run {
+                    writer.preview_changes(command)
+                } else {
+                    writer.engine().submit(writer.sign(command, author.clone(), None)).wait()
+                };
+                follows_own_part.set(result.is_ok());
+                std::future::ready(result.map_err(hide_failed_condition))
+            },
+        )
     }
 }
 

@@ -264,7 +264,7 @@ fn kind_of(command: &Command) -> RequestKind {
         Command::Put(put) => match put.mode {
             PutMode::Set => RequestKind::Set,
             PutMode::Create => RequestKind::Create,
-            PutMode::Update => RequestKind::Update,
+            PutMode::Update | PutMode::KeepLease => RequestKind::Update,
             PutMode::Swap(_) => RequestKind::CompareAndSwap,
         },
         Command::Delete(delete) if delete.condition.is_some() => RequestKind::CompareAndDelete,

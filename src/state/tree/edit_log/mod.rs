@@ -77,6 +77,14 @@ impl EditRecord {
     fn effects(&self) -> impl DoubleEndedIterator<Item = &Effect> {
         once(&self.first).chain(&self.rest)
     }
+
+    /// Describes this edit with some of its `changes`. Returns `None` if there are none.
+    fn to_edit(&self, changes: Vec<Arc<Change>>) -> Option<Edit> {
+        let time = changes.first()?.time;
+        let previous = Index::new(self.first.change.index().get() - 1);
+        let Signature { author, note } = (*self.signature).clone();
+        Some(Edit { index: self.index, previous, time, author, note, changes })
+    }
 }
 
 impl EditLog {
@@ -168,12 +176,26 @@ impl EditLog {
         let end = self.records.partition_point(|record| record.index <= until);
         self.records.range(..end).rev().filter_map(move |record| {
             let changes = record.effects().map(|effect| &effect.change);
-            let changes: Vec<_> = changes.filter(|change| wanted(change)).cloned().collect();
-            let time = changes.first()?.time;
-            let previous = Index::new(record.first.change.index().get() - 1);
-            let Signature { author, note } = (*record.signature).clone();
-            Some(Edit { index: record.index, previous, time, author, note, changes })
+            record.to_edit(changes.filter(|change| wanted(change)).cloned().collect())
         })
+    }
+
+    /// Returns the edit that contains the change `index`, with only that change.
+    pub(crate) fn edit_of(&self, index: Index) -> Option<Edit> {
+        let record = self.records.get(self.records.partition_point(|record| record.index < index))?;
+        let position = record.rest.binary_search_by_key(&index, |effect| effect.change.index());
+        let change = &position.map_or(&record.first, |position| &record.rest[position]).change;
+        if change.index() == index { record.to_edit(vec![Arc::clone(change)]) } else { None }
+    }
+
+    /// Iterates over the changes after the index `from`, newest first. If the log does not reach back so far,
+    /// returns [`EditLog::oldest`] as the error.
+    pub(crate) fn since(&self, from: Index) -> Result<impl Iterator<Item = &Effect>, Index> {
+        if from < self.oldest {
+            return Err(self.oldest);
+        }
+        let effects = self.records.iter().rev().flat_map(|record| record.effects().rev());
+        Ok(effects.take_while(move |effect| effect.change.index() > from))
     }
 
     /// Returns the changes to `key`, its ancestors and its descendants, newest first. Only changes after the
@@ -183,17 +205,8 @@ impl EditLog {
     ///
     /// If the log does not reach back to `from`, returns [`EditLog::oldest`].
     pub fn between(&self, key: &Key, from: Index, to: Index) -> Result<Vec<Effect>, Index> {
-        if from < self.oldest {
-            return Err(self.oldest);
-        }
-
-        let is_wanted = |change: &Change| {
-            let is_near = change.key() == key || change.key().is_below(key) || key.is_below(change.key());
-            is_near && from < change.index() && change.index() <= to
-        };
-        let records = self.records.iter().rev().take_while(|record| record.index > from);
-        let effects = records.flat_map(|record| record.effects().rev()).filter(|one| is_wanted(&one.change));
-        Ok(effects.cloned().collect())
+        let is_wanted = |change: &Change| change.key().is_nested_with(key) && change.index() <= to;
+        Ok(self.since(from)?.filter(|effect| is_wanted(&effect.change)).cloned().collect())
     }
 
     /// Like [`EditLog::between`], but returns only refreshes, which change a TTL and keep the value. If the
@@ -231,6 +244,6 @@ pub fn is_edit(Effect { change, removed, .. }: &Effect) -> bool {
 
 /// Whether `node` stays until someone deletes it, because it has neither a TTL nor a lease. A directory that
 /// a v3 put has created is not permanent, because it disappears with its last key.
-pub(super) fn is_permanent(node: &Node) -> bool {
+pub(crate) fn is_permanent(node: &Node) -> bool {
     node.deadline().is_none() && node.lease().is_none() && !node.is_implicit_dir()
 }

@@ -52,7 +52,7 @@ pub use evaluate::{branches, evaluate};
 pub use key_range::KeyRange;
 pub(super) use leases::Attachments;
 pub use leases::{LEASES, Lease, lease, leases};
-#[cfg(feature = "client")]
+#[cfg(any(feature = "client", feature = "ui"))]
 pub(crate) use mapping::ESCAPE;
 pub(crate) use mapping::OWN_VALUE;
 pub use mapping::{PARTS_MAX, get, key_of, other_key, path_of};

@@ -1,0 +1,121 @@
+//! `POST /spinney/v1/review`: shows what a write would do, and then does exactly that.
+//!
+//! ```text
+//!   request.rs      plan.rs                     report.rs
+//!   intent ───────► operations ─► dry run ─┬──► report and token      without `confirm`
+//!                                          └──► same token? ─► write  with `confirm`
+//! ```
+//! The *intent* is what the user asks for, such as "rename /a to /b". The *token* is a hash of the effects of
+//! the dry run. To save, the client sends the intent again with the token. The server plans again, and writes
+//! only if it arrives at the same token. So it keeps nothing between the two requests, and they may go to
+//! different members. The conditions of [`parts`] cover the short time from that plan until the write is applied.
+
+mod plan;
+mod report;
+mod request;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+
+use super::visible::Visible;
+use crate::base::model::event::Change;
+use crate::error::Error;
+use crate::http::auth::{Requester, Rights, WriteRetries, hide_failed_condition};
+use crate::http::context::ApiContext;
+use crate::http::routes::verdict;
+use crate::http::transport::response::{self, ApiResponse};
+use crate::http::v2::encode;
+use crate::http::v2::error::ApiError;
+use crate::state::tree::Command;
+use crate::store::{Store, parts};
+use plan::Planned;
+use request::ReviewRequest;
+
+/// A write is planned again if another client changes one of its keys just before it is applied. Usually the
+/// token differs then, which ends the request. This limits the other cases.
+const PLANS_MAX: usize = 20;
+
+/// Handles a request to review a write, or to make a write that was reviewed.
+pub(super) async fn handle(
+    context: &ApiContext,
+    parts: &Parts,
+    body: &mut Body,
+) -> Result<ApiResponse, ApiError> {
+    // Reject a client that may write nothing before spending memory on its body.
+    let requester = Requester::new(context, parts);
+    let mut rights = requester.local_rights().await;
+    requester.admit(&mut rights, |rights| rights.check_writer().map_err(ApiError::from)).await?;
+    let request = ReviewRequest::parse(&context.read_body(body).await?)?;
+
+    let store = context.store().clone();
+    context.ensure_store_initialized().await;
+    store.catch_up_with_leader().await?;
+    requester.renew(&mut rights).await;
+
+    if request.confirm.is_none() {
+        let review = move || {
+            let planned = plan::plan(&store, &request, &mut rights)?;
+            report::describe(&store, &request, &planned, &Visible::new(rights)).map(super::json)
+        };
+        return context.threads().run(review).await?;
+    }
+
+    let changes = save(context, requester, Arc::new(request), rights).await?;
+    let index = changes.last().map_or_else(|| store.index(), |change| change.index());
+    let mut response = response::json(StatusCode::OK, Body::empty());
+    verdict::add_hint(&store, parts, &changes, &mut response);
+    *response.body_mut() = encode::changes("index", index, changes, false).into();
+    Ok(response)
+}
+
+/// Makes the write that `request` confirms. Fails with error 101 if its effects are no longer the reviewed ones.
+async fn save(
+    context: &ApiContext,
+    requester: Requester<'_>,
+    request: Arc<ReviewRequest>,
+    mut rights: Rights,
+) -> Result<Vec<Arc<Change>>, ApiError> {
+    let mut retries = WriteRetries::default();
+    for _ in 0..PLANS_MAX {
+        let store = context.store().clone();
+        let request = Arc::clone(&request);
+        let mut current_rights = rights.clone();
+
+        // The thread goes on if the client disconnects, so closing the tab does not leave half a rename behind.
+        let attempt = move || {
+            let commands = match plan::plan(&store, &request, &mut current_rights)? {
+                Planned::Ready(plan) if request.confirm.as_ref() == Some(&plan.token) => plan.parts,
+                _ => return Err(outdated(&store)),
+            };
+            Ok(write(&store, commands, &current_rights))
+        };
+        let result = context.threads().run(attempt).await??;
+
+        let has_lost_race = matches!(result, Err(Error::CompareFailed { .. }));
+        if !has_lost_race && !retries.should_retry(&result, requester, &mut rights).await {
+            return Ok(result.inspect_err(|error| context.stats().count_failed_proposal(error))?);
+        }
+    }
+    Err(outdated(context.store()))
+}
+
+/// Applies `commands` in order, as long as the user keeps `rights`. Blocks until they are done.
+fn write(store: &Store, commands: Vec<Command>, rights: &Rights) -> Result<Vec<Arc<Change>>, Error> {
+    let mut changes = Vec::new();
+    for command in commands {
+        let command = store.sign(command, rights.author(), None).only_if(rights.write_conditions(store));
+        match store.engine().submit::<Vec<Arc<Change>>>(command).wait().map_err(hide_failed_condition) {
+            Ok(applied) => changes.extend(applied),
+            Err(error) if changes.is_empty() => return Err(error),
+            Err(error) => return Err(parts::interrupted(error)),
+        }
+    }
+    Ok(changes)
+}
+
+fn outdated(store: &Store) -> ApiError {
+    ApiError::new(101, "the keys have changed since the review: review the write again", store.index())
+}

@@ -1,0 +1,348 @@
+//! Turns an intent into operations, checks the user's rights, and tries the operations on a copy of the tree.
+
+use std::time::Duration;
+
+use super::request::{Draft, DraftKind, Intent, Relocation, ReviewRequest, invalid};
+use crate::base::model::codec;
+use crate::base::model::event::Effect;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::base::node::leased::is_leased;
+use crate::compat::key_encoding;
+use crate::http::auth::{Access, Rights};
+use crate::http::v2::error::ApiError;
+use crate::state::tree::{self, Command, Operation, Transaction, VERSION_WITH_KEPT_LEASES, is_permanent};
+use crate::store::{Put, Store, View, parts};
+
+/// Maximum memory of the nodes that one copy or rename creates. The dry run holds all of them at once.
+const COPY_BYTES_MAX: usize = 32 << 20;
+
+/// The result of planning a write.
+pub(super) enum Planned {
+    Ready(WritePlan),
+    /// The write cannot be made, because these keys are not as the user expects.
+    Conflicts {
+        view: View,
+        keys: Vec<Key>,
+        /// Whether the store already contains the result, as it does after a save whose response was lost.
+        is_done: bool,
+    },
+}
+
+/// A write that has passed its dry run.
+pub(super) struct WritePlan {
+    /// The tree on which the write was planned.
+    pub(super) view: View,
+    /// The conditional transactions that make the write. Unless it is large, there is only one.
+    pub(super) parts: Vec<Command>,
+    /// The effect of each operation in `parts`.
+    pub(super) effects: Vec<Effect>,
+    /// A hash of `effects`, by which the client confirms them.
+    pub(super) token: String,
+}
+
+/// Plans `request` on the current tree, and updates `rights` so that they are at least as new as that tree.
+pub(super) fn plan(store: &Store, request: &ReviewRequest, rights: &mut Rights) -> Result<Planned, ApiError> {
+    store.check_note(&request.note)?;
+    let view = store.view();
+    let planner = Planner { store, view: &view, rights: rights.refresh(store) };
+    planner.authorize(&request.intent)?;
+
+    let keys = planner.conflicts(&request.intent)?;
+    if !keys.is_empty() {
+        let is_done = planner.is_done(&request.intent);
+        return Ok(Planned::Conflicts { view, keys, is_done });
+    }
+
+    let operations = match &request.intent {
+        Intent::Drafts(drafts) => planner.save(drafts)?,
+        Intent::Copy(relocation) => planner.copy(relocation, false)?,
+        Intent::Rename(relocation) => planner.copy(relocation, true)?,
+        Intent::Expire { key, ttl } => planner.expire(key, *ttl)?,
+        Intent::Revert { key, index, .. } => planner.revert(key, *index)?,
+    };
+
+    // The engine asks the guards, and refuses a write for which the tree has no space.
+    let transaction = Transaction { checks: Vec::new(), operations };
+    store.engine().check(&Command::Transaction(transaction.clone()))?;
+
+    let mut effects = Vec::new();
+    tree::preview(view.root().clone(), view.index(), store.now(), transaction.clone(), |one| {
+        effects.push(one)
+    })?;
+
+    let bytes_max = store.engine().config().transaction_bytes;
+    let parts = parts::split(&view, transaction.operations, &request.note, bytes_max);
+    let token = token_of(&request.intent, &effects);
+    Ok(Planned::Ready(WritePlan { view, parts, effects, token }))
+}
+
+struct Planner<'a> {
+    store: &'a Store,
+    view: &'a View,
+    rights: &'a Rights,
+}
+
+impl Planner<'_> {
+    fn node(&self, key: &str) -> Option<&Node> {
+        self.view.root().descendant(key)
+    }
+
+    fn is_dir(&self, key: &Key) -> bool {
+        self.node(key).is_some_and(Node::is_dir)
+    }
+
+    fn authorize(&self, intent: &Intent) -> Result<(), ApiError> {
+        match intent {
+            Intent::Drafts(drafts) => drafts.iter().try_for_each(|draft| {
+                let affects_content = match draft.kind {
+                    DraftKind::Set => false,
+                    // When a directory expires, so do the keys that others have put into it.
+                    DraftKind::Mkdir => draft.ttl.is_some_and(|ttl| ttl > 0),
+                    DraftKind::Remove => self.is_dir(&draft.key),
+                };
+                self.require(Access::new(true, affects_content), &draft.key)
+            }),
+            Intent::Copy(Relocation { from, to }) | Intent::Rename(Relocation { from, to }) => {
+                let is_dir = self.is_dir(from);
+                self.require(Access::new(false, is_dir), from)?;
+                if matches!(intent, Intent::Rename(_)) {
+                    self.require(Access::new(true, is_dir), from)?;
+                }
+                self.require(Access::new(true, is_dir), to)
+            }
+            Intent::Expire { key, .. } => self.require(Access::WriteAll, key),
+            Intent::Revert { key, .. } => {
+                self.require(Access::new(false, self.is_dir(key)), key)?;
+                self.require(Access::new(true, self.is_dir(key)), key)
+            }
+        }
+    }
+
+    fn require(&self, access: Access, key: &Key) -> Result<(), ApiError> {
+        // The pattern `/app/*` covers the directory `/app`, but not a file of that name.
+        let is_allowed = if self.node(key).is_some_and(|node| !node.is_dir()) {
+            self.rights.allows_path(access, &key_encoding::to_wire(key))
+        } else {
+            self.rights.allows_key(access, key)
+        };
+        Ok(self.rights.require(is_allowed && !key_encoding::is_reserved_key(key))?)
+    }
+
+    /// Returns the keys that are not as `intent` expects them.
+    fn conflicts(&self, intent: &Intent) -> Result<Vec<Key>, ApiError> {
+        let mut keys = Vec::new();
+        match intent {
+            Intent::Drafts(drafts) => {
+                keys.extend(
+                    drafts.iter().filter(|draft| !self.is_as_seen(draft)).map(|draft| draft.key.clone()),
+                );
+            }
+            Intent::Copy(Relocation { from, to }) | Intent::Rename(Relocation { from, to }) => {
+                if to.is_within(from) {
+                    return Err(invalid(format!("the target must be outside {from}: choose another name")));
+                }
+                if self.node(from).is_none() {
+                    keys.push(from.clone());
+                }
+                if self.node(to).is_some() {
+                    keys.push(to.clone());
+                }
+            }
+            Intent::Expire { .. } | Intent::Revert { .. } => {}
+        }
+        Ok(keys)
+    }
+
+    /// Whether the key of `draft` is still as the user saw it, apart from heartbeats.
+    fn is_as_seen(&self, draft: &Draft) -> bool {
+        match (self.node(&draft.key), &draft.seen) {
+            (None, None) => true,
+            (None, Some(_)) | (Some(_), None) => false,
+            (Some(dir), Some(seen)) if dir.is_dir() => {
+                dir.created() <= seen.index && self.store.view_without_edits(dir.key(), seen.index).is_some()
+            }
+            (Some(file), Some(seen)) => match &seen.content {
+                Some(content) if !is_permanent(file) => content.bytes() == file.value(),
+                _ => seen.modified == Some(file.modified()),
+            },
+        }
+    }
+
+    /// Whether the tree already is as `intent` would leave it.
+    fn is_done(&self, intent: &Intent) -> bool {
+        match intent {
+            Intent::Drafts(drafts) => drafts.iter().all(|draft| self.is_saved(draft)),
+            Intent::Copy(relocation) => self.is_copied(relocation),
+            Intent::Rename(Relocation { from, to }) => self.node(from).is_none() && self.node(to).is_some(),
+            Intent::Expire { .. } | Intent::Revert { .. } => false,
+        }
+    }
+
+    fn is_saved(&self, draft: &Draft) -> bool {
+        let Some(node) = self.node(&draft.key) else { return draft.kind == DraftKind::Remove };
+        let has_lifetime = draft.ttl.is_none_or(|ttl| (ttl == 0) == is_permanent(node));
+        match draft.kind {
+            DraftKind::Set => has_lifetime && !node.is_dir() && node.value() == draft.value(),
+            DraftKind::Mkdir => has_lifetime && node.is_dir(),
+            DraftKind::Remove => false,
+        }
+    }
+
+    fn is_copied(&self, Relocation { from, to }: &Relocation) -> bool {
+        /// Iterates over the relative path, the kind and the value of each node that a copy includes.
+        fn content(top: &Node) -> impl Iterator<Item = (&str, bool, &[u8])> {
+            let copied = subtree(top).filter(|node| !is_leased(node));
+            copied.map(move |node| (&node.key()[top.key().len()..], node.is_dir(), node.value()))
+        }
+
+        self.node(from).zip(self.node(to)).is_some_and(|(source, target)| content(source).eq(content(target)))
+    }
+
+    fn save(&self, drafts: &[Draft]) -> Result<Vec<Operation>, ApiError> {
+        let mut transaction = self.store.txn();
+
+        // Delete first, because deleting a directory later would also remove the keys that were just written.
+        let mut deleted: Vec<&Key> = Vec::new();
+        for Draft { key, .. } in drafts.iter().filter(|draft| draft.kind == DraftKind::Remove) {
+            if !deleted.iter().any(|dir| key.is_below(dir)) {
+                let is_dir = self.is_dir(key);
+                transaction =
+                    transaction.remove(key, |delete| if is_dir { delete.recursive() } else { delete });
+                deleted.push(key);
+            }
+        }
+
+        // While older members are left, an edit detaches the key from its lease, and the report shows that.
+        let can_keep_leases = self.store.engine().knows_version(VERSION_WITH_KEPT_LEASES);
+        for draft in drafts.iter().filter(|draft| draft.kind != DraftKind::Remove) {
+            let is_deleted = deleted.iter().any(|dir| draft.key.is_below(dir));
+            let current = if is_deleted { None } else { self.node(&draft.key) };
+            let keeps_lease =
+                can_keep_leases && draft.ttl.is_none() && current.and_then(Node::lease).is_some();
+            let ttl = match draft.ttl {
+                Some(seconds) => ttl_of(seconds),
+                None => current.and_then(|node| node.ttl_at(self.store.now())),
+            };
+
+            transaction = transaction.put(&draft.key, |put| {
+                let put = if draft.kind == DraftKind::Mkdir {
+                    put.dir().if_absent()
+                } else {
+                    put.value(draft.value())
+                };
+                with_ttl(if keeps_lease { put.keep_lease() } else { put }, ttl)
+            });
+        }
+        Ok(transaction.into_operations()?)
+    }
+
+    /// Plans a copy or a rename. Leased keys are left out, because no process would keep their copies alive.
+    fn copy(
+        &self,
+        Relocation { from, to }: &Relocation,
+        deletes_source: bool,
+    ) -> Result<Vec<Operation>, ApiError> {
+        let source = self.view.get(from)?;
+        if is_leased(&source) {
+            return Err(invalid(format!(
+                "a process keeps {from} alive: configure the new name in that process"
+            )));
+        }
+
+        let now = self.store.now();
+        let mut transaction = self.store.txn();
+        let mut bytes = 0;
+        for node in subtree(&source).filter(|node| !is_leased(node)) {
+            bytes += node.bytes() - from.len() + to.len();
+            if bytes > COPY_BYTES_MAX {
+                return Err(invalid(format!(
+                    "{from} takes more than {} MiB: use `spinney export` and `spinney import`",
+                    COPY_BYTES_MAX >> 20
+                )));
+            }
+
+            transaction = transaction.put(format!("{to}{}", &node.key()[from.len()..]), |put| {
+                with_ttl(if node.is_dir() { put.dir() } else { put.value(node.value()) }, node.ttl_at(now))
+            });
+        }
+
+        // The source goes last, so that nothing is lost if a rename in several parts is interrupted.
+        if deletes_source {
+            transaction = transaction.remove(from, |delete| delete.recursive());
+        }
+        Ok(transaction.into_operations()?)
+    }
+
+    fn expire(&self, key: &Key, seconds: Option<u64>) -> Result<Vec<Operation>, ApiError> {
+        // On a file, the same operation would erase the value.
+        if !self.view.get(key)?.is_dir() {
+            return Err(ApiError::new(104, key_encoding::to_wire(key), self.view.index()));
+        }
+        let ttl = seconds.and_then(ttl_of);
+        Ok(self.store.txn().put(key, |put| with_ttl(put.dir().if_exists(), ttl)).into_operations()?)
+    }
+
+    fn revert(&self, key: &Key, index: Index) -> Result<Vec<Operation>, ApiError> {
+        let operations = self.store.plan_revert(key, index, self.view)?;
+
+        // The rights were checked for the node as it is now, but it may have been of the other kind back then.
+        for operation in &operations {
+            if let Operation::Put(put) = operation
+                && put.key == *key
+            {
+                if put.dir {
+                    self.require(Access::ReadAll, key)?;
+                    self.require(Access::WriteAll, key)?;
+                } else {
+                    self.rights.check_v2_path(Access::Read, &key_encoding::to_wire(key))?;
+                }
+            }
+        }
+        Ok(operations)
+    }
+}
+
+/// Iterates over `top` and everything below it, each directory before its content.
+pub(super) fn subtree(top: &Node) -> impl Iterator<Item = &Node> {
+    std::iter::once(top).chain(top.descendants_with_hidden())
+}
+
+/// Iterates over the nodes that `effect` overwrites or deletes, including the content of a deleted directory.
+pub(super) fn replaced_nodes(effect: &Effect) -> impl Iterator<Item = &Node> {
+    effect.removed.as_ref().or(effect.change.prev_node.as_ref()).into_iter().flat_map(subtree)
+}
+
+/// Converts the TTL of a request, in which 0 means that the key does not expire.
+fn ttl_of(seconds: u64) -> Option<Duration> {
+    if seconds == 0 { None } else { Some(Duration::from_secs(seconds)) }
+}
+
+fn with_ttl(put: Put<'_>, ttl: Option<Duration>) -> Put<'_> {
+    match ttl {
+        Some(ttl) => put.ttl(ttl),
+        None => put,
+    }
+}
+
+/// Hashes what `effects` do. It leaves out what heartbeats change: deadlines, and the indexes and values of
+/// existing keys with a TTL or a lease. Otherwise, a review of such keys would be outdated before it is read.
+fn token_of(intent: &Intent, effects: &[Effect]) -> String {
+    let copies_values = matches!(intent, Intent::Copy(_) | Intent::Rename(_));
+    let mut hasher = blake3::Hasher::new();
+    for effect in effects {
+        for old in replaced_nodes(effect) {
+            let version = if is_permanent(old) { Some(old.modified()) } else { None };
+            hasher.update(&codec::encode(&("old", old.key(), old.is_dir(), version, old.lease())));
+        }
+
+        let new = &effect.change.node;
+        if !effect.change.action.is_removal() {
+            let value = if copies_values && !is_permanent(new) { &[][..] } else { new.value() };
+            let lifetime = (new.deadline().is_some(), new.lease());
+            hasher.update(&codec::encode(&("new", new.key(), new.is_dir(), lifetime, codec::Slice(value))));
+        }
+    }
+    hasher.finalize().to_hex().to_string()
+}

@@ -1,0 +1,192 @@
+//! Turns operations that were planned on a view of the tree into conditional transactions, called *parts*.
+//!
+//! A revert or a copy can be larger than one transaction, so it is split. Each operation comes with conditions
+//! that its own key is still as the plan has found it. Writes to other keys therefore do not disturb it, and
+//! neither do heartbeats: a key with a TTL may be renewed at any time.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::View;
+use crate::base::model::codec;
+use crate::base::model::ids::Index;
+use crate::base::model::key::{self, Key};
+use crate::base::node::Node;
+use crate::error::Error;
+use crate::state::tree::{
+    Check, Command, Expect, Operation, PutMode, Signature, Signed, Transaction, Value, is_permanent,
+    newest_and_count,
+};
+
+/// An upper bound for the tags and lengths that a command needs besides its conditions, operations and note.
+const FRAMING_BYTES: usize = 32;
+
+/// A condition repeats a value only up to this size, so that it fits into a log record beside the largest write.
+const COMPARED_BYTES_MAX: usize = 1 << 10;
+
+/// Splits `operations` into commands of at most `bytes_max`, which must be applied in order. An operation
+/// that is larger by itself gets a command of its own.
+pub(crate) fn split(view: &View, operations: Vec<Operation>, note: &str, bytes_max: usize) -> Vec<Command> {
+    let bytes_max = bytes_max.saturating_sub(note.len() + FRAMING_BYTES);
+    let mut parts = Vec::new();
+    let mut part = Transaction::default();
+    let mut part_bytes = 0;
+    let mut deleted = BTreeSet::new();
+
+    for mut operation in operations {
+        let checks = match &mut operation {
+            // The view no longer describes a key that an earlier operation deletes. Such a key must be missing
+            // when it is written, which the write itself can check.
+            Operation::Put(put) if with_ancestors(&put.key).any(|path| deleted.contains(path)) => {
+                put.mode = PutMode::Create;
+                Vec::new()
+            }
+            Operation::Put(put) => vec![same_node(view, &put.key)],
+            Operation::Delete(delete) => {
+                deleted.insert(delete.key.clone());
+                match view.root().descendant(&delete.key) {
+                    Some(dir) if dir.is_dir() && delete.recursive => same_content(view, dir, bytes_max),
+                    _ => vec![same_node(view, &delete.key)],
+                }
+            }
+            Operation::CreateInOrder(_) => Vec::new(),
+        };
+
+        let bytes = codec::encoded_len(&checks) + codec::encoded_len(&operation);
+        if part_bytes > 0 && part_bytes + bytes > bytes_max {
+            parts.push(with_note(std::mem::take(&mut part), note));
+            part_bytes = 0;
+        }
+        part.checks.extend(checks);
+        part.operations.push(operation);
+        part_bytes += bytes;
+    }
+
+    if part_bytes > 0 {
+        parts.push(with_note(part, note));
+    }
+    parts
+}
+
+/// Wraps the error of a part that has failed after earlier parts were applied. The plain error would tell the
+/// caller that nothing was written.
+pub(crate) fn interrupted(error: Error) -> Error {
+    let cause = match error {
+        Error::Unavailable { cause, .. } => cause,
+        // The text of a failed comparison can contain a value.
+        Error::CompareFailed { .. } => Arc::new(Error::InvalidRequest {
+            reason: "another client has changed one of the keys after a part of them was written",
+        }),
+        error => Arc::new(error),
+    };
+    Error::Unavailable { may_have_applied: true, cause }
+}
+
+/// Converts `transaction` to a command with `note`, which may be empty.
+pub(super) fn with_note(transaction: Transaction, note: &str) -> Command {
+    let note = if note.is_empty() { None } else { Some(note.to_owned()) };
+    Signed { transaction, advance_to: None, signature: Signature { author: None, note } }.into()
+}
+
+/// Returns the condition that nothing at or below `key` has changed since `view`, not even by a renewal.
+pub(super) fn unchanged(view: &View, key: &Key) -> Check {
+    // A write shows as a newer index, but a delete shows only as a smaller number of nodes.
+    let (_, nodes) = view.root().descendant(key).map_or_else(Default::default, newest_and_count);
+    Check { key: key.clone(), expect: Expect::Unchanged { since: view.index(), nodes } }
+}
+
+/// Returns the condition that the node at `key` is as in `view`. The content of a directory is not compared.
+fn same_node(view: &View, key: &Key) -> Check {
+    let expect = match view.root().descendant(key) {
+        None => Expect::Absent,
+        // Renewing a TTL changes the file's index, but not its value.
+        Some(file)
+            if !file.is_dir() && file.deadline().is_some() && file.value().len() <= COMPARED_BYTES_MAX =>
+        {
+            Expect::Value(Value::new(file.value()))
+        }
+        Some(node) => Expect::Index(node.modified()),
+    };
+    Check { key: key.clone(), expect }
+}
+
+/// Returns the conditions that `dir` contains the same keys as in `view`, and that no permanent one has changed.
+///
+/// To tolerate heartbeats, they must name each sibling of a key with a TTL. If that takes more than
+/// `bytes_max`, the result is a single condition, which a heartbeat does break.
+fn same_content(view: &View, dir: &Node, bytes_max: usize) -> Vec<Check> {
+    // Collect the files that may receive heartbeats, and the directories above them.
+    let mut beating = BTreeSet::new();
+    for file in dir.descendants_with_hidden().filter(|node| !node.is_dir() && !is_permanent(node)) {
+        for path in with_ancestors(file.key()) {
+            if !beating.insert(path) {
+                break;
+            }
+        }
+    }
+    if beating.is_empty() {
+        return vec![unchanged(view, dir.key())];
+    }
+
+    // No change is newer than the greatest index, so the first condition compares only the number of nodes. If
+    // that is the same and all known nodes still exist, then no node has been added either.
+    let (_, nodes) = newest_and_count(dir);
+    let same_count = Expect::Unchanged { since: Index::new(u64::MAX), nodes };
+    let mut checks = vec![Check { key: dir.key().clone(), expect: same_count }];
+    let mut bytes = 0;
+    let mut pending = vec![dir];
+    while let Some(node) = pending.pop() {
+        let check = if beating.contains(node.key().as_str()) {
+            pending.extend(node.entries().into_iter().flat_map(|children| children.iter()));
+            Check { key: node.key().clone(), expect: Expect::Present }
+        } else {
+            unchanged(view, node.key())
+        };
+
+        bytes += codec::encoded_len(&check);
+        if bytes > bytes_max {
+            return vec![unchanged(view, dir.key())];
+        }
+        checks.push(check);
+    }
+    checks
+}
+
+/// Iterates over `path` and the directories above it, upwards.
+fn with_ancestors(path: &str) -> impl Iterator<Item = &str> {
+    std::iter::successors(Some(path), |path| key::parent(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::store::Store;
+
+    const TTL: Duration = Duration::from_secs(900);
+
+    /// Plans the deletion of a directory, lets another client `interfere`, and returns whether it still succeeds.
+    fn deletion_survives(interfere: fn(&Store) -> crate::store::Transaction<'_>) -> bool {
+        let store = Store::in_memory();
+        store.txn().set("/app/port", 1).set("/app/db/url", 1).commit().unwrap();
+        store.put("/app/web/1").ttl(TTL).send().unwrap();
+        let deletion = store.txn().remove("/app", |delete| delete.recursive());
+        let mut parts = split(&store.view(), deletion.into_operations().unwrap(), "", usize::MAX);
+
+        interfere(&store).commit().unwrap();
+        store.engine().write(parts.remove(0)).is_ok()
+    }
+
+    #[test]
+    fn a_planned_deletion_tolerates_heartbeats_but_no_other_change_of_its_directory() {
+        assert!(deletion_survives(|store| store.txn().set("/other", 1)));
+        assert!(deletion_survives(|store| store.txn().put("/app/web/1", |put| put.ttl(TTL).refresh())));
+        assert!(deletion_survives(|store| store.txn().put("/app/web/1", |put| put.ttl(TTL).value("now"))));
+
+        assert!(!deletion_survives(|store| store.txn().set("/app/port", 2)));
+        assert!(!deletion_survives(|store| store.txn().set("/app/db/url", 2)));
+        assert!(!deletion_survives(|store| store.txn().put("/app/web/2", |put| put.ttl(TTL))));
+        assert!(!deletion_survives(|store| store.txn().delete("/app/web/1").set("/app/web/2", 1)));
+    }
+}
