@@ -1,13 +1,16 @@
 //! [`Waiter`]: a call that may have to wait, for threads and for async tasks.
 
 use std::fmt;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use crate::engine::Clock;
+use crate::base::os::threads::spawn;
+use crate::engine::{Clock, Oneshot};
 use crate::error::Error;
 
 /// Call that may have to wait. A thread calls [`wait`](Waiter::wait), and an async task awaits it on any
@@ -40,6 +43,22 @@ impl<T> Waiter<T> {
         Self(Box::pin(call))
     }
 
+    /// Wraps the blocking function `call`, which runs on a new thread called `name` once the caller starts to
+    /// wait. Starting a thread is slow, so use this only for rare calls, such as opening a store.
+    ///
+    /// A thread cannot be cancelled. If the waiter is dropped, `call` still runs to its end, and its result is
+    /// dropped. If `call` panics, the panic continues in the caller, as it would after a direct call. If no
+    /// thread can be started, the waiter fails with [`Error::NoThread`].
+    pub(crate) fn on_thread(
+        name: &'static str,
+        call: impl FnOnce() -> Result<T, Error> + Send + 'static,
+    ) -> Self
+    where
+        T: Send + 'static,
+    {
+        Self::new(run_on_thread(name, Box::new(call)))
+    }
+
     /// Blocks this thread until the call completes, and returns its result.
     ///
     /// # Errors
@@ -59,6 +78,23 @@ impl<T> Waiter<T> {
     pub fn wait_timeout(self, limit: Duration) -> Result<Option<T>, Error> {
         let mut call = self.0;
         block_for(limit, |context| call.as_mut().poll(context)).transpose()
+    }
+}
+
+/// Implements [`Waiter::on_thread`]. The function is boxed so that this code is compiled only once for each
+/// type of result.
+async fn run_on_thread<T: Send + 'static>(
+    name: &'static str,
+    call: Box<dyn FnOnce() -> Result<T, Error> + Send>,
+) -> Result<T, Error> {
+    let outcome = Oneshot::new();
+    let sender = Arc::clone(&outcome);
+    let work = move || sender.send(catch_unwind(AssertUnwindSafe(call)));
+    spawn(name, work).map_err(|source| Error::NoThread { source })?;
+
+    match poll_fn(|context| outcome.poll(context)).await {
+        Ok(result) => result,
+        Err(panic) => resume_unwind(panic),
     }
 }
 
@@ -156,6 +192,26 @@ mod tests {
         assert!(is_dropped.load(Ordering::SeqCst));
         let ready = Waiter::new(async { Ok(7) }).wait_timeout(Duration::ZERO);
         assert!(matches!(ready, Ok(Some(7))), "a result that is there counts, even without time");
+    }
+
+    #[test]
+    fn a_blocking_call_runs_on_its_own_thread() {
+        let (proceed, permission) = std::sync::mpsc::channel();
+        let mut call = Waiter::on_thread("spinney-test", move || {
+            permission.recv().unwrap();
+            Ok(thread::current().name().map(str::to_owned))
+        });
+        assert!(Pin::new(&mut call).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+
+        proceed.send(()).unwrap();
+        assert_eq!(call.wait().unwrap().as_deref(), Some("spinney-test"));
+    }
+
+    #[test]
+    fn a_panic_of_a_blocking_call_continues_in_the_caller() {
+        let call = Waiter::<()>::on_thread("spinney-test", || panic!("on purpose"));
+        let panic = catch_unwind(AssertUnwindSafe(|| call.wait())).unwrap_err();
+        assert_eq!(panic.downcast_ref::<&str>(), Some(&"on purpose"));
     }
 
     #[test]
