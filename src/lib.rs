@@ -108,9 +108,10 @@
 //!
 //! # Waiting
 //!
-//! [`Store::get`] reads from memory and returns at once. [`Store::set`], `send` and `commit` block until the write is
-//! durable. A call that serves both threads and async tasks returns one of two types. A thread calls `wait` on it, and
-//! a task awaits it, on any runtime.
+//! [`Store::get`] reads from memory and returns at once. **Each call of a store that can wait for the disk or the
+//! network has a form that can be awaited, on any runtime.** Either it returns a [`Pending`] or a [`Waiter`], on which
+//! a thread calls `wait`, or it blocks and has a twin whose name ends in `_async`, such as [`Builder::open_async`] and
+//! [`Watch::recv_async`]. In place of [`Store::set`], a task awaits [`Store::put`].
 //!
 //! **A [`Pending`] has started, and goes on if you drop it. A [`Waiter`] starts when you wait for it, and stops if you
 //! drop it.**
@@ -123,8 +124,8 @@
 //! that you have not received yet. Values that a waiter owns are dropped with it. So the lock is still
 //! released if you drop the waiter that [`release`](locks::Lock::release) returns.
 //!
-//! On a mirror, [`Store::history`] and [`Store::get_at`] can block, too, because they fetch older data from a
-//! member.
+//! Opening, closing, snapshots, backups and changes of the members run on a short-lived thread. Once they have
+//! begun, they run to their end even if you drop the waiter.
 //!
 //! ```
 //! async fn run_job(store: &spinney::Store) -> Result<(), spinney::Error> {

@@ -24,7 +24,7 @@ use super::transport::listener::{self, BoundListener, Listener, Protocol};
 use super::transport::memory::Pool;
 use super::transport::workers::{Worker, WorkerPool};
 use crate::base::os::threads::spawn;
-use crate::store::Store;
+use crate::store::{Store, Waiter};
 
 /// The error message for an attempt to serve the HTTP API from a mirror (a store that follows a remote
 /// member).
@@ -494,7 +494,12 @@ impl Running {
         drop(self);
     }
 
-    /// Waits until a [`Stopper`] stops the server.
+    /// Like [`Running::stop`], but can be awaited.
+    pub fn stop_async(self) -> Waiter<()> {
+        Waiter::blocking(move || self.stop())
+    }
+
+    /// Waits until a [`Stopper`] stops the server. A task awaits [`Server::run`] instead.
     pub fn wait(mut self) {
         self.join();
     }

@@ -146,6 +146,12 @@ impl Leaders {
         next.ok_or(RecvTimeoutError::Disconnected)
     }
 
+    /// Like [`Leaders::recv`], but can be awaited on any runtime. It is cancel-safe: if you drop the future, as
+    /// `select!` does, the next call still reports the change.
+    pub async fn recv_async(&mut self) -> Option<Option<Leader>> {
+        std::future::poll_fn(|context| self.poll_recv(context)).await
+    }
+
     /// Polls for the next leader, in a task of any async runtime: see [`Leaders::recv`].
     pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<Option<Leader>>> {
         // Discard the pending events, because the leader is read from the current data below.

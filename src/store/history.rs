@@ -99,15 +99,24 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn history(&self, key: impl AsRef<str>) -> Result<Vec<Arc<Change>>, Error> {
-        let key = parse(key.as_ref())?;
-        self.engine().check_mirrored(&key)?;
-        let recent = self.recorded_changes(&key, true);
-        let edits = if self.engine().can_read_edits() {
-            self.edits(&key).wait().unwrap_or_default()
-        } else {
-            Vec::new()
-        };
-        Ok(Self::prepend_edits(edits.into_iter(), recent))
+        self.history_async(key).wait()
+    }
+
+    /// Like [`Store::history`], but can be awaited.
+    pub fn history_async(&self, key: impl AsRef<str>) -> Waiter<Vec<Arc<Change>>> {
+        let store = self.clone();
+        let key = parse(key.as_ref());
+        Waiter::new(async move {
+            let key = key?;
+            store.engine().check_mirrored(&key)?;
+            let recent = store.recorded_changes(&key, true);
+            let edits = if store.engine().can_read_edits() {
+                store.edits(&key).await.unwrap_or_default()
+            } else {
+                Vec::new()
+            };
+            Ok(Self::prepend_edits(edits.into_iter(), recent))
+        })
     }
 
     /// Extends the result of [`Store::recorded_changes`] into the past. Returns the changes in `edits` up to
@@ -154,13 +163,18 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn get_at(&self, key: impl AsRef<str>, index: impl Into<Index>) -> Result<Option<Node>, Error> {
-        let store = self.clone();
-        let key = parse(key.as_ref())?;
-        let index = index.into();
-        Waiter::new(async move { store.node_at(&key, index).await }).wait()
+        self.get_at_async(key, index).wait()
     }
 
-    /// Does the same as [`Store::get_at`], without blocking.
+    /// Like [`Store::get_at`], but can be awaited.
+    pub fn get_at_async(&self, key: impl AsRef<str>, index: impl Into<Index>) -> Waiter<Option<Node>> {
+        let store = self.clone();
+        let key = parse(key.as_ref());
+        let index = index.into();
+        Waiter::new(async move { store.node_at(&key?, index).await })
+    }
+
+    /// Implements [`Store::get_at`] for a key that is already parsed.
     pub(crate) async fn node_at(&self, key: &Key, index: Index) -> Result<Option<Node>, Error> {
         let found = self.earlier(key, index);
         #[cfg(feature = "connect")]

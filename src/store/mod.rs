@@ -13,7 +13,7 @@
 //! | writing | `put.rs`, `delete.rs`, `transaction.rs`, `value.rs`, `limits.rs` |
 //! | reading | `view.rs`, `watch.rs`, `history.rs` |
 //! | administration | `status.rs`, `cluster.rs`, `membership_changes.rs`, `backup.rs`, `recover.rs` |
-//! | waiting, and the lifetime of a handle | `waiter.rs`, `weak.rs`, `service.rs` |
+//! | waiting, and the lifetime of a handle | `waiter.rs`, `rare_calls.rs`, `weak.rs`, `service.rs` |
 //! | calls for the HTTP server | `http_support.rs`, `v3/` |
 
 pub mod backup;
@@ -33,6 +33,7 @@ mod limits;
 mod membership_changes;
 pub(crate) mod parts;
 mod put;
+mod rare_calls;
 mod recover;
 mod service;
 mod status;
@@ -279,9 +280,27 @@ impl Store {
         self.get(key)
     }
 
+    /// Like [`Store::get_latest`], but can be awaited.
+    pub fn get_latest_async(&self, key: impl AsRef<str>) -> Waiter<Node> {
+        let store = self.clone();
+        let key = parse(key.as_ref());
+        Waiter::new(async move {
+            let key = key?;
+            #[cfg(feature = "connect")]
+            if let Some(mirror) = store.engine().mirror() {
+                return mirror.node(key).await;
+            }
+
+            if let Some(read) = store.engine().start_linearizable_read::<()>() {
+                read.await?;
+            }
+            store.get(key)
+        })
+    }
+
     /// Returns a view of all keys by a linearizable read: the view reflects every write that any member
-    /// acknowledged before the call. Unlike [`Store::get_latest`], this call can be awaited, and lets you
-    /// read several keys at the same index.
+    /// acknowledged before the call. Unlike [`Store::get_latest`], this lets you read several keys at the
+    /// same index.
     ///
     /// # Errors
     ///

@@ -17,7 +17,7 @@ use crate::error::Error;
 /// runtime.
 ///
 /// The call starts when the thread or task starts to wait. Dropping the waiter cancels the call. A write that
-/// was sent before may still be applied: see [Waiting](crate#waiting).
+/// was sent before may still be applied, and so may a change of the members: see [Waiting](crate#waiting).
 ///
 /// ```
 /// use std::time::Duration;
@@ -67,6 +67,30 @@ impl<T> Waiter<T> {
     pub fn wait(self) -> Result<T, Error> {
         let mut call = self.0;
         block_on(|context| call.as_mut().poll(context))
+    }
+
+    /// Makes the blocking function `call` awaitable on any runtime, by running it on a thread of its own.
+    ///
+    /// The calls of an open store have [forms that can be awaited](crate#waiting). Use this for the functions
+    /// that work on files without a store, such as [`Store::restore`](crate::Store::restore), together with your
+    /// own code that opens those files.
+    ///
+    /// Once it has begun, `call` runs to its end even if you drop the waiter. A panic in it continues in the
+    /// caller. The waiter itself fails only with [`Error::NoThread`].
+    ///
+    /// ```
+    /// use spinney::{Error, Store, Waiter};
+    ///
+    /// async fn restore(backup: Vec<u8>) -> Result<Store, Error> {
+    ///     Waiter::blocking(move || Store::restore(&backup[..], "restored")).await??;
+    ///     Store::builder().dir("restored").open_async().await
+    /// }
+    /// ```
+    pub fn blocking(call: impl FnOnce() -> T + Send + 'static) -> Self
+    where
+        T: Send + 'static,
+    {
+        Self::on_thread("spinney-call", move || Ok(call()))
     }
 
     /// Blocks this thread until the call completes. If that takes longer than `limit`, cancels the call and

@@ -197,6 +197,15 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         builder
     }
 
+    /// Like [`SettingsBuilder::prepare`], but does not block the caller while the settings file is read.
+    pub(crate) async fn prepare_async(self) -> Result<PreparedSettings<T>, Error> {
+        #[cfg(feature = "settings-file")]
+        if self.file.is_some() {
+            return store::Waiter::on_thread("spinney-settings", move || self.prepare()).await;
+        }
+        self.prepare()
+    }
+
     /// Loads the environment variables and the settings file, and returns everything needed to read the
     /// directory.
     pub(crate) fn prepare(self) -> Result<PreparedSettings<T>, Error> {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::future::poll_fn;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -584,18 +585,21 @@ impl<T: Send + Sync + 'static> Updates<T> {
         next.ok_or(RecvTimeoutError::Disconnected)
     }
 
-    /// Returns the next value for an async task, or wakes the task when there is one: see
-    /// [`Updates::recv`].
+    /// Like [`Updates::recv`], but can be awaited on any runtime. It is cancel-safe: if you drop the future, as
+    /// `select!` does, the next call still returns the new value.
     ///
     /// ```
-    /// use std::future::poll_fn;
-    ///
-    /// async fn resize(mut updates: spinney::Updates<u32>) {
-    ///     while let Some(workers) = poll_fn(|context| updates.poll_recv(context)).await {
+    /// async fn resize(mut updates: spinney::settings::Updates<u32>) {
+    ///     while let Some(workers) = updates.recv_async().await {
     ///         println!("{} workers", *workers);
     ///     }
     /// }
     /// ```
+    pub async fn recv_async(&mut self) -> Option<Current<T>> {
+        poll_fn(|context| self.poll_recv(context)).await
+    }
+
+    /// Polls for the next value, for a future or stream of your own: see [`Updates::recv`].
     pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<Current<T>>> {
         let mut progress = self.shared.progress.lock();
         let current = self.shared.current.load();

@@ -1,7 +1,6 @@
 //! Lets a program see which edits the other replicas have applied ([`Live::members`]), and wait until all
 //! have applied a given one ([`Live::applied`]).
 
-use std::future::poll_fn;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -14,7 +13,7 @@ use crate::base::model::key::Key;
 use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::live::handle::Live;
-use crate::store::{Store, Waiter};
+use crate::store::{Store, Waiter, WeakStore};
 
 /// State of settings on one member, or on all mirrors of one member, from [`Live::members`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,12 +63,12 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn members(&self) -> Result<Vec<Applied>, Error> {
-        let store = self.0.store.upgrade().ok_or(Error::Closed)?;
-        #[cfg(feature = "connect")]
-        if let Some(mirror) = store.engine().mirror() {
-            return super::mirrored::members(mirror, &self.0.dir);
-        }
-        Ok(members(&store, &self.0.dir))
+        self.members_async().wait()
+    }
+
+    /// Like [`Live::members`], but can be awaited.
+    pub fn members_async(&self) -> Waiter<Vec<Applied>> {
+        ask_for_members(self.0.store.clone(), self.0.dir.clone())
     }
 
     /// Waits until all reachable members that follow the settings have applied the change `index`.
@@ -103,6 +102,20 @@ impl<T: Send + Sync + 'static> Live<T> {
     }
 }
 
+/// Implements [`Live::members_async`]. A mirror has to ask its member, because it does not receive the reports
+/// of other replicas.
+fn ask_for_members(store: WeakStore, dir: Key) -> Waiter<Vec<Applied>> {
+    Waiter::new(async move {
+        let store = store.upgrade().ok_or(Error::Closed)?;
+        #[cfg(feature = "connect")]
+        if let Some(mirror) = store.engine().mirror() {
+            let states = mirror.member_states(dir).await?;
+            return Ok(states.into_iter().map(Applied::from).collect());
+        }
+        Ok(members(&store, &dir))
+    })
+}
+
 /// Waits until all reachable replicas of `dir` have applied the change `index`. This implements
 /// [`Live::applied`] on a member. Fails if a replica refuses the change, and stops waiting for another
 /// replica that stays silent for 30 seconds.
@@ -133,7 +146,7 @@ pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), 
             }
         }
 
-        poll_fn(|context| watch.poll_recv(context)).await.ok_or(Error::Closed)?;
+        watch.recv_async().await?;
     }
 }
 

@@ -11,8 +11,6 @@ use {
     crate::base::model::ids::Index,
     crate::engine::MirrorEngine,
     crate::settings::{Live, Problem},
-    crate::store::block_on,
-    std::pin::pin,
 };
 #[cfg(feature = "http")]
 use {crate::base::model::settings_fallback::SavedState, crate::engine::mirror::protocol::Reply};
@@ -37,14 +35,6 @@ pub(crate) fn saved_state(store: &Store, dir: &Key, saved: &SavedState) -> Resul
         Some(content) => Ok(Reply::Node(content)),
         None => Err(Error::HistoryGone { oldest: store.index() }),
     }
-}
-
-/// Implements [`Live::members`] on a mirror, by asking its member and blocking until the reply arrives.
-#[cfg(feature = "connect")]
-pub(crate) fn members(mirror: &MirrorEngine, dir: &Key) -> Result<Vec<Applied>, Error> {
-    let mut reply = pin!(mirror.member_states(dir.clone()));
-    let members = block_on(|context| reply.as_mut().poll(context))?;
-    Ok(members.into_iter().map(Applied::from).collect())
 }
 
 /// Implements [`Live::applied`] on a mirror, by asking its member to wait for the change `index`. A request

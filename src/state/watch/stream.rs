@@ -1,6 +1,7 @@
 //! [`Watch`]: the subscriber's side of a watch.
 
 use std::fmt;
+use std::future::poll_fn;
 use std::io;
 use std::iter::FusedIterator;
 use std::sync::{Arc, Once, Weak};
@@ -115,36 +116,33 @@ impl Watch {
         self.receiver.try_recv()
     }
 
-    /// Polls for the next event from a task of any async runtime. If no event is ready, returns `Pending` and
+    /// Like [`Watch::recv`], but can be awaited on any runtime. It is cancel-safe: if you drop the future, as
+    /// `select!` does, no event is lost.
+    ///
+    /// Only one task can wait for a watch: the last one that has polled it.
+    ///
+    /// # Errors
+    ///
+    /// [`RecvError`] when the store is closed and all events were received.
+    ///
+    /// ```
+    /// async fn follow(store: &spinney::Store) -> Result<(), spinney::Error> {
+    ///     let watch = store.watch("/services").recursive().start()?;
+    ///     while let Ok(event) = watch.recv_async().await {
+    ///         println!("the services have changed at index {}", event.index());
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    pub async fn recv_async(&self) -> Result<Event, RecvError> {
+        poll_fn(|context| self.poll_recv(context)).await.ok_or(RecvError)
+    }
+
+    /// Polls for the next event, for a future or stream of your own. If no event is ready, returns `Pending` and
     /// wakes the task when one arrives. Returns `Ready(None)` when the store is closed and all events were
     /// received.
     ///
     /// Only one task can wait for a watch: the last one that called this function.
-    ///
-    /// ```
-    /// use std::future::poll_fn;
-    ///
-    /// # use std::{pin::pin, sync::Arc, task::{Context, Poll, Wake, Waker}, thread::{self, Thread}};
-    /// # struct Unpark(Thread);
-    /// # impl Wake for Unpark { fn wake(self: Arc<Self>) { self.0.unpark() } }
-    /// # fn block_on<T>(future: impl Future<Output = T>) -> T {
-    /// #     let waker = Waker::from(Arc::new(Unpark(thread::current())));
-    /// #     let mut future = pin!(future);
-    /// #     loop {
-    /// #         match future.as_mut().poll(&mut Context::from_waker(&waker)) {
-    /// #             Poll::Ready(value) => return value,
-    /// #             Poll::Pending => thread::park(),
-    /// #         }
-    /// #     }
-    /// # }
-    /// let store = spinney::Store::in_memory();
-    /// let watch = store.watch("/a").start()?;
-    /// let writer = store.clone();
-    /// let thread = thread::spawn(move || writer.set("/a", "1").map(|change| change.index()));
-    /// let event = block_on(poll_fn(|context| watch.poll_recv(context)));
-    /// assert_eq!(event.map(|event| event.index()), thread.join().unwrap().ok());
-    /// # Ok::<(), spinney::Error>(())
-    /// ```
     pub fn poll_recv(&self, context: &mut Context<'_>) -> Poll<Option<Event>> {
         if let Ok(event) = self.receiver.try_recv() {
             return Poll::Ready(Some(event));

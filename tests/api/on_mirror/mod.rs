@@ -3,6 +3,7 @@
 mod floor;
 mod locks;
 mod settings;
+mod waiting;
 
 use std::cell::RefCell;
 use std::net::TcpListener;

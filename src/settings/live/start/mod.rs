@@ -57,7 +57,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// values.
     pub fn start(self) -> Waiter<Live<T>> {
         Waiter::new(async move {
-            let PreparedSettings { store, dir, reader, has_guard } = self.prepare()?;
+            let PreparedSettings { store, dir, reader, has_guard } = self.prepare_async().await?;
             let has_leader = catch_up(&store).await?;
 
             let own = OwnRecordKey::reserve(&store, &dir);
@@ -134,7 +134,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// ```
     pub fn dry_run(self) -> Waiter<Vec<Problem>> {
         Waiter::new(async move {
-            let PreparedSettings { store, dir, reader, .. } = self.prepare()?;
+            let PreparedSettings { store, dir, reader, .. } = self.prepare_async().await?;
             let view = store.latest().await?;
             let content = directory::find(view.root(), &dir);
             let Err(problem) = reader.read_and_check(content.clone(), view.index()) else {
