@@ -183,7 +183,7 @@
 //! | `tls` | TLS for that API, and between members |
 //! | `ui` | a web page for keys, history, locks and the cluster: `http::Server::ui` |
 //! | `settings-file` | a file as a layer of settings: `SettingsBuilder::file` |
-//! | `stream` | `Watch`, `Updates` and `Leaders` as streams of `futures_core` |
+//! | `stream` | `Watch`, `Updates`, `Problems` and `Leaders` as streams of `futures_core` |
 //! | `testing` | the `testing` module: a cluster in one process, with faults, for the tests of your program |
 //! | `tracing` | events for the crate `tracing` when a problem starts and ends, with the target `spinney::health`; problems of settings, with `spinney::settings` |
 //! | `cli` | the program `spinney`: a server, and etcdctl's v2 commands |

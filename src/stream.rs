@@ -7,7 +7,7 @@ use futures_core::Stream;
 
 use crate::base::model::event::Event;
 use crate::locks::{Leader, Leaders};
-use crate::settings::{Current, Updates};
+use crate::settings::{Current, Problem, Problems, Updates};
 use crate::state::watch::Watch;
 
 /// The stream ends when the store is closed.
@@ -24,6 +24,15 @@ impl<T: Send + Sync + 'static> Stream for Updates<T> {
     type Item = Current<T>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Current<T>>> {
+        self.get_mut().poll_recv(context)
+    }
+}
+
+/// The stream ends when the store is closed.
+impl<T: Send + Sync + 'static> Stream for Problems<T> {
+    type Item = Option<Problem>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Option<Problem>>> {
         self.get_mut().poll_recv(context)
     }
 }
@@ -59,6 +68,9 @@ mod tests {
         assert!(matches!(next(&mut watch), Some(Event::Change(change)) if change.key() == "/a/b"));
         while next(&mut updates).unwrap()["b"] != 2 {}
         assert_eq!(next(&mut leaders), Some(None));
+        store.set("/a/b", "many").unwrap();
+        assert_eq!(next(&mut settings.problems()).flatten().unwrap().key, "/a/b");
+        assert!(next(&mut watch).is_some());
         drop((settings, store));
         assert_eq!(next(&mut watch), None);
         assert!(next(&mut updates).is_none() && next(&mut leaders).is_none());

@@ -52,6 +52,7 @@
 //! | --- | --- |
 //! | ask before a deploy whether a new type fits | [`SettingsBuilder::dry_run`] |
 //! | act on each new value | [`Live::updates`] |
+//! | be told when an edit is refused, and when that is over | [`Live::problems`] |
 //! | wait until all replicas have applied an edit | [`Live::applied`], [`Live::members`] |
 //! | keep a password out of logs and error messages | [`Secret`] |
 //! | read a directory once | [`Node::deserialize`](crate::Node::deserialize), which lists how each type is stored |
@@ -96,8 +97,9 @@ pub use guard::Guard;
 #[cfg(feature = "client")]
 pub(crate) use layers::environment::variable_key;
 pub use live::builder::SettingsBuilder;
-pub use live::handle::{Current, Live, Updates};
+pub use live::handle::{Current, Live};
 pub use live::reader::Origin;
+pub use live::receivers::{Problems, Updates};
 #[cfg(feature = "http")]
 pub(crate) use live::start::on_member::plan_for_mirror;
 #[cfg(feature = "http")]

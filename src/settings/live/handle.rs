@@ -3,16 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::future::poll_fn;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::task::{Context, Poll, Waker};
-use std::time::Duration;
+use std::task::Waker;
 
 use arc_swap::ArcSwap;
-use crossbeam_channel::RecvTimeoutError;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::directory;
 use super::reader::{CheckedValue, Origin, SettingsReader, ValueVersion};
@@ -32,7 +29,7 @@ use crate::settings::reports::fleet;
 use crate::settings::reports::keys::KeyReport;
 use crate::settings::reports::record::{self, OwnRecordKey};
 use crate::state::watch::Subscription;
-use crate::store::{Store, View, WeakStore, block_for, block_on};
+use crate::store::{Store, View, WeakStore};
 #[cfg(feature = "connect")]
 use {
     crate::base::model::settings_fallback::SettingsProgress,
@@ -48,7 +45,6 @@ use {
 /// The settings follow the store while it is open. They do not keep it open.
 ///
 /// ```
-/// # use std::time::Duration;
 /// let store = spinney::Store::in_memory();
 /// store.set("/workers", 4)?;
 /// let workers = store.settings::<u32>("/workers").start().wait()?;
@@ -58,7 +54,7 @@ use {
 /// store.set("/workers", 8)?;
 /// assert_eq!(*updates.recv().unwrap(), 8);
 /// store.set("/workers", "many")?;
-/// # while workers.problem().is_none() { std::thread::sleep(Duration::from_millis(1)) }
+/// workers.problems().recv(); // Waits until the edit is refused.
 /// assert_eq!(*workers.load(), 8);
 /// assert_eq!(workers.problem().unwrap().key, "/workers");
 /// # Ok::<(), spinney::Error>(())
@@ -67,16 +63,7 @@ pub struct Live<T>(pub(crate) Arc<SharedSettings<T>>);
 
 /// Value of settings at one moment, from [`Live::load`]. It dereferences to the type of the settings, holds
 /// no lock, and can be kept across an `.await`.
-pub struct Current<T>(arc_swap::Guard<Arc<CheckedValue<T>>>);
-
-/// A stream that yields the newest value of the settings whenever it changes. Created by [`Live::updates`].
-pub struct Updates<T> {
-    shared: Arc<SharedSettings<T>>,
-    /// The version of the settings that this stream last yielded, or `None` if it has yielded nothing yet.
-    seen: Option<ValueVersion>,
-    /// The key under which this stream registers its waker in [`FollowProgress::wakers`].
-    number: u64,
-}
+pub struct Current<T>(pub(super) arc_swap::Guard<Arc<CheckedValue<T>>>);
 
 /// The pending write of the record in which a member publishes the status of its settings. It is `None` on a
 /// mirror, which sends a report to its member instead, and resends it after each reconnect.
@@ -103,7 +90,7 @@ pub(crate) struct SharedSettings<T> {
     /// The directory content that the program's current value was read from. It is shared with the guard that
     /// validates writes, which always allows a return to this content.
     active_content: Arc<Mutex<Node>>,
-    progress: Mutex<FollowProgress>,
+    pub(super) progress: Mutex<FollowProgress>,
     /// How many times the settings file has been reloaded successfully since the start.
     file_changes: AtomicU64,
     #[cfg(feature = "settings-file")]
@@ -119,7 +106,7 @@ pub(crate) struct SharedSettings<T> {
 }
 
 /// Tracks which edits the settings have processed, and who is waiting for the next value.
-struct FollowProgress {
+pub(super) struct FollowProgress {
     /// The newest version of the settings that this process has read, whether it was valid or not.
     seen: ValueVersion,
     /// The last store index at which the directory is known to have contained the values that the program
@@ -132,23 +119,31 @@ struct FollowProgress {
     /// Why the current text of the settings file was refused, if it was.
     #[cfg(feature = "settings-file")]
     file_problem: Option<Problem>,
-    /// The wakers of the tasks and threads that wait for the next value, keyed by [`Updates::number`].
-    wakers: BTreeMap<u64, Waker>,
-    /// A counter that gives each new [`Updates`] a unique number.
-    next_updates: u64,
+    /// The wakers of the tasks and threads that wait for the next value or problem, by listener number.
+    pub(super) wakers: BTreeMap<u64, Waker>,
+    /// A counter that gives each new listener a unique number.
+    pub(super) listeners_created: u64,
     /// Whether the store is closed, so that no value will follow.
-    has_ended: bool,
+    pub(super) has_ended: bool,
 }
 
 impl FollowProgress {
     /// Returns why the newest edit is not active. A problem in the store takes precedence over one in the
     /// settings file.
-    fn any_problem(&self) -> Option<Problem> {
+    pub(super) fn any_problem(&self) -> Option<Problem> {
         #[cfg(feature = "settings-file")]
         return self.problem.clone().or_else(|| self.file_problem.clone());
         #[cfg(not(feature = "settings-file"))]
         return self.problem.clone();
     }
+}
+
+/// Unlocks `progress`, and then wakes all threads and tasks that wait for a new value or problem. The order
+/// matters, because a waker can run code of the program, which may need the lock.
+fn unlock_and_wake(mut progress: MutexGuard<'_, FollowProgress>) {
+    let wakers = std::mem::take(&mut progress.wakers);
+    drop(progress);
+    wakers.into_values().for_each(Waker::wake);
 }
 
 impl<T: Send + Sync + 'static> Live<T> {
@@ -183,7 +178,7 @@ impl<T: Send + Sync + 'static> Live<T> {
             #[cfg(feature = "settings-file")]
             file_problem: None,
             wakers: BTreeMap::new(),
-            next_updates: 0,
+            listeners_created: 0,
             has_ended: false,
         };
         #[cfg(feature = "tracing")]
@@ -230,17 +225,8 @@ impl<T: Send + Sync + 'static> Live<T> {
         Current(self.0.current.load())
     }
 
-    /// Returns a stream that yields the active value first, and then the newest value after each change. Each
-    /// stream remembers what it last returned, so it also notices changes made while nobody was waiting on
-    /// it.
-    #[must_use]
-    pub fn updates(&self) -> Updates<T> {
-        let mut progress = self.0.progress.lock();
-        progress.next_updates += 1;
-        Updates { shared: Arc::clone(&self.0), seen: None, number: progress.next_updates }
-    }
-
-    /// Returns why the newest edit was refused, or `None` if it is active.
+    /// Returns why the newest edit was refused, or `None` if it is active. To be told when this changes, use
+    /// [`Live::problems`].
     #[must_use]
     pub fn problem(&self) -> Option<Problem> {
         self.0.progress.lock().any_problem()
@@ -344,8 +330,9 @@ impl<T: Send + Sync + 'static> SharedSettings<T> {
         };
 
         // Discard what we have read if another thread has already processed this version of the settings, or
-        // a newer one.
+        // a newer one. The problem of the settings file may still have changed above.
         if version <= progress.seen {
+            unlock_and_wake(progress);
             return;
         }
         #[cfg(feature = "tracing")]
@@ -353,7 +340,6 @@ impl<T: Send + Sync + 'static> SharedSettings<T> {
         progress.seen = version;
         progress.keys = keys;
 
-        let has_changed = result.is_ok();
         progress.problem = match result {
             Ok(mut snapshot) => {
                 snapshot.version = version;
@@ -369,12 +355,9 @@ impl<T: Send + Sync + 'static> SharedSettings<T> {
             }
         };
 
-        // Publish this process's status whether it accepted or refused the edit. Tasks that wait for updates
-        // are woken only if there is a new value.
+        // Publish this process's status whether it accepted or refused the edit.
         let recorded = self.publish(store, &progress);
-        let wakers = if has_changed { std::mem::take(&mut progress.wakers) } else { BTreeMap::new() };
-        drop(progress);
-        wakers.into_values().for_each(Waker::wake);
+        unlock_and_wake(progress);
         self.retry_record(recorded);
     }
 
@@ -474,7 +457,7 @@ impl<T: Send + Sync + 'static> SharedSettings<T> {
         // refuses an edit in the store.
         progress.file_problem = Some(Problem { index: self.current.load().version.index, ..problem });
         let recorded = self.publish(&store, &progress);
-        drop(progress);
+        unlock_and_wake(progress);
         self.retry_record(recorded);
     }
 
@@ -529,7 +512,7 @@ impl<T> Drop for SharedSettings<T> {
 }
 
 /// Receives the watch events of the settings directory. It is dropped when the watch ends, and then tells all
-/// [`Updates`] that no more values will come.
+/// listeners that no more values will come.
 struct DirectoryFollower<T>(Weak<SharedSettings<T>>);
 
 impl<T: Send + Sync + 'static> DirectoryFollower<T> {
@@ -560,71 +543,8 @@ impl<T> Drop for DirectoryFollower<T> {
         if let Some(shared) = self.0.upgrade() {
             let mut progress = shared.progress.lock();
             progress.has_ended = true;
-            let wakers = std::mem::take(&mut progress.wakers);
-            drop(progress);
-            wakers.into_values().for_each(Waker::wake);
+            unlock_and_wake(progress);
         }
-    }
-}
-
-impl<T: Send + Sync + 'static> Updates<T> {
-    /// Waits for a value that this `Updates` has not returned yet. The first call returns the active value at
-    /// once. Returns `None` when the store is closed.
-    pub fn recv(&mut self) -> Option<Current<T>> {
-        block_on(|context| self.poll_recv(context))
-    }
-
-    /// Like [`Updates::recv`], but waits no longer than `timeout`.
-    ///
-    /// # Errors
-    ///
-    /// [`RecvTimeoutError::Timeout`] after `timeout`; [`RecvTimeoutError::Disconnected`] if the store is
-    /// closed.
-    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Current<T>, RecvTimeoutError> {
-        let next = block_for(timeout, |context| self.poll_recv(context)).ok_or(RecvTimeoutError::Timeout)?;
-        next.ok_or(RecvTimeoutError::Disconnected)
-    }
-
-    /// Like [`Updates::recv`], but can be awaited on any runtime. It is cancel-safe: if you drop the future, as
-    /// `select!` does, the next call still returns the new value.
-    ///
-    /// ```
-    /// async fn resize(mut updates: spinney::settings::Updates<u32>) {
-    ///     while let Some(workers) = updates.recv_async().await {
-    ///         println!("{} workers", *workers);
-    ///     }
-    /// }
-    /// ```
-    pub async fn recv_async(&mut self) -> Option<Current<T>> {
-        poll_fn(|context| self.poll_recv(context)).await
-    }
-
-    /// Polls for the next value, for a future or stream of your own: see [`Updates::recv`].
-    pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<Current<T>>> {
-        let mut progress = self.shared.progress.lock();
-        let current = self.shared.current.load();
-        if Some(current.version) != self.seen {
-            self.seen = Some(current.version);
-            return Poll::Ready(Some(Current(current)));
-        }
-        if progress.has_ended {
-            return Poll::Ready(None);
-        }
-
-        let previous = progress.wakers.insert(self.number, context.waker().clone());
-        // Release the lock first. Dropping the old waker can drop a task that owns another `Updates`, whose
-        // destructor takes the same lock.
-        drop(progress);
-        drop(previous);
-        Poll::Pending
-    }
-}
-
-impl<T> Drop for Updates<T> {
-    fn drop(&mut self) {
-        // The variable keeps the waker alive until the lock is released, because dropping a waker can drop
-        // another `Updates`, which takes the same lock.
-        let _waker = self.shared.progress.lock().wakers.remove(&self.number);
     }
 }
 
@@ -662,17 +582,10 @@ impl<T> fmt::Debug for Live<T> {
     }
 }
 
-impl<T> fmt::Debug for Updates<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Updates").field("dir", &self.shared.dir).finish_non_exhaustive()
-    }
-}
-
 // Assert at compile time that the public types can be used across threads.
 const _: () = {
     const fn shared<T: Send + Sync + 'static>() {}
     const fn send<T: Send>() {}
     shared::<Live<String>>();
-    send::<Updates<String>>();
     send::<Current<String>>();
 };

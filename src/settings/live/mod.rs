@@ -10,6 +10,7 @@
 //! - [`reader`] turns a directory into a checked Rust value.
 //! - [`start`] finds the first value, and falls back to earlier content if the current content is bad.
 //! - [`handle`] gives the program access to the active value, and replaces it after each good edit.
+//! - [`receivers`] lets the program wait for a new value or a new problem.
 //!
 //! [`directory`] contains helpers for the directory nodes that all of them work on.
 
@@ -17,4 +18,5 @@ pub(super) mod builder;
 pub(super) mod directory;
 pub(super) mod handle;
 pub(super) mod reader;
+pub(super) mod receivers;
 pub(super) mod start;

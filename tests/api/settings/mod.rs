@@ -15,6 +15,7 @@ mod laws;
 mod live;
 #[cfg(feature = "settings-file")]
 mod optional_file;
+mod problems;
 mod round_trip;
 mod types;
 #[cfg(all(feature = "connect", feature = "http", feature = "settings-file"))]

@@ -1,0 +1,213 @@
+//! [`Updates`] and [`Problems`], through which a program waits for its settings to change.
+//!
+//! Neither has a queue. Each remembers what it has returned last, and compares that with the present state of the
+//! settings. A slow receiver therefore skips states, and never uses more memory.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use crossbeam_channel::RecvTimeoutError;
+
+use super::handle::{Current, FollowProgress, Live, SharedSettings};
+use super::reader::ValueVersion;
+use crate::settings::Problem;
+use crate::store::{block_for, block_on};
+
+/// A stream that yields the newest value of the settings whenever it changes. Created by [`Live::updates`].
+pub struct Updates<T> {
+    listener: SettingsListener<T>,
+    /// The version of the settings that this stream last yielded, or `None` if it has yielded nothing yet.
+    seen: Option<ValueVersion>,
+}
+
+/// A stream that tells when the settings refuse an edit, and when that is over. Created by [`Live::problems`].
+pub struct Problems<T> {
+    listener: SettingsListener<T>,
+    /// The problem that this stream last yielded, unless it has also yielded its end.
+    seen: Option<Problem>,
+}
+
+impl<T: Send + Sync + 'static> Live<T> {
+    /// Returns a stream that yields the active value first, and then the newest value after each change. Each
+    /// stream remembers what it last returned, so it also notices changes made while nobody was waiting on
+    /// it.
+    #[must_use]
+    pub fn updates(&self) -> Updates<T> {
+        Updates { listener: SettingsListener::new(&self.0), seen: None }
+    }
+
+    /// Returns a stream of the changes of [`Live::problem`]. It yields `Some(problem)` when the store or the
+    /// settings file contains an edit that this process refuses, and `None` when that has been corrected. If
+    /// there is a problem already, it comes first.
+    ///
+    /// An edit that a [guard](crate::settings::SettingsBuilder::guard) refuses does not appear here, because it
+    /// is never stored. Its writer receives the error instead.
+    ///
+    /// ```
+    /// let store = spinney::Store::in_memory();
+    /// store.set("/workers", 4)?;
+    /// let workers = store.settings::<u32>("/workers").start().wait()?;
+    /// let mut problems = workers.problems();
+    ///
+    /// store.set("/workers", "many")?;
+    /// assert!(matches!(problems.recv(), Some(Some(problem)) if problem.key == "/workers"));
+    /// store.set("/workers", 8)?;
+    /// assert_eq!(problems.recv(), Some(None));
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    #[must_use]
+    pub fn problems(&self) -> Problems<T> {
+        Problems { listener: SettingsListener::new(&self.0), seen: None }
+    }
+}
+
+impl<T: Send + Sync + 'static> Updates<T> {
+    /// Waits for a value that this `Updates` has not returned yet. The first call returns the active value at
+    /// once. Returns `None` when the store is closed.
+    pub fn recv(&mut self) -> Option<Current<T>> {
+        block_on(|context| self.poll_recv(context))
+    }
+
+    /// Like [`Updates::recv`], but waits no longer than `timeout`.
+    ///
+    /// # Errors
+    ///
+    /// [`RecvTimeoutError::Timeout`] after `timeout`; [`RecvTimeoutError::Disconnected`] if the store is
+    /// closed.
+    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Current<T>, RecvTimeoutError> {
+        let next = block_for(timeout, |context| self.poll_recv(context)).ok_or(RecvTimeoutError::Timeout)?;
+        next.ok_or(RecvTimeoutError::Disconnected)
+    }
+
+    /// Like [`Updates::recv`], but can be awaited on any runtime. It is cancel-safe: if you drop the future, as
+    /// `select!` does, the next call still returns the new value.
+    ///
+    /// ```
+    /// async fn resize(mut updates: spinney::settings::Updates<u32>) {
+    ///     while let Some(workers) = updates.recv_async().await {
+    ///         println!("{} workers", *workers);
+    ///     }
+    /// }
+    /// ```
+    pub async fn recv_async(&mut self) -> Option<Current<T>> {
+        poll_fn(|context| self.poll_recv(context)).await
+    }
+
+    /// Polls for the next value, for a future or stream of your own: see [`Updates::recv`].
+    pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<Current<T>>> {
+        self.listener.poll(context, |_| {
+            let current = self.listener.shared.current.load();
+            if Some(current.version) == self.seen {
+                return Poll::Pending;
+            }
+            self.seen = Some(current.version);
+            Poll::Ready(Current(current))
+        })
+    }
+}
+
+impl<T: Send + Sync + 'static> Problems<T> {
+    /// Waits until a problem begins, changes its key or reason, or ends.
+    ///
+    /// Returns `Some(None)` when the problem has ended, and `None` once the store is closed. A problem that
+    /// begins and ends between two calls is not reported.
+    pub fn recv(&mut self) -> Option<Option<Problem>> {
+        block_on(|context| self.poll_recv(context))
+    }
+
+    /// Like [`Problems::recv`], but waits no longer than `timeout`.
+    ///
+    /// # Errors
+    ///
+    /// [`RecvTimeoutError::Timeout`] after `timeout`; [`RecvTimeoutError::Disconnected`] if the store is
+    /// closed.
+    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<Problem>, RecvTimeoutError> {
+        let next = block_for(timeout, |context| self.poll_recv(context)).ok_or(RecvTimeoutError::Timeout)?;
+        next.ok_or(RecvTimeoutError::Disconnected)
+    }
+
+    /// Like [`Problems::recv`], but can be awaited on any runtime. It is cancel-safe: if you drop the future, as
+    /// `select!` does, the next call still reports the change.
+    pub async fn recv_async(&mut self) -> Option<Option<Problem>> {
+        poll_fn(|context| self.poll_recv(context)).await
+    }
+
+    /// Polls for the next change, for a future or stream of your own: see [`Problems::recv`].
+    pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<Option<Problem>>> {
+        self.listener.poll(context, |progress| {
+            let problem = progress.any_problem();
+            // The indexes are not compared, because each later edit finds the same problem at a new index.
+            let is_unchanged = match (&problem, &self.seen) {
+                (Some(problem), Some(seen)) => problem.key == seen.key && problem.reason == seen.reason,
+                (None, None) => true,
+                _ => false,
+            };
+            if is_unchanged {
+                return Poll::Pending;
+            }
+            self.seen.clone_from(&problem);
+            Poll::Ready(problem)
+        })
+    }
+}
+
+/// Lets one thread or task sleep until the settings have processed their next edit.
+struct SettingsListener<T> {
+    shared: Arc<SharedSettings<T>>,
+    /// The key under which this listener registers its waker in [`FollowProgress::wakers`].
+    number: u64,
+}
+
+impl<T> SettingsListener<T> {
+    fn new(shared: &Arc<SharedSettings<T>>) -> Self {
+        let mut progress = shared.progress.lock();
+        progress.listeners_created += 1;
+        Self { shared: Arc::clone(shared), number: progress.listeners_created }
+    }
+
+    /// Returns the item that `next_item` finds, or `None` if it finds none and the store is closed. Otherwise
+    /// registers the task's waker. All this happens under one lock, so that no edit can slip in between.
+    fn poll<I>(
+        &self,
+        context: &Context<'_>,
+        next_item: impl FnOnce(&FollowProgress) -> Poll<I>,
+    ) -> Poll<Option<I>> {
+        let mut progress = self.shared.progress.lock();
+        if let Poll::Ready(item) = next_item(&progress) {
+            return Poll::Ready(Some(item));
+        }
+        if progress.has_ended {
+            return Poll::Ready(None);
+        }
+
+        let previous = progress.wakers.insert(self.number, context.waker().clone());
+        // Release the lock first. Dropping the old waker can drop a task that owns another listener, whose
+        // destructor takes the same lock.
+        drop(progress);
+        drop(previous);
+        Poll::Pending
+    }
+}
+
+impl<T> Drop for SettingsListener<T> {
+    fn drop(&mut self) {
+        // The variable keeps the waker alive until the lock is released, because dropping a waker can drop
+        // another listener, which takes the same lock.
+        let _waker = self.shared.progress.lock().wakers.remove(&self.number);
+    }
+}
+
+impl<T> fmt::Debug for Updates<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Updates").field("dir", &self.listener.shared.dir).finish_non_exhaustive()
+    }
+}
+
+impl<T> fmt::Debug for Problems<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Problems").field("dir", &self.listener.shared.dir).finish_non_exhaustive()
+    }
+}
