@@ -21,12 +21,11 @@
 //! this process also refuses writes that the struct could not be read from. See [`settings`].
 //!
 //! ```
-//! #[derive(serde::Deserialize)]
+//! #[derive(serde::Serialize, serde::Deserialize)]
 //! struct App { workers: u32 }
 //!
 //! let store = spinney::Store::in_memory();
-//! store.set("/app/workers", 4)?;
-//! let app = store.settings::<App>("/app").guard().start().wait()?;
+//! let app = store.settings("/app").first_values(App { workers: 4 }).guard().start().wait()?;
 //! let edit = store.set("/app/workers", 8)?;
 //! app.applied(edit.index()).wait()?; // All replicas have it now.
 //! assert_eq!(app.load().workers, 8);

@@ -13,9 +13,9 @@
 //! }
 //!
 //! let store = spinney::Store::in_memory();
-//! store.txn().set("/app/workers", 4).set("/app/timeout", "30s").commit()?;
+//! let first = App { workers: 4, timeout: Duration::from_secs(30) };
 //! let check = |app: &App| if app.workers > 0 { Ok(()) } else { Err("0 workers do no work") };
-//! let app = store.settings::<App>("/app").check(check).guard().start().wait()?;
+//! let app = store.settings("/app").first_values(first).check(check).guard().start().wait()?;
 //!
 //! app.update(|app| app.workers *= 2).wait()?; // Writes only `/app/workers`.
 //! assert_eq!(app.load().workers, 8);
@@ -56,7 +56,7 @@
 //! | wait until all replicas have applied an edit | [`Live::applied`], [`Live::members`] |
 //! | keep a password out of logs and error messages | [`Secret`] |
 //! | read a directory once | [`Node::deserialize`](crate::Node::deserialize), which lists how each type is stored |
-//! | write a whole value | [`Transaction::write`](crate::Transaction::write) |
+//! | write a whole value | [`Transaction::write_checked`](crate::Transaction::write_checked) |
 //! | check a directory without a type | [`Store::guard`](crate::Store::guard) |
 
 // After each edit of the directory, a background thread takes these steps:

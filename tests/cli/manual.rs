@@ -412,15 +412,15 @@ fn the_transcript_of_a_proxy_is_correct() {
 
 #[test]
 fn the_service_in_the_readme_follows_one_edit_and_refuses_the_other() {
-    #[derive(serde::Deserialize)]
+    #[derive(serde::Serialize, serde::Deserialize)]
     struct App {
         workers: u32,
     }
 
     let store = Store::in_memory();
-    store.set("/app/workers", 4).unwrap();
     let check = |app: &App| if app.workers > 0 { Ok(()) } else { Err("at least one worker is needed") };
-    let app = store.settings::<App>("/app").check(check).guard().start().wait().unwrap();
+    let app =
+        store.settings("/app").first_values(App { workers: 4 }).check(check).guard().start().wait().unwrap();
     let (_server, url) = serve(&store);
     for (command, printed) in transcript("README.md", "A service with live settings") {
         for mut client in clients() {

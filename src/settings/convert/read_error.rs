@@ -12,6 +12,12 @@ use crate::base::model::key::Key;
 /// The error message for a required key that does not exist.
 pub(crate) const MISSING: &str = "the key is missing, and has no default";
 
+/// Whether `reason` says that a required key does not exist. Only the text can tell, because the error may have
+/// passed through the program's own `Deserialize` code, and may have been extended by the name of a variable.
+pub(crate) fn is_about_missing_key(reason: &str) -> bool {
+    reason.starts_with(MISSING)
+}
+
 /// The error message for a field that is stored under two names, such as its current name and an alias.
 const DUPLICATE: &str = "the field is set twice: delete the key with its former name";
 

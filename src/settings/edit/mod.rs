@@ -11,7 +11,10 @@
 //! 2. `plan.rs` works out what the store should contain afterwards.
 //! 3. `round_trip.rs` checks that this content deserializes to the edited value, and plans again if not.
 //! 4. `write.rs` turns the content into a transaction. It also implements `Transaction::write`.
+//!
+//! `first_values.rs` fills a directory when its settings start for the first time.
 
+pub(super) mod first_values;
 pub(super) mod plan;
 pub(super) mod round_trip;
 pub(super) mod update;

@@ -27,8 +27,8 @@ impl Transaction<'_> {
     /// these from other files with a TTL, so it keeps every file with a TTL.
     ///
     /// The transaction fails with [`Error::Refused`] if `value` cannot be represented as keys, such as `None`
-    /// in a list. To also verify that the keys deserialize to the same value, use
-    /// [`Transaction::write_checked`].
+    /// in a list. Prefer [`Transaction::write_checked`] if your type implements `Deserialize`, because it also
+    /// verifies that the keys are read as the same value.
     ///
     /// It fails with [`Error::CompareFailed`] if another writer changes `dir` in the meantime. To edit
     /// settings that several programs change, use [`Live::update`](crate::Live::update), which retries.
@@ -116,7 +116,7 @@ impl Transaction<'_> {
 }
 
 /// If `path` is `Some`, returns [`Error::Refused`] for that path below `dir`. Otherwise returns `Ok`.
-fn refuse_at(dir: &Key, path: Option<String>, reason: &str) -> Result<(), Error> {
+pub(super) fn refuse_at(dir: &Key, path: Option<String>, reason: &str) -> Result<(), Error> {
     let Some(path) = path else { return Ok(()) };
     Err(Error::Refused { key: content::below(dir, &path)?, reason: reason.to_owned() })
 }

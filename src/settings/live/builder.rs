@@ -4,7 +4,6 @@ use std::fmt::{self, Display};
 #[cfg(feature = "settings-file")]
 use std::path::Path;
 
-#[cfg(feature = "settings-file")]
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -15,6 +14,7 @@ use crate::error::Error;
 use crate::settings::convert::ser;
 use crate::settings::convert::source::Layers;
 use crate::settings::convert::{de, shape};
+use crate::settings::edit::first_values::FirstValues;
 use crate::settings::layers::environment::Environment;
 #[cfg(feature = "settings-file")]
 use crate::settings::layers::file::{FileLayer, FileOptions};
@@ -31,6 +31,7 @@ pub struct SettingsBuilder<T> {
     /// The name prefix of the environment variables that supply defaults for keys missing from the store.
     environment_defaults: Option<String>,
     has_guard: bool,
+    first_values: Option<Result<FirstValues, Error>>,
     #[cfg(feature = "settings-file")]
     file: Option<FileOptions>,
 }
@@ -77,6 +78,7 @@ impl Store {
             environment: None,
             environment_defaults: None,
             has_guard: false,
+            first_values: None,
             #[cfg(feature = "settings-file")]
             file: None,
         }
@@ -84,6 +86,43 @@ impl Store {
 }
 
 impl<T: Send + Sync + 'static> SettingsBuilder<T> {
+    /// Gives the settings their first values, which [`start`](SettingsBuilder::start) writes to the store. Pass
+    /// them at every start: they never overwrite a key, even if several replicas start at once.
+    ///
+    /// If the directory does not exist yet, it gets all of `values`, except for fields that the settings file or
+    /// [`environment_defaults`](SettingsBuilder::environment_defaults) supply. Later starts add only the keys
+    /// without which the type cannot be read, such as a new field. So an optional key or an entry of a map
+    /// stays away once an operator has deleted it.
+    ///
+    /// A [`Secret`](crate::Secret) is stored with its real value. Leave it empty if it has no first value, and
+    /// must come from an operator or the environment.
+    ///
+    /// `start` fails if the values are invalid, or cannot be written. But a mirror that reaches no leader, or a
+    /// process that may only read, still starts if it can read its settings without them.
+    ///
+    /// ```
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct App {
+    ///     workers: u32,
+    ///     retries: u32,
+    /// }
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// store.set("/app/workers", 8)?;
+    /// let app = store.settings("/app").first_values(App { workers: 4, retries: 3 }).start().wait()?;
+    /// assert_eq!((app.load().workers, app.load().retries), (8, 3));
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn first_values(mut self, values: T) -> Self
+    where
+        T: Serialize + DeserializeOwned,
+    {
+        if let Ok(dir) = &self.dir {
+            self.first_values = Some(FirstValues::new(dir, &values));
+        }
+        self
+    }
+
     /// Adds a validation function, to reject values that deserialize correctly but make no sense. Its result
     /// must depend only on the value. If `check` panics, the value is rejected.
     ///
@@ -212,6 +251,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         let dir = self.dir?;
         self.store.engine().check_mirrored(&dir)?;
 
+        let first_values = self.first_values.transpose()?;
         let mut reader = self.reader;
         if let Some(prefix) = self.environment {
             reader.environment = Environment::read(&dir, &prefix, std::env::vars_os());
@@ -223,7 +263,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         if let Some(file) = self.file {
             reader.file = Some(FileLayer::read(file)?);
         }
-        Ok(PreparedSettings { store: self.store, dir, reader, has_guard: self.has_guard })
+        Ok(PreparedSettings { store: self.store, dir, reader, has_guard: self.has_guard, first_values })
     }
 }
 
@@ -233,6 +273,7 @@ pub(crate) struct PreparedSettings<T> {
     pub(crate) dir: Key,
     pub(crate) reader: SettingsReader<T>,
     pub(crate) has_guard: bool,
+    pub(crate) first_values: Option<FirstValues>,
 }
 
 impl<T> fmt::Debug for SettingsBuilder<T> {

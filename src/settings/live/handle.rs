@@ -70,7 +70,7 @@ pub struct Current<T>(pub(super) arc_swap::Guard<Arc<CheckedValue<T>>>);
 type RecordWrite = Option<Pending<Arc<Change>>>;
 
 /// The value that settings start with.
-pub(crate) struct FirstValue<T> {
+pub(crate) struct StartingValue<T> {
     pub(crate) snapshot: CheckedValue<T>,
     /// Why the directory's current content is invalid, or `None` if it is valid. If it is invalid, the
     /// settings start with earlier values, which are in `snapshot`.
@@ -155,9 +155,9 @@ impl<T: Send + Sync + 'static> Live<T> {
         reader: SettingsReader<T>,
         has_guard: bool,
         own: OwnRecordKey,
-        first: FirstValue<T>,
+        first: StartingValue<T>,
     ) -> Result<(Self, RecordWrite), Error> {
-        let FirstValue { snapshot, problem, content, index } = first;
+        let StartingValue { snapshot, problem, content, index } = first;
         #[cfg(feature = "tracing")]
         if let Some(problem) = &problem {
             log_problem(problem);

@@ -8,7 +8,7 @@
 //!
 //! - [`builder`] collects the options.
 //! - [`reader`] turns a directory into a checked Rust value.
-//! - [`start`] finds the first value, and falls back to earlier content if the current content is bad.
+//! - [`start`] finds the value to start with, and falls back to earlier content if the current one is bad.
 //! - [`handle`] gives the program access to the active value, and replaces it after each good edit.
 //! - [`receivers`] lets the program wait for a new value or a new problem.
 //!

@@ -7,6 +7,7 @@ mod environment_defaults;
 mod file_writers;
 #[cfg(feature = "settings-file")]
 mod files;
+mod first_values;
 mod guards;
 mod history;
 #[cfg(feature = "http")]

@@ -12,7 +12,7 @@ use spinney::{Connector, Error, Event, Index, Store};
 use super::{Member, PATIENCE, url, wait_for_problem, wait_for_text};
 use crate::support::http_client::Client;
 
-const PASSWORD: &str = "open sesame";
+pub(super) const PASSWORD: &str = "open sesame";
 
 #[track_caller]
 fn assert_says(error: &Error, parts: &[&str]) {
@@ -35,7 +35,7 @@ fn set_password(member: &Member, password: &str) {
 }
 
 /// Starts a member whose user `web` may read and write `/app`, and whose guests may read `/public`.
-fn member_with_users() -> Member {
+pub(super) fn member_with_users() -> Member {
     let member = Member::start();
     let rights = r#"{"role": "web", "permissions": {"kv": {"read": ["/app/*"], "write": ["/app/*"]}}}"#;
     administer(&member, "roles/web", rights);

@@ -54,17 +54,21 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// [`Error::Unreadable`] if the store contains a bad value, and there are no earlier values that may be
     /// used. [`Error::NotMirrored`] if the store is a mirror that does not include the directory.
     /// [`Error::Unavailable`] if a mirror loses the connection to its member while it asks for earlier
-    /// values.
+    /// values. The errors of [`Store::set`] if [first values](SettingsBuilder::first_values) cannot be written.
     pub fn start(self) -> Waiter<Live<T>> {
         Waiter::new(async move {
-            let PreparedSettings { store, dir, reader, has_guard } = self.prepare_async().await?;
+            let PreparedSettings { store, dir, reader, has_guard, first_values } =
+                self.prepare_async().await?;
             let has_leader = catch_up(&store).await?;
 
             let own = OwnRecordKey::reserve(&store, &dir);
             let own_record = own.key(&store);
             let cached = cached_states(&store, &dir);
             let search = StartSearch { store: &store, dir: &dir, reader: &reader, cached, has_leader };
-            let first = search.run(&own_record).await?;
+            let first = match &first_values {
+                Some(first_values) => search.run_with_first_values(&own_record, first_values).await?,
+                None => search.run(&own_record).await?,
+            };
 
             // A process that starts while the settings are invalid falls back to earlier ones, but normally
             // no further than the newest that anyone has applied. We are about to overwrite the record of
@@ -112,7 +116,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// Returns the keys that the type cannot read, up to 32, or else the problem that a
     /// [check](SettingsBuilder::check) finds. If the list is empty, [`start`](SettingsBuilder::start) would
     /// take the current values. serde reports only the first missing field of a struct, so check again after
-    /// a correction.
+    /// a correction. The first values that `start` would add are taken into account, but not written.
     ///
     /// # Errors
     ///
@@ -134,9 +138,15 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// ```
     pub fn dry_run(self) -> Waiter<Vec<Problem>> {
         Waiter::new(async move {
-            let PreparedSettings { store, dir, reader, .. } = self.prepare_async().await?;
+            let PreparedSettings { store, dir, reader, first_values, .. } = self.prepare_async().await?;
             let view = store.latest().await?;
-            let content = directory::find(view.root(), &dir);
+            let mut content = directory::find(view.root(), &dir);
+            if let Some(first_values) = &first_values
+                && let Some(completed) = first_values.completed(&store, &view, &dir, &reader).await?
+            {
+                content = completed.to_node(&dir);
+            }
+
             let Err(problem) = reader.read_and_check(content.clone(), view.index()) else {
                 return Ok(Vec::new());
             };

@@ -15,8 +15,9 @@ use crate::base::node::Node;
 use crate::engine::{Clock, sleep};
 use crate::error::Error;
 use crate::settings::Problem;
+use crate::settings::edit::first_values::FirstValues;
 use crate::settings::live::directory;
-use crate::settings::live::handle::FirstValue;
+use crate::settings::live::handle::StartingValue;
 use crate::settings::live::reader::{CheckedValue, SettingsReader};
 use crate::store::Store;
 
@@ -52,14 +53,14 @@ impl<T> StartSearch<'_, T> {
     /// Returns the current settings if they are valid, and otherwise the newest earlier ones that this
     /// process may start with. `own_record` is the key at which a member publishes the status of these
     /// settings. Fails if there are none that it can use.
-    pub(super) async fn run(&self, own_record: &str) -> Result<FirstValue<T>, Error> {
+    pub(super) async fn run(&self, own_record: &str) -> Result<StartingValue<T>, Error> {
         let deadline = Clock::deadline(REPORT_WAIT_MAX);
         let mut pause = FIRST_PAUSE;
         let mut retries = 0;
         loop {
             let (content, index) = self.current_content();
             let problem = match self.reader.read_and_check(content.clone(), index) {
-                Ok(snapshot) => return Ok(FirstValue { snapshot, problem: None, content, index }),
+                Ok(snapshot) => return Ok(StartingValue { snapshot, problem: None, content, index }),
                 Err(problem) => problem,
             };
 
@@ -75,7 +76,7 @@ impl<T> StartSearch<'_, T> {
             }
 
             if let Some(snapshot) = self.first_readable(&plan).await? {
-                return Ok(FirstValue { snapshot, problem: Some(problem), content, index });
+                return Ok(StartingValue { snapshot, problem: Some(problem), content, index });
             }
 
             // No usable settings were found. If the directory was edited during the search, try again. That
@@ -85,6 +86,39 @@ impl<T> StartSearch<'_, T> {
                 return Err(start_error(problem, plan.floor));
             }
             retries += 1;
+        }
+    }
+
+    /// Like [`StartSearch::run`], but writes `first_values` if the directory does not exist, or if the settings
+    /// cannot start without them.
+    pub(super) async fn run_with_first_values(
+        &self,
+        own_record: &str,
+        first_values: &FirstValues,
+    ) -> Result<StartingValue<T>, Error> {
+        // Search first, because after a bad edit the last good values take precedence over first values.
+        let found = self.run(own_record).await;
+        let needs_first_values = match &found {
+            Ok(start) => start.problem.is_none() && directory::is_missing(&start.content),
+            Err(error) => matches!(error, Error::Unreadable { .. }),
+        };
+        if !needs_first_values {
+            return found;
+        }
+
+        // A mirror has a cache so that it can start during an outage, so it must not wait for a write now.
+        if self.store.engine().is_mirror() && !self.has_leader {
+            return found.map_err(|error| without_first_values(error, &Error::NoLeader));
+        }
+
+        match first_values.write(self.store, self.dir, self.reader).await {
+            Ok(()) => self.run(own_record).await,
+            Err(cause)
+                if matches!(cause.root_cause(), Error::Unauthorized { .. } | Error::ReadOnly { .. }) =>
+            {
+                found.map_err(|error| without_first_values(error, &cause))
+            }
+            Err(error) => Err(error),
         }
     }
 
@@ -177,4 +211,12 @@ fn start_error(Problem { key, mut reason, .. }: Problem, floor: Option<Index>) -
     }
     reason += &format!("; correct {key} and start again");
     Error::Unreadable { key, reason }
+}
+
+/// Adds to the `error` of a start that its first values could not be written because of `cause`.
+fn without_first_values(mut error: Error, cause: &Error) -> Error {
+    if let Error::Unreadable { reason, .. } = &mut error {
+        *reason += &format!("; this process cannot write first values: {cause:#}");
+    }
+    error
 }

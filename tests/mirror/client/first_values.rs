@@ -1,0 +1,47 @@
+//! The first values of settings do not keep a mirror from starting when it cannot write them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use spinney::Store;
+
+use super::Member;
+use super::bad_input::{PASSWORD, member_with_users};
+use crate::support::directory;
+
+/// Starts three settings below `dir` on a mirror that cannot write. Only `port` exists, with the value 80.
+fn assert_starts_without_writing(mirror: &Store, dir: &str) {
+    let port = mirror.settings(format!("{dir}/port")).first_values(1).start().wait().unwrap();
+    assert_eq!(*port.load(), 80);
+
+    let optional = mirror.settings(format!("{dir}/optional")).first_values(Some(1)).start().wait().unwrap();
+    assert_eq!(*optional.load(), None);
+
+    let error = mirror.settings(format!("{dir}/required")).first_values(1).start().wait().unwrap_err();
+    let message = error.to_string();
+    assert!(message.contains("/required") && message.contains("cannot write first values"), "{message}");
+}
+
+#[test]
+fn a_mirror_with_first_values_starts_from_its_cache() {
+    let member = Member::start();
+    let directory = directory();
+    let connector = member.connector().mirror("/app").cache(directory.path().join("cache"));
+    connector.clone().connect().unwrap().set("/app/port", 80).unwrap();
+
+    member.link.cut();
+    let mirror = connector.request_timeout(Duration::from_millis(50)).connect().unwrap();
+    assert_starts_without_writing(&mirror, "/app");
+}
+
+#[test]
+fn a_mirror_writes_first_values_only_if_it_has_the_right() {
+    let member = member_with_users();
+    member.store.set("/public/port", 80).unwrap();
+    assert_starts_without_writing(&member.mirror("/public"), "/public");
+
+    let writer = member.connector().user("web", PASSWORD).mirror("/app").connect().unwrap();
+    let limits = BTreeMap::from([("free".to_owned(), 100)]);
+    writer.settings("/app").first_values(limits).start().wait().unwrap();
+    assert_eq!(member.store.get("/app/free").unwrap().parse(), Some(100));
+}
