@@ -34,8 +34,8 @@ test("several edits are reviewed, and written as one transaction with a note", a
   assert.equal(await page.locator("textarea").inputValue(), "8080");
 
   await button(page, "Review").click();
-  await see(page, "Ready to save.");
-  await see(page, "The directory and everything in it (1 direct child).");
+  await see(page, "This deletes 1 key.");
+  await see(page, "2 keys created, 1 key changed, 1 key deleted");
   await expectTexts(page.locator("dialog del"), ["80"]);
   await expectTexts(page.locator("dialog ins"), ["postgres://db", "8080"]);
   assert.equal(await store.get("/many/port"), "80");
@@ -104,7 +104,7 @@ test("text that is typed during a slow save is kept, and an untouched editor is 
   await see(page, "Ready to save.");
   /** @type {import("playwright-core").Route[]} */
   const held = [];
-  await page.route(/\/txn/, (route) => held.push(route));
+  await page.route(/\/v1\/review/, (route) => held.push(route));
   await button(page, "Save").click();
   await button(page, "Cancel").click();
   await page.locator("textarea").fill("3");
@@ -151,8 +151,8 @@ test("the history has time, author, note and difference, and a revert has a prev
   // Another client writes after the preview was made, so the revert must fail and show a new preview.
   await store.set({ "/undo/late": "three" });
   await button(page, "Revert").click();
-  await see(page, "The keys have changed, so nothing was reverted.");
-  await see(page, "This also undoes later edits of 1 other key.");
+  await see(page, "The keys have changed since the last review.");
+  await see(page, "This also undoes later changes of 1 key.");
   await see(page.locator("dialog .change").first(), "three");
   assert.equal(await store.get("/undo/late"), "three");
 
@@ -177,7 +177,8 @@ test("a revert takes a key with a TTL for a part of its transaction", async (t) 
   await store.txn([{ set: "/mixed/a", value: "2" }, session, { set: "/mixed/b", value: "2" }], "second");
   const page = await open(t, "history/mixed");
   await button(page, "Revert…").first().click();
-  await see(page, "This also undoes any later edits of these keys.");
+  await see(page, "2 keys changed, 1 key deleted");
+  assert.doesNotMatch(await page.getByRole("dialog").innerText(), /later/);
 });
 
 test("the history is paged, and restores a deleted key", async (t) => {

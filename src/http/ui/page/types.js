@@ -67,11 +67,46 @@
  * @typedef {object} Edit
  * @property {number} index The store's index after the edit.
  * @property {number} previous The store's index before the edit.
- * @property {string} time
+ * @property {number} time
  * @property {string} [author]
- * @property {string} [authorKind] What `author` names, such as "user" or "member".
+ * @property {string} [author_kind] What `author` names, such as "user" or "member".
  * @property {string} [note]
- * @property {Change[]} changes
+ * @property {string} scope The deepest key that contains all changes.
+ * @property {number} total The number of changes, of which `changes` is one page.
+ * @property {KeyChange[]} changes
+ */
+
+/**
+ * A node before or after a change. If it is `unreadable`, the user may only know that it exists.
+ * @typedef {KeyNode & {unreadable?: boolean}} ChangeSide
+ */
+
+/**
+ * The change of one key in the history or in a review.
+ * @typedef {object} KeyChange
+ * @property {string} key
+ * @property {ChangeSide} [before]
+ * @property {ChangeSide} [after]
+ * @property {boolean} [expired] Whether the key was deleted because its TTL ran out.
+ * @property {{keys: number, directories: number, size: number}} [content] All that is below a directory.
+ * @property {number} [later] In a revert, how many of these keys have changed after the reverted edit.
+ */
+
+/**
+ * The server's dry run of a write. It contains either `conflicts`, or `token` and the fields after it.
+ * @typedef {object} Review
+ * @property {number} index
+ * @property {number} now
+ * @property {{key: string, node?: ChangeSide}[]} [conflicts] The keys that are not as the user expects.
+ * @property {boolean} [done] Whether the store already contains the result of the write.
+ * @property {string} [token] Identifies exactly these changes.
+ * @property {number} [total] The number of changes, of which `changes` is one page.
+ * @property {KeyChange[]} [changes]
+ * @property {Record<string, number>} [keys] How many keys are `created`, `changed`, `deleted` and so on.
+ * @property {{key: string, state: "holds" | "waits" | "registered", value?: string}[]} [ending]
+ * @property {boolean} [unreadable] Whether a deleted directory may contain keys that the user cannot see.
+ * @property {boolean} [revertible]
+ * @property {number} [transactions]
  */
 
 /**
@@ -130,6 +165,11 @@
  */
 
 /** @typedef {{key: string, contenders: Contender[]}} NamedLock */
+
+/**
+ * A lease of etcd's v3 API, with its granted `ttl` in seconds and the number of its listed `keys`.
+ * @typedef {{id: string, ttl: number, expires: number, keys: number}} Lease
+ */
 
 /**
  * A server of the cluster.

@@ -100,6 +100,9 @@ export async function sendRequest(path, options = {}, authorization = currentAut
   const headers = new Headers(options.headers);
   if (authorization) headers.set("authorization", authorization);
 
+  // Behind a reverse proxy, the server does not know the page's origin. Other sites cannot send this header.
+  headers.set("x-spinney-same-origin", "1");
+
   // The URL is relative to `ui/`, because an application may mount the page and the API below any prefix.
   const response = await fetch(`../${path}`, { ...options, headers, cache: "no-store" });
   if (!response.ok) {

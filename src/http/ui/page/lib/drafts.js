@@ -1,4 +1,4 @@
-// Stores the user's unsaved edits, called drafts, and builds the transaction that saves them.
+// Stores the user's unsaved edits, called drafts.
 //
 // Drafts are kept in memory only, and never in the browser's storage, because values can be secrets.
 
@@ -105,7 +105,6 @@ export function ttlToWrite({ ttl, base }) {
   if (ttl !== undefined) return ttl.trim() === "" ? undefined : Number(ttl);
   if (!base?.expires) return undefined;
 
-  // A write without a TTL would make the key permanent, so send the time that remains.
   const remainingSeconds = Math.round((base.expires - storeNow()) / 1000);
   return Math.max(1, remainingSeconds);
 }
@@ -136,43 +135,4 @@ export function isPending(draft) {
 /** Returns the drafts that need to be saved, sorted by key. */
 export function pendingDrafts() {
   return [...drafts.values()].filter(isPending).sort((left, right) => (left.key < right.key ? -1 : 1));
-}
-
-/**
- * Builds a transaction that saves the drafts. It fails if one of the keys has changed since it was read.
- * @param {Draft[]} sortedDrafts
- */
-export function transactionOf(sortedDrafts) {
-  // Delete before writing, and children before their parents. Otherwise, deleting a directory could remove
-  // the key of another operation.
-  const removals = sortedDrafts.filter((draft) => draft.kind === "remove").reverse();
-  const writes = sortedDrafts.filter((draft) => draft.kind !== "remove");
-
-  return {
-    checks: sortedDrafts.map(preconditionOf),
-    operations: [...removals, ...writes].map(operationOf),
-  };
-}
-
-/**
- * Returns the check which ensures that the draft's key is still as the user saw it.
- * @param {Draft} draft
- */
-function preconditionOf({ key, base, index }) {
-  if (!base) return { key, absent: true };
-  // A directory's own index does not change when the keys in it do, so it requires another kind of check.
-  if (base.dir) return { key, unchanged_since: index };
-  return { key, index: base.modified };
-}
-
-/** @param {Draft} draft */
-function operationOf(draft) {
-  switch (draft.kind) {
-    case "set":
-      return { set: draft.key, ...contentToWrite(draft), ttl: ttlToWrite(draft) };
-    case "mkdir":
-      return { mkdir: draft.key, ttl: ttlToWrite(draft) };
-    case "remove":
-      return { remove: draft.key, recursive: draft.base?.dir };
-  }
 }

@@ -94,10 +94,11 @@ async function readStream() {
   controller.abort();
 }
 
-/** @param {{index: number, has_leader: boolean, keys: string[], reset?: boolean}} line */
+/** @param {{index: number, has_leader: boolean, keys: string[], edited?: string[], reset?: boolean}} line */
 function applyLine(line) {
   const mayHaveMissedChanges = line.reset || lastIndex === undefined;
-  invalidateKeys(mayHaveMissedChanges ? ["/"] : line.keys);
+  const editedKeys = lastIndex === undefined ? ["/"] : (line.edited ?? []);
+  invalidateKeys(mayHaveMissedChanges ? ["/"] : line.keys, editedKeys);
 
   lastIndex = line.index;
   recordContact(line.has_leader);

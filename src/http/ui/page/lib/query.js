@@ -25,6 +25,9 @@ class Query {
   /** A change of this key, or of a key above or below it, makes the result stale. Empty if there is none. */
   watchedKey = "";
 
+  /** Whether only edits make the result stale, and changes of keys with a TTL do not. */
+  isEditsOnly = false;
+
   /**
    * A stale query reloads after its pause. An urgent one skips the pause, because the user is waiting for it.
    * @type {"fresh" | "stale" | "urgent"}
@@ -67,9 +70,10 @@ class Query {
  * @param {string} path
  * @param {object} options
  * @param {string} [options.watchedKey] Reload when this key, or a key above or below it, changes.
+ * @param {boolean} [options.isEditsOnly] Ignore the changes that the history omits, such as heartbeats.
  * @param {boolean} [options.isPolled] Reload periodically, for data that can change while no key does.
  */
-export function query(id, path, { watchedKey = "", isPolled } = {}) {
+export function query(id, path, { watchedKey = "", isEditsOnly = false, isPolled } = {}) {
   const state = remember(`query ${id}`, () => new Query());
 
   if (state.path !== path) {
@@ -79,6 +83,7 @@ export function query(id, path, { watchedKey = "", isPolled } = {}) {
   }
   state.path = path;
   state.watchedKey = watchedKey;
+  state.isEditsOnly = isEditsOnly;
 
   state.loadIfDue();
   return state.result;
@@ -91,11 +96,13 @@ function activeQueries() {
 /**
  * Marks the queries that watch one of the changed keys as stale, and starts all requests that are due.
  * @param {string[]} changedKeys
+ * @param {string[]} editedKeys The keys whose changes the history records.
  */
-export function invalidateKeys(changedKeys) {
+export function invalidateKeys(changedKeys, editedKeys) {
   for (const active of activeQueries()) {
     const { watchedKey, freshness } = active;
-    if (watchedKey && freshness === "fresh" && changedKeys.some((key) => keysOverlap(key, watchedKey))) {
+    const keys = active.isEditsOnly ? editedKeys : [...changedKeys, ...editedKeys];
+    if (watchedKey && freshness === "fresh" && keys.some((key) => keysOverlap(key, watchedKey))) {
       active.freshness = "stale";
     }
     active.loadIfDue();

@@ -1,12 +1,12 @@
 // The Locks view. It shows which processes hold or wait for each lock. It also lists registrations, which
-// are keys that exist only while a process renews them.
+// are keys that exist only while a process renews them, and the leases of etcd's v3 API.
 
 import {
   ERROR_CODE, apiPath, asApiError, callApi, formatDuration, h, mayRead, mayWrite, query, storeNow,
 } from "../lib/index.js";
 import {
-  badge, button, countdown, emptyState, heading, icon, keyLink, keyText, notice, openDialog, reportSuccess,
-  section, table, valuePreview, whenLoaded,
+  FormError, badge, button, countdown, emptyState, heading, icon, keyLink, keyText, notice, openDialog,
+  reportSuccess, section, table, valuePreview, whenLoaded,
 } from "../parts/index.js";
 
 const CONTENDER_COLUMNS = [
@@ -25,15 +25,23 @@ const REGISTRATION_COLUMNS = [
   { title: "TTL", className: "number" },
 ];
 
+const LEASE_COLUMNS = [
+  { title: "Lease", className: "path" },
+  { title: "Keys", className: "number" },
+  { title: "Granted", className: "number" },
+  { title: "TTL", className: "number" },
+];
+
 /** @param {Route} route */
 export function locksView({ key }) {
-  const result = query(`locks ${key}`, apiPath("locks", key), { watchedKey: key });
+  // The stream of changes omits renewals, so without polling, the TTLs of live holders would run down to 0.
+  const result = query(`locks ${key}`, apiPath("locks", key), { watchedKey: key, isPolled: true });
   return [heading("locks", key), whenLoaded(result, locksAndRegistrations)];
 }
 
-/** @param {{locks?: NamedLock[], registrations?: KeyNode[], stopped?: string}} response */
-function locksAndRegistrations({ locks = [], registrations = [], stopped }) {
-  if (locks.length === 0 && registrations.length === 0 && !stopped) {
+/** @param {{locks?: NamedLock[], registrations?: KeyNode[], leases?: Lease[], stopped?: string}} response */
+function locksAndRegistrations({ locks = [], registrations = [], leases = [], stopped }) {
+  if (locks.length === 0 && registrations.length === 0 && leases.length === 0 && !stopped) {
     return emptyState("lock", "No locks or registrations", [
       "They appear here while a program, such as ", h("code", "spinney lock"), ", holds them.",
       !mayRead("/", true) && " You see only those that you have permission to read.",
@@ -50,12 +58,31 @@ function locksAndRegistrations({ locks = [], registrations = [], stopped }) {
       "These keys exist only while a process keeps renewing them.",
       h("div.card.list", table(REGISTRATION_COLUMNS, registrations.map(registrationRow))),
     ),
+    leases.length > 0 && section("Leases of the v3 API",
+      "When a lease ends, its keys are deleted. Only the keys on this page are counted.",
+      h("div.card.list", table(LEASE_COLUMNS, leases.map(leaseRow))),
+    ),
   ];
 }
 
 /** @param {KeyNode} node */
 function registrationRow(node) {
-  return { key: node.key, cells: [keyLink(node.key), valuePreview(node), countdown(node.expires)] };
+  const ttl = countdown(node.expires ?? node.lease_expires);
+  return { key: node.key, cells: [keyLink(node.key), valueWithLease(node), ttl] };
+}
+
+/** @param {Lease} lease */
+function leaseRow({ id, keys, ttl, expires }) {
+  return { key: id, cells: [h("code", id), String(keys), formatDuration(ttl * 1000), countdown(expires)] };
+}
+
+/**
+ * Renders a value, and its lease if it has one. The holder of a v3 lock is known only by its lease.
+ * @param {KeyNode} node
+ */
+function valueWithLease(node) {
+  if (!node.lease) return valuePreview(node);
+  return [node.value !== "" && [valuePreview(node), " "], h("span.muted", `lease ${node.lease}`)];
 }
 
 /** @param {NamedLock} lock */
@@ -72,12 +99,13 @@ function lockCard({ key, contenders }) {
  */
 function contenderRow(lockKey, contender) {
   const mayRelease = contender.holds && mayWrite(contender.key);
+  const holderLabel = contender.mode === "v3-election" ? "leading" : "holding";
   const cells = [
-    contender.holds ? badge("good", "holding") : badge("plain", "waiting"),
-    valuePreview(contender),
+    contender.holds ? badge("good", holderLabel) : badge("plain", "waiting"),
+    valueWithLease(contender),
     contender.token,
     // A semaphore with three permits has the mode `permit-of-3`, which is shown as "1 of 3".
-    contender.mode.replace(/^permit-of-/, "1 of "),
+    contender.mode.replace(/^permit-of-/, "1 of ").replace("v3-", "v3 "),
     contender.since !== undefined && formatDuration(storeNow() - contender.since),
     countdown(contender.expires),
     mayRelease && button("Release…", () => openReleaseDialog(lockKey, contender)),
@@ -93,10 +121,14 @@ function contenderRow(lockKey, contender) {
 function openReleaseDialog(lockKey, holder) {
   async function submit() {
     // Every holder has its own key. So if the lock has changed hands while the dialog was open, the key is
-    // already gone, and the new holder is not affected.
+    // already gone, and the new holder is not affected. Only a v3 client uses the same key each time.
+    const prevIndex = holder.lease && holder.modified;
     try {
-      await callApi(apiPath("keys", holder.key), "DELETE");
+      await callApi(apiPath("keys", holder.key, { prevIndex }), "DELETE");
     } catch (error) {
+      if (asApiError(error).code === ERROR_CODE.compareFailed) {
+        throw new FormError("The holder has written its key again. Cancel, and check the list first.");
+      }
       if (asApiError(error).code !== ERROR_CODE.keyNotFound) throw error;
     }
     reportSuccess(`The process with token ${holder.token} no longer holds the lock.`);
@@ -109,7 +141,9 @@ function openReleaseDialog(lockKey, holder) {
         "The holder with token ", h("b", holder.token),
         holder.value && [" (", valuePreview(holder), ")"],
         " loses the lock, and the next waiting process can acquire it immediately."),
-      h("p.muted", "The holder is notified, but it may still be working when the next process starts."),
+      h("p.muted", holder.lease
+        ? "A client of the v3 API is not notified, so it keeps working as if it still held the lock."
+        : "The holder is notified, but it may still be working when the next process starts."),
     ],
     submitLabel: "Release lock",
     isDangerous: true,

@@ -33,8 +33,8 @@ export function settingsView({ key }) {
   if (!dir) return [heading("settings", key), whenLoaded(outlines[0], () => directoryChooser(dirs))];
 
   const result = query(`settings ${dir}`, apiPath("settings", subtreeKey(dir)), POLLED);
-  const historyPath = apiPath("history", subtreeKey(dir), { edits: true, recursive: true, limit: 1 });
-  const latestEdit = query(historyPath, historyPath, { watchedKey: dir }).data?.edits[0];
+  const historyPath = apiPath("edits", dir, { limit: 1, hidden: false });
+  const latestEdit = query(historyPath, historyPath, { watchedKey: dir, isEditsOnly: true }).data?.edits[0];
 
   return [
     heading("settings", dir),

@@ -1,14 +1,16 @@
 // The History view. It lists the edits of a key or directory, newest first.
 
 import {
-  apiPath, formatDuration, formatTime, h, isWithin, mayRead, mayWrite, parentOf, query, remember, setState,
-  storeNow, subtreeKey,
+  apiPath, formatDuration, formatTime, h, mayRead, mayWrite, query, remember, setState, storeNow,
 } from "../../lib/index.js";
-import { button, emptyState, heading, inlineText, whenLoaded } from "../../parts/index.js";
-import { REPLACEMENT_CHARACTER, changeList } from "./changes.js";
-import { openRevertDialog } from "./revert.js";
+import { button, emptyState, heading, inlineText, keyText, paginate, whenLoaded } from "../../parts/index.js";
+import { describeChange } from "../review/change.js";
+import { openReviewDialog } from "../review/dialog.js";
 
 const EDITS_PER_PAGE = 15;
+
+/** The number of changes that the server sends for each edit. */
+const CHANGES_PER_PAGE = 10;
 
 /**
  * Each click on "Older" pushes the newest index of the next page onto `pageStarts`, and "Newer" pops it.
@@ -21,14 +23,9 @@ export function historyView({ key }) {
   /** @type {HistoryPaging} */
   const paging = remember(`history ${key}`, () => ({ pageStarts: [] }));
 
-  const path = apiPath("history", subtreeKey(key), {
-    edits: true,
-    recursive: mayRead(subtreeKey(key), true),
-    hidden: true,
-    limit: EDITS_PER_PAGE,
-    until: paging.pageStarts.at(-1),
-  });
-  const result = query(`edits ${key}`, path, { watchedKey: key });
+  const until = paging.pageStarts.at(-1);
+  const path = apiPath("edits", key, { limit: EDITS_PER_PAGE, until, reveal: true });
+  const result = query(`edits ${key}`, path, { watchedKey: key, isEditsOnly: true });
   return [heading("history", key), whenLoaded(result, (page) => timeline(key, page, paging))];
 }
 
@@ -64,49 +61,60 @@ function timeline(key, { edits, more: hasOlder }, paging) {
  * @param {Edit} edit
  */
 function timelineEntry(key, edit) {
-  const { index, author, authorKind, note, changes } = edit;
-  const time = Date.parse(edit.time);
+  const { index, time, author, author_kind: authorKind, note } = edit;
+  const datetime = new Date(time).toISOString();
 
   const title = note ? h("h2", inlineText(note)) : h("h2.muted", "No note");
   const facts = h("p.facts",
     author && h("span", authorKind !== "user" && `${authorKind} `, h("b", inlineText(author))),
-    h("time", { datetime: edit.time, title: `${formatDuration(storeNow() - time)} ago` }, formatTime(time)),
+    h("time", { datetime, title: `${formatDuration(storeNow() - time)} ago` }, formatTime(time)),
     h("span", `Index ${index}`),
   );
   return h("li", { key: index, "data-index": index },
-    h("header", h("div.grow", title, facts), revertButton(key, edit)),
-    changeList(`edit ${index}`, key, changes, { before: edit.previous, after: index }),
+    h("header", h("div.grow", title, facts), revertButton(edit)),
+    changeList(key, edit),
   );
+}
+
+/**
+ * Renders one page of the changes of an edit. The first page comes with the edit, and others are loaded when
+ * the user turns to them.
+ * @param {string} key
+ * @param {Edit} edit
+ */
+function changeList(key, edit) {
+  const { offset, buttons } = paginate(`edit ${edit.index}`, edit.total, CHANGES_PER_PAGE, "changes");
+
+  /** @param {{edits: Edit[]}} page */
+  function cards({ edits: [loaded] }) {
+    if (loaded?.index !== edit.index) return h("p.muted", "The history no longer contains this edit.");
+
+    return loaded.changes.map((change, i) => {
+      return describeChange(`edit ${edit.index} ${i} ${change.key}`, change, edit.time);
+    });
+  }
+
+  const path = apiPath("edits", key, { until: edit.index, limit: 1, offset, reveal: true });
+  const result = offset === 0 ? { data: { edits: [edit] } } : query(`changes ${key} ${edit.index}`, path);
+  return [h("div.changes", whenLoaded(result, cards)), buttons];
 }
 
 /**
  * Renders the button that reverts an edit, if the user has the permissions for that.
- * @param {string} key
  * @param {Edit} edit
  */
-function revertButton(key, edit) {
-  const scope = revertScope(key, edit.changes);
-  const isDir = edit.changes.some(({ node }) => node.dir || node.key !== scope);
-  if (!mayRead(subtreeKey(scope), isDir) || !mayWrite(subtreeKey(scope), isDir)) return undefined;
+function revertButton({ scope, index, previous, changes }) {
+  // The permission `/app/*` covers the directory `/app`, but matches it only with a slash at its end.
+  const isDir = changes.some(({ key, before, after }) => key !== scope || before?.dir || after?.dir);
+  const path = isDir && scope !== "/" ? `${scope}/` : scope;
+  if (!mayRead(path, isDir) || !mayWrite(path, isDir)) return undefined;
 
-  return button("Revert…", () => openRevertDialog(scope, edit), { iconName: "undo" });
-}
-
-/**
- * Chooses the key to revert. A revert restores everything below its key, so this is the deepest key that
- * contains all changes. It is never above the key whose history the user is viewing.
- * @param {string} viewedKey
- * @param {Change[]} changes
- */
-function revertScope(viewedKey, changes) {
-  const changedKeys = changes.map(({ node }) => (isWithin(node.key, viewedKey) ? node.key : viewedKey));
-
-  let scope = changedKeys[0];
-  while (scope !== viewedKey) {
-    // If the history has replaced bytes in a name, the real key is unknown, so use a directory above it.
-    const isRealKey = !scope.includes(REPLACEMENT_CHARACTER);
-    if (isRealKey && changedKeys.every((changed) => isWithin(changed, scope))) break;
-    scope = parentOf(scope);
-  }
-  return scope;
+  const subject = () => ({
+    intent: { revert: { key: scope, index: previous, edit: index } },
+    title: ["Revert ", keyText(scope), ` to before edit ${index}`],
+    submitLabel: "Revert",
+    successMessage: ["Reverted ", keyText(scope), "."],
+    defaultNote: `Revert edit ${index}`,
+  });
+  return button("Revert…", () => openReviewDialog(subject), { iconName: "undo" });
 }

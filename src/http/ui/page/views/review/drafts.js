@@ -1,0 +1,179 @@
+// The review of the user's unsaved edits (drafts). If another client has changed one of their keys since the
+// user began to edit it, the dialog shows both versions of that key, and the user chooses one.
+
+import {
+  cached, contentToWrite, discardDrafts, drafts, formatCount, h, pendingDrafts, rebaseDrafts, validationError,
+  viewUrl,
+} from "../../lib/index.js";
+import { syntaxWarning } from "../../lib/syntax/index.js";
+import { changeCard } from "../../parts/difference.js";
+import { badge, button, closeDialog, inlineText, keyText, notice } from "../../parts/index.js";
+import { changeContent } from "./change.js";
+
+/**
+ * Describes the write that saves all drafts.
+ * @param {() => void} recheck
+ * @returns {import("./dialog.js").ReviewSubject}
+ */
+export function draftsSubject(recheck) {
+  // Copy the drafts, because the user can close the dialog and keep typing during a slow save.
+  const reviewed = pendingDrafts().map((draft) => ({ ...draft }));
+  const isValid = !reviewed.some(validationError);
+
+  return {
+    intent: isValid ? { drafts: reviewed.map(toRequest) } : undefined,
+    title: `Review ${formatCount(reviewed.length, "edit")}`,
+    submitLabel: "Save",
+    successMessage: `Saved ${formatCount(reviewed.length, "edit")}.`,
+    warnings: reviewed.map(syntaxNotice).filter(Boolean),
+    actionsFor: (key) => button("Discard", () => discard(key, recheck)),
+    whenBlocked: (review) => blockedDrafts(reviewed, review, recheck),
+    onWritten() {
+      discardDrafts(reviewed.filter((copy) => JSON.stringify(copy) === JSON.stringify(drafts.get(copy.key))));
+    },
+    // The drafts are kept, so that the user can correct them.
+    onTakenBack: (restored) => rebaseDrafts(reviewed, restored),
+  };
+}
+
+/** @param {Draft} draft */
+function toRequest(draft) {
+  const { key, kind, base, index, ttl } = draft;
+
+  // Heartbeats change the index of a key with a TTL or a lease, so the server has to compare its value.
+  const isValueKnown = base?.value !== undefined || base?.base64 !== undefined;
+  const comparesValue = base && isValueKnown && (base.expires || base.leased);
+  const content = comparesValue ? { value: base.value, base64: base.base64 } : undefined;
+
+  return {
+    key,
+    kind,
+    content: kind === "set" ? contentToWrite(draft) : undefined,
+    // An empty field becomes 0, which makes the key permanent.
+    ttl: ttl === undefined ? undefined : Number(ttl),
+    seen: base && { index, modified: base.modified, content },
+  };
+}
+
+/** @param {Draft} draft */
+function syntaxNotice(draft) {
+  if (draft.kind !== "set") return undefined;
+
+  const message = syntaxWarning(draft.key, draft.base?.value, contentToWrite(draft)?.value);
+  if (!message) return undefined;
+  return notice("warn", ["Programs may be unable to read ", keyText(draft.key), "."], inlineText(message));
+}
+
+/**
+ * @param {string} key
+ * @param {() => void} recheck
+ */
+function discard(key, recheck) {
+  discardDrafts(pendingDrafts().filter((draft) => draft.key === key));
+  if (pendingDrafts().length === 0) {
+    closeDialog();
+  } else {
+    recheck();
+  }
+}
+
+/**
+ * Lists the drafts while they cannot be saved, so that the user can resolve or discard the offending ones.
+ * @param {Draft[]} reviewed
+ * @param {Review | undefined} review
+ * @param {() => void} recheck
+ */
+function blockedDrafts(reviewed, review, recheck) {
+  const conflicts = review?.conflicts ?? [];
+  const changed = formatCount(conflicts.length, "key has", "keys have");
+  return [
+    conflicts.length > 0 &&
+      notice("warn", `${changed} changed since you started editing.`, "Choose which version to keep."),
+    reviewed.some(validationError) &&
+      notice("bad", "One of your edits is invalid.", "Choose Cancel, and correct the key marked below."),
+    reviewed.map((draft) => {
+      const conflict = conflicts.find(({ key }) => key === draft.key);
+      if (review && conflict) return conflictCard(draft, conflict.node, review.index, recheck);
+
+      const error = validationError(draft);
+      const discardButton = button("Discard", () => discard(draft.key, recheck));
+      const content = error ? h("p.mistake", error) : draftDifference(draft);
+      return changeCard(draft.key, draft.base, versionAfterSave(draft), discardButton, content);
+    }),
+  ];
+}
+
+/**
+ * Renders another client's change beside the user's draft, with a button to keep each of them.
+ * @param {Draft} draft
+ * @param {ChangeSide | undefined} stored The current node, unless it was deleted.
+ * @param {number} index The store's index at which `stored` was read.
+ * @param {() => void} recheck
+ */
+function conflictCard(draft, stored, index, recheck) {
+  const { key, base, kind } = draft;
+
+  function keepMine() {
+    if (kind === "remove" && !stored) {
+      discard(key, recheck);
+      return;
+    }
+
+    // Base the draft on the stored version, so that saving overwrites that version.
+    drafts.set(key, { ...draft, base: stored, index });
+    recheck();
+  }
+
+  // A value cannot overwrite a directory, and a new directory cannot overwrite anything.
+  const fitsStored = !stored || kind === "remove" || (kind === "set" && !stored.dir);
+  const canKeepMine = fitsStored && !stored?.unreadable;
+
+  let theirChange;
+  if (stored?.unreadable) {
+    theirChange = h("p", "The key exists, but you do not have permission to read it.");
+  } else if (stored?.dir) {
+    const historyLink = h("a", { href: viewUrl("history", key), onclick: closeDialog }, "Its history");
+    theirChange = h("p", "This is a directory. ", historyLink, " shows what has changed.");
+  } else {
+    theirChange = changeContent(`theirs ${key}`, { key, before: base, after: stored });
+  }
+
+  const theirTitle = stored ? "Changed by someone else" : "No longer exists";
+  return changeCard(key, base, versionAfterSave(draft), badge("warn", "conflict"),
+    h("div.conflict",
+      h("section",
+        h("header", h("h3", theirTitle), button("Keep theirs", () => discard(key, recheck))),
+        theirChange,
+      ),
+      h("section",
+        h("header", h("h3", "Your edit"), canKeepMine && button("Keep mine", keepMine)),
+        draftDifference(draft, stored?.secret),
+      ),
+    ),
+  );
+}
+
+/**
+ * Returns what the draft's key would contain after saving, or `undefined` if it would be deleted.
+ * @param {Draft} draft
+ */
+function versionAfterSave(draft) {
+  if (draft.kind === "remove") return undefined;
+  if (draft.kind === "mkdir") return { dir: true };
+  return cached(`new ${draft.key}`, [draft.text, draft.format], () => contentToWrite(draft)) ?? {};
+}
+
+/**
+ * @param {Draft} draft
+ * @param {boolean} [isSecret]
+ */
+function draftDifference(draft, isSecret) {
+  const { key, kind, base } = draft;
+
+  // A secret can be deleted without being revealed, so the page may never have loaded its value.
+  if (kind === "remove" && base?.secret) return h("p.muted", "The secret value is not shown.");
+
+  const version = versionAfterSave(draft);
+  const after = version && { ...version, key, secret: isSecret };
+  return changeContent(`mine ${key}`, { key, before: base, after });
+}

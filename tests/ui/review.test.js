@@ -1,0 +1,208 @@
+// Tests that the review tells the whole truth before a write.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { PROGRAM, eventually, start } from "./support/cluster.js";
+import { suite } from "./support/suite.js";
+import { assertAccessible, button, edit, expectTexts, go, see } from "./support/tab.js";
+
+// With these limits, a directory of 100 KB exceeds a transaction, and one of 600 KB exceeds the history.
+const flags = ["--transaction-bytes", "65536", "--history-bytes", "2000000"];
+const { cluster, open, store } = await suite({ flags });
+
+/** @typedef {import("./support/tab.js").Page} Page */
+
+/**
+ * Writes `count` values of 1,000 bytes into two subdirectories of `dir`.
+ * @param {string} dir
+ * @param {number} count A multiple of 50.
+ */
+async function fill(dir, count) {
+  for (let first = 0; first < count; first += 50) {
+    const keys = Array.from({ length: 50 }, (_, i) => `${dir}/${i % 2}/${first + i}`);
+    await store.txn(keys.map((set) => ({ set, value: "x".repeat(1000) })));
+  }
+}
+
+/**
+ * @param {Page} page
+ * @param {string} key
+ */
+async function reviewDeletion(page, key) {
+  await go(page, `keys${key}`);
+  await button(page, "Delete").click();
+  await button(page, "Review").click();
+}
+
+/**
+ * Lets the next write reach the server, but drops its response.
+ * @param {Page} page
+ */
+async function saveAndLoseResponse(page) {
+  await button(page, "Review").click();
+  await see(page, "Ready to save.");
+  await page.route(/\/v1\/review/, async (route) => {
+    await store.call("POST", "spinney/v1/review", route.request().postDataJSON());
+    await route.abort();
+  }, { times: 1 });
+  await button(page, "Save").click();
+  await see(page, "may or may not have taken effect");
+}
+
+test("a deletion counts all keys, names what ends, and is saved amid heartbeats", async (t) => {
+  await fill("/all", 50);
+  const lock = ["lock", "/all/job", "--ttl", "120", "--", "cat"];
+  const holder = start(PROGRAM, ["--endpoints", cluster.urls[0], ...lock]);
+  t.after(() => holder.kill());
+  await eventually(async () => assert.ok((await store.node("/all/job")).nodes));
+  await store.txn([{ set: "/all/web", value: "<b>host</b>", ttl: 600 }]);
+  const renew = () => store.call("PUT", "v2/keys/all/web?refresh=true&prevExist=true&ttl=600");
+  await renew();
+
+  const page = await open(t, "keys");
+  await reviewDeletion(page, "/all");
+  await see(page, "This deletes 52 keys.");
+  await see(page, "Lock /all/job");
+  await see(page, "Registration /all/web (<b>host</b>)");
+  await expectTexts(page.locator("dialog .danger"), ["Save"]);
+  await assertAccessible(page);
+
+  // The heartbeats go on without a pause until the key is gone.
+  const heartbeats = assert.rejects(async () => {
+    for (let i = 0; i < 10_000; i += 1) await renew();
+  }, /Key not found/);
+  await button(page, "Save").click();
+  await see(page, "Saved 1 edit.");
+  await heartbeats;
+});
+
+test("a deletion that the history cannot keep gets a warning", async (t) => {
+  await fill("/huge", 600);
+  const page = await open(t, "keys");
+  await reviewDeletion(page, "/huge");
+  await see(page, "This is too large for the history");
+});
+
+test("a directory that exceeds a transaction is restored, after a warning of later keys", async (t) => {
+  await fill("/large", 100);
+  await store.remove("/large");
+  await store.set({ "/large/state": "fresh" }, "the later one");
+  const page = await open(t, "history/large", { url: cluster.urls[1] });
+  await see(page, "the later one");
+  await button(page, "Revert…").nth(1).click();
+
+  const dialog = page.getByRole("dialog");
+  await see(dialog, "This also undoes later changes of 1 key.");
+  await see(dialog.locator(".change").first(), "fresh");
+  await see(dialog, "This is written in 2 transactions");
+  await button(dialog, "Next page").click();
+  await see(dialog, "21–40 of 103 changes");
+  await button(dialog, "Revert").click();
+  await see(page, "Reverted /large.");
+  assert.equal((await store.node("/large/1")).nodes.length, 50);
+});
+
+test("an edited key still ends with its v3 lease", async (t) => {
+  const { ID } = await store.call("POST", "v3/lease/grant", { TTL: 600 });
+  await store.call("POST", "v3/kv/put", { key: btoa("/leased"), value: btoa("old"), lease: ID });
+  const page = await open(t, "keys");
+  await edit(page, "/leased", "new");
+  await button(page, "Review").click();
+  await see(page.getByRole("dialog"), "keeps its lease");
+  await button(page, "Save").click();
+  await see(page, "Saved 1 edit.");
+  assert.equal(await store.get("/leased"), "new");
+
+  await store.call("POST", "v3/lease/revoke", { ID });
+  assert.equal(await store.get("/leased"), undefined);
+});
+
+test("broken JSON and YAML do not pass in green", async (t) => {
+  await store.set({ "/syntax/a": '{"port": 80}', "/syntax/b.yaml": "ports: [80]\n" });
+  const page = await open(t, "keys");
+  await edit(page, "/syntax/a", '{"port": 80');
+  await edit(page, "/syntax/b.yaml", "ports: [80\n");
+  await button(page, "Review").click();
+  await see(page.getByRole("dialog"), "no longer valid JSON");
+  await see(page.getByRole("dialog"), "no longer valid YAML");
+  assert.equal(await page.locator("dialog .notice.good, dialog .primary").count(), 0);
+});
+
+test("a save whose response was lost is not denied at the next try", async (t) => {
+  await store.set({ "/lost": "1" });
+  const page = await open(t, "keys");
+  await edit(page, "/lost", "2");
+  await saveAndLoseResponse(page);
+  await button(page, "Save").click();
+  await see(page, "Saved 1 edit. The changes had already been written.");
+  await expectTexts(page.locator("pre"), ["2"]);
+
+  // The user may also close the dialog first.
+  await edit(page, "/lost", "3");
+  await saveAndLoseResponse(page);
+  await button(page, "Cancel").click();
+  await button(page, "Review").click();
+  await button(page, "Done").click();
+  await expectTexts(page.locator("pre"), ["3"]);
+
+  // If another client has overwritten the key since, the page cannot know.
+  await edit(page, "/lost", "4");
+  await saveAndLoseResponse(page);
+  await store.set({ "/lost": "5" });
+  await button(page, "Save").click();
+  await see(page, "Your last attempt may have been written.");
+  assert.equal((await store.call("GET", "spinney/v1/edits/lost")).edits.length, 5);
+});
+
+test("random edits, deletions and reverts change exactly the keys that the dialog shows", async (t) => {
+  let seed = Number(process.env.SPINNEY_SEED ?? 0) + 1;
+  /** @param {number} bound */
+  function below(bound) {
+    seed = (seed * 48_271) % 2_147_483_647;
+    return seed % bound;
+  }
+
+  /** @returns {Promise<Map<string, string>>} */
+  async function files() {
+    /** @type {{matches: {key: string, value: string}[]}} */
+    const { matches } = await store.call("GET", "spinney/v1/search/dice?q=value");
+    return new Map(matches.map(({ key, value }) => [key, value]));
+  }
+
+  const page = await open(t, "keys");
+  for (let round = 0; round < 9; round += 1) {
+    const dir = `/dice/${below(2)}`;
+    const key = `${dir}/${below(3)}`;
+    await store.set({ [key]: `value ${round}`, [`/dice/2/${below(3)}`]: `value ${round}` }, `round ${round}`);
+    await go(page, "history/dice");
+    await see(page, `round ${round}`);
+
+    if (round % 3 === 0) {
+      await edit(page, key, `edited value ${round}`);
+      await button(page, "Review").click();
+    } else if (round % 3 === 1) {
+      await reviewDeletion(page, below(2) === 0 ? dir : key);
+    } else {
+      const entry = page.getByRole("listitem").filter({ hasText: `round ${1 + below(round)}` });
+      await button(entry, "Revert…").click();
+    }
+
+    // Apply what the cards say to a copy of the store.
+    await page.locator("dialog .totals").waitFor();
+    const expected = await files();
+    for (const card of await page.locator("dialog .change").all()) {
+      const shown = (await card.getAttribute("data-key")) ?? "";
+      const [value] = await card.locator("ins").allTextContents();
+      if (value) expected.set(shown, value);
+      if ((await card.locator(".badge").first().innerText()) !== "deleted") continue;
+
+      for (const other of expected.keys()) {
+        if (`${other}/`.startsWith(`${shown}/`)) expected.delete(other);
+      }
+    }
+
+    await page.getByLabel("Note").press("Enter");
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+    assert.deepEqual(await files(), expected, `round ${round}`);
+  }
+});
