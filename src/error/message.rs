@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use super::Error;
+use super::{Error, KeyError, LeaderError, Loss, WalError};
+use crate::base::model::settings_problem::Problem;
 
 /// Error messages quote at most this many characters of a key or value.
 const EXCERPT_CHARS_MAX: usize = 200;
@@ -110,6 +111,37 @@ impl std::error::Error for Error {
     }
 }
 
+/// Implements `Debug` for public error types as their message with its causes. A `main` that returns an error
+/// prints its `Debug` text, and so does `unwrap`, and a derived text would lack the explanation and the way out.
+macro_rules! debug_as_message {
+    ($($error:ty),+) => {$(
+        /// Prints the message with its causes, so that an error which `main` returns is readable.
+        impl fmt::Debug for $error {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(&explain(self))
+            }
+        }
+    )+};
+}
+
+debug_as_message!(Error, LeaderError, Problem, WalError);
+#[cfg(feature = "cluster")]
+debug_as_message!(super::NetError);
+
+/// Prints a whole sentence, whereas `Display` prints only the part that follows the key.
+impl fmt::Debug for KeyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the key {self}")
+    }
+}
+
+/// Prints a whole sentence, whereas `Display` prints only the reason.
+impl fmt::Debug for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the lease is lost: {self}")
+    }
+}
+
 /// Returns `text`, truncated if it is long. Error messages end up in logs, so they must not quote values that
 /// are megabytes in size.
 pub(crate) fn excerpt(text: &str) -> Cow<'_, str> {
@@ -129,4 +161,37 @@ pub(crate) fn explain(error: &dyn std::error::Error) -> String {
         source = cause.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+    use crate::base::model::ids::Index;
+    use crate::base::model::key::Key;
+
+    /// Returns what a `main` prints after `Error: ` if it returns `error` in a box.
+    fn printed(error: impl Into<Box<dyn std::error::Error>>) -> String {
+        format!("{:?}", error.into())
+    }
+
+    #[test]
+    fn main_prints_the_message_and_the_causes_of_each_public_error() {
+        let source = io::Error::other("too many threads");
+        assert_eq!(printed(Error::NoThread { source }), "cannot start a thread: too many threads");
+        assert_eq!(printed(LeaderError::Pointless), "the change has no effect, or would leave no voter");
+        assert_eq!(printed(Loss::Expired), "the lease is lost: it was not renewed in time");
+        assert_eq!(printed(KeyError::Empty), Error::from(KeyError::Empty).to_string());
+
+        let damage = || WalError::damaged(std::path::PathBuf::from("log"), 0_u64, "a bad checksum");
+        assert_eq!(printed(damage()), damage().to_string());
+
+        let problem =
+            Problem { key: Key::parse("/a").unwrap(), index: Index::new(1), reason: "bad".to_owned() };
+        assert_eq!(printed(problem), "/a: bad");
+
+        #[cfg(feature = "cluster")]
+        assert_eq!(printed(crate::error::NetError::TimedOut), "the member did not respond in time");
+    }
 }

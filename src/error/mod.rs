@@ -28,7 +28,8 @@
 //! # Ok::<(), Error>(())
 //! ```
 //!
-//! Messages are for people, and can change. Log them as `{error:#}`, which adds the causes.
+//! Messages are for people, and can change. Log them as `{error:#}`, which adds the causes. `Debug` prints
+//! the same text, so `main` can simply return an error.
 //!
 //! The other types in this module either appear inside an [`Error`], or are returned when you receive from a
 //! [`Watch`](crate::Watch).
@@ -73,7 +74,6 @@ pub(crate) use message::{excerpt, explain};
 /// }
 /// assert_eq!(store.get("/missing").unwrap_err().code(), Some(100));
 /// ```
-#[derive(Debug)]
 #[non_exhaustive]
 pub enum Error {
     /// The node at `key` does not exist.
@@ -182,7 +182,7 @@ pub enum Error {
     },
     /// An option for opening the store is invalid.
     InvalidSetting {
-        /// Name of the setting in [`Builder`](crate::Builder).
+        /// Name of the setting in [`Builder`](crate::Builder), or in a [URL](crate::Store::open_url).
         setting: &'static str,
         /// Description of the problem.
         reason: String,
@@ -535,7 +535,7 @@ const _: () = {
 };
 
 /// Reason why a lease, lock or registration has ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Loss {
     /// The lease could not be renewed before its TTL ended.

@@ -55,7 +55,7 @@ pub(crate) const SHARED_BYTES_MIN: usize = 128;
 pub(crate) const AUTH_ENABLED: &str = "/_spinney/auth/enabled";
 
 /// Reason why a text is not a valid key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KeyError {
     /// The text is empty. The root is `/`.

@@ -10,7 +10,7 @@ use super::key::Key;
 
 /// The reason why the newest edit of the settings was not applied.
 // Do not reorder the fields: their order is part of the stored format and of the mirror protocol.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Problem {
     /// The key whose content does not match the settings type. If the program's validation check refused the

@@ -5,7 +5,6 @@ use std::io;
 use std::net::SocketAddr;
 
 /// Reason why an endpoint cannot be started, or a join request cannot be sent.
-#[derive(Debug)]
 #[non_exhaustive]
 pub enum NetError {
     /// Other machines can reach `address`, but the endpoint cannot authenticate them. Listening there

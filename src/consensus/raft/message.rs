@@ -263,7 +263,7 @@ pub enum LeaderResponse {
 }
 
 /// Reason why the leader has not executed a request, such as a membership change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum LeaderError {
     /// No leader is known, or the member that was asked does not lead. Nothing was done.
     NoLeader,

@@ -24,7 +24,6 @@ use super::segment::Identity;
 /// }
 /// # Ok::<(), std::io::Error>(())
 /// ```
-#[derive(Debug)]
 #[non_exhaustive]
 pub enum WalError {
     /// The operating system refused `action` on `path`.

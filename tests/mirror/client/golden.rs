@@ -126,9 +126,15 @@ fn frames_and_the_cache_keep_their_bytes() {
     {
         lines += &frame(ToMirror::Answer(MemberAnswer { number: 3, result: Ok(reply) }));
     }
+    let details = |error: &Error| {
+        let current = if let Error::CompareFailed { current, .. } = error { current.as_ref() } else { None };
+        let variants = [error, error.root_cause()].map(std::mem::discriminant);
+        (variants, error.code(), error.index(), format!("{error:#} {current:?}"))
+    };
     for error in errors(&key, node) {
-        let (shown, failure) = (format!("{error:?}"), SentError::from(error));
-        assert_eq!(format!("{:?}", Error::from(failure.clone())), shown);
+        let sent = details(&error);
+        let failure = SentError::from(error);
+        assert_eq!(details(&Error::from(failure.clone())), sent);
         lines += &frame(ToMirror::Answer(MemberAnswer { number: 3, result: Err(failure) }));
     }
     lines += &frame(ToMirror::Goodbye(Some(Error::Closed.into())));
