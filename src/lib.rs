@@ -14,6 +14,7 @@
 //! | alone | [`Store::open`] for a data directory, or [`Store::in_memory`] |
 //! | as a **member** of a [`cluster`], which replicates all keys by Raft | [`Store::builder`], with an address to listen on |
 //! | as a **mirror**, which keeps a copy of a member's keys in memory | `Store::connect`, with the URLs of members |
+//! | in any of these ways, chosen at deployment | [`Store::from_env`], which is recommended for a service |
 //!
 //! # Typed settings
 //!
@@ -163,6 +164,7 @@
 //! | [`Store::register`], [`Store::lease`] | keep keys alive as long as the process |
 //! | [`Store::backup`], [`Store::restore`], [`Store::verify`] | copy a store, and check copies |
 //! | [`Store::builder`] | opens a store with options |
+//! | [`Store::shutdown`] | releases locks and registrations, hands over leadership, and closes the store |
 //! | [`Store::close`] | closes the store for all handles, and wakes the threads that wait on it |
 //!
 //! Calls that can fail return an [`Error`]. The module [`error`] shows how to handle it.
@@ -217,6 +219,7 @@ mod parsers;
 pub mod settings;
 mod state;
 mod store;
+mod store_url;
 #[cfg(feature = "stream")]
 mod stream;
 #[cfg(test)]

@@ -170,7 +170,8 @@ impl Engine {
         deadline.is_some_and(|deadline| self.shared.until(deadline).is_zero())
     }
 
-    fn check_process(&self) -> Result<(), Error> {
+    /// Fails in a forked child of the process that opened the store.
+    pub(crate) fn check_process(&self) -> Result<(), Error> {
         if self.process.is_current() { Ok(()) } else { Err(Error::Forked) }
     }
 

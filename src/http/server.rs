@@ -74,7 +74,7 @@ impl Server {
     /// handle when it has stopped.
     pub fn new(store: Store) -> Self {
         Self {
-            name: store.engine().config().name.clone().unwrap_or_else(|| "default".to_owned()),
+            name: store.name().to_owned(),
             store,
             client_urls: Vec::new(),
             peer_urls: Vec::new(),

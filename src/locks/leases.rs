@@ -71,24 +71,6 @@ pub(super) fn released(store: &Store, lock: &Key) -> Vec<Key> {
     leases.and_then(|leases| Some(leases.renewer()?.released_keys(lock))).unwrap_or_default()
 }
 
-#[cfg(feature = "client")]
-impl Store {
-    /// Waits up to about two seconds for the writes of dropped leases to finish, then closes the store.
-    ///
-    /// Closing immediately could leave a key in a lock's queue. The store chooses that key's name, so the key
-    /// can be deleted only after the response to its creation has arrived.
-    pub(crate) fn close_after_releases(&self) {
-        for _ in 0..1000 {
-            let is_writing = renewer(self).is_ok_and(|renewer| renewer.is_writing());
-            if !is_writing {
-                break;
-            }
-            thread::sleep(Duration::from_millis(2));
-        }
-        self.close();
-    }
-}
-
 impl Leases {
     fn start(store: &Store) -> Result<Self, Error> {
         let store = store.downgrade().upgrade_in_background().ok_or(Error::Closed)?;
@@ -115,6 +97,10 @@ impl Service for Leases {
         if let Some(renewer) = self.renewer() {
             renewer.close();
         }
+    }
+
+    fn is_writing(&self) -> bool {
+        self.renewer().is_some_and(|renewer| renewer.is_writing())
     }
 }
 

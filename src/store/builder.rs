@@ -42,6 +42,12 @@ impl Builder {
         self
     }
 
+    /// Names a store that runs alone. Unlike `Builder::member`, this does not need the feature `cluster`.
+    pub(crate) fn standalone_name(mut self, name: Option<&str>) -> Self {
+        self.config.name = name.map(str::to_owned);
+        self
+    }
+
     /// Chooses whether a write returns only after it is on disk, or earlier. Default: [`Durability::Disk`].
     /// In-memory stores ignore this.
     pub fn durability(mut self, durability: Durability) -> Self {

@@ -1,5 +1,7 @@
 //! The options of [`Builder`] that make a store a member of a cluster.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use super::Builder;
@@ -164,6 +166,19 @@ impl Builder {
     /// or `spinney member add`.
     pub fn join(mut self, address: impl Into<String>) -> Self {
         self.cluster.join.push(address.into());
+        self
+    }
+
+    /// Keeps trying to [`join`](Self::join) for up to `timeout` while no member answers. A refusal, such as for
+    /// a wrong secret, still fails at once.
+    pub(crate) fn retry_join_for(mut self, timeout: Duration) -> Self {
+        self.cluster.join_timeout = Some(timeout);
+        self
+    }
+
+    /// Makes a new member stop waiting for its cluster when `is_cancelled` becomes true. Opening then fails.
+    pub(crate) fn cancel_flag(mut self, is_cancelled: Arc<AtomicBool>) -> Self {
+        self.cluster.is_open_cancelled = is_cancelled;
         self
     }
 

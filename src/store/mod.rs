@@ -13,7 +13,7 @@
 //! | writing | `put.rs`, `delete.rs`, `transaction.rs`, `value.rs`, `limits.rs` |
 //! | reading | `view.rs`, `watch.rs`, `history.rs` |
 //! | administration | `status.rs`, `cluster.rs`, `membership_changes.rs`, `backup.rs`, `recover.rs` |
-//! | waiting, and the lifetime of a handle | `waiter.rs`, `rare_calls.rs`, `weak.rs`, `service.rs` |
+//! | waiting, and the lifetime of a handle | `waiter.rs`, `rare_calls.rs`, `weak.rs`, `service.rs`, `shutdown.rs` |
 //! | calls for the HTTP server | `http_support.rs`, `v3/` |
 
 pub mod backup;
@@ -36,6 +36,7 @@ mod put;
 mod rare_calls;
 mod recover;
 mod service;
+mod shutdown;
 mod status;
 mod transaction;
 pub(crate) mod v3;
@@ -70,6 +71,7 @@ pub(crate) use recover::LostMember;
 pub use recover::recover_cluster_on;
 pub(crate) use service::Service;
 use service::Services;
+use shutdown::ShutdownDuties;
 pub use status::{LogStatus, Status};
 pub use transaction::{CheckBuilder, Transaction};
 pub use value::IntoValue;
@@ -119,16 +121,20 @@ pub struct Store(Arc<Handle>);
 /// State that the handles of a store share. It closes the engine when the last handle is dropped.
 struct Handle {
     engine: Engine,
-    services: Services,
+    services: Arc<Services>,
     election_timeout: Duration,
     /// A clone of `engine`, from which [`WeakStore`] creates handles for the store's own background threads.
-    /// In those handles this field is `None`, so dropping them does not close the engine.
+    /// In those handles this field is `None`.
     background: Option<Arc<Engine>>,
+    /// False in the handles of the store's own threads and of its own server, which do not keep it open.
+    closes_on_drop: bool,
+    duties: ShutdownDuties,
 }
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        if self.background.is_some() {
+        if self.closes_on_drop {
+            self.stop_server();
             self.engine.close();
         }
     }
@@ -207,7 +213,14 @@ impl Store {
 
     fn with_election_timeout(engine: Engine, election_timeout: Duration) -> Self {
         let background = Some(Arc::new(engine.clone()));
-        Self(Arc::new(Handle { engine, services: Services::default(), election_timeout, background }))
+        Self(Arc::new(Handle {
+            engine,
+            services: Arc::default(),
+            election_timeout,
+            background,
+            closes_on_drop: true,
+            duties: ShutdownDuties::default(),
+        }))
     }
 
     /// Longest time without a leader before a member of the cluster starts an election.
@@ -483,6 +496,16 @@ impl Store {
         self.engine().now()
     }
 
+    /// Returns the name of this replica, for example to register it under `/services`.
+    ///
+    /// The name comes from the option `name` of a [URL](Store::open_url), from `Builder::member` or from
+    /// `Connector::name`. Without that option, a URL names a member after its host, and a mirror after its host
+    /// and its process id. An unnamed store that runs alone is called `default`.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.engine().config().name.as_deref().unwrap_or("default")
+    }
+
     /// Returns statistics and problems of the store.
     #[must_use]
     pub fn status(&self) -> Status {
@@ -518,7 +541,8 @@ impl Store {
     ///
     /// A thread that waits on the store usually holds a handle, so dropping yours would not close the store.
     /// After `close`, the waiting calls return, and further writes fail with [`Error::Closed`]. If a lock was
-    /// just being acquired, its key can remain until its TTL ends.
+    /// just being acquired, its key can remain until its TTL ends. A service should end with
+    /// [`Store::shutdown`], which waits for such keys, and can be awaited.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -536,6 +560,7 @@ impl Store {
     /// ```
     pub fn close(&self) {
         self.0.services.close();
+        self.0.stop_server();
         self.engine().close();
     }
 }

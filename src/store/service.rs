@@ -15,6 +15,11 @@ pub(crate) trait Service: Any + Send + Sync {
     /// Gives the service a chance to submit its last writes, such as releasing locks. [`Store::close`] calls
     /// this before it closes the engine.
     fn close(&self);
+
+    /// Whether writes of this service are still in progress. [`Store::shutdown`] waits briefly for them.
+    fn is_writing(&self) -> bool {
+        false
+    }
 }
 
 /// Services of one store, at most one of each type.
@@ -38,6 +43,12 @@ impl Services {
         for service in &running {
             service.close();
         }
+    }
+
+    /// Whether writes of any service are still in progress.
+    pub(super) fn is_writing(&self) -> bool {
+        let running = self.0.lock().running.clone();
+        running.iter().any(|service| service.is_writing())
     }
 }
 

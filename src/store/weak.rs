@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use super::{Handle, Services, Store};
+use super::{Handle, ShutdownDuties, Store};
 use crate::engine::Engine;
 
 /// Handle of a store that does not keep it open, from [`Store::downgrade`]. Use it in callbacks and
@@ -45,9 +45,11 @@ impl WeakStore {
         let engine = self.engine.upgrade()?.as_ref().clone();
         let handle = Handle {
             engine,
-            services: Services::default(),
+            services: Arc::default(),
             election_timeout: Duration::ZERO,
             background: None,
+            closes_on_drop: false,
+            duties: ShutdownDuties::default(),
         };
         Some(Store(Arc::new(handle)))
     }

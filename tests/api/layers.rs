@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 const LAYERS: &[&[&str]] = &[
     &["parsers", "deprecated", "stream"],
     &["cli"],
-    &["testing"],
+    &["testing", "store_url"],
     &["http"],
     &["settings", "locks", "dial", "compat", "backup", "cluster", "traffic"],
     &["store"],

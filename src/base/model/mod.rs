@@ -8,7 +8,7 @@
 //!   `term_history` (detecting members whose data does not belong together).
 //! - Typed settings: `settings_problem` and `settings_fallback`, whose types are also sent between a mirror
 //!   and a member.
-//! - Helpers: `codec` (the binary encoding), `random`, `redact`, `rfc3339` and `url`.
+//! - Helpers: `codec` (the binary encoding), `random`, `redact`, `rfc3339`, `spelling` and `url`.
 //!
 //! Two counters are easy to confuse. An *index* counts the changes of the tree, whereas a *log index* is a
 //! position in the Raft log. *Log time* is the cluster's shared clock, which the leader records in each log
@@ -32,6 +32,7 @@ mod rfc3339;
 )]
 pub(crate) mod settings_fallback;
 pub(crate) mod settings_problem;
+pub(crate) mod spelling;
 pub(crate) mod stamp;
 pub(crate) mod term_history;
 #[cfg(any(feature = "connect", feature = "http"))]

@@ -176,6 +176,23 @@ pub(crate) fn connect_unix(
         .and_then(|stream| stream.set_write_timeout(Some(timeout)).map(|()| stream));
 }
 
+/// Returns the name of this machine, or `None` if the system does not tell it.
+#[cfg(unix)]
+pub(crate) fn host_name() -> Option<String> {
+    let mut buffer = [0_u8; 256];
+    // SAFETY: the call writes at most `buffer.len()` bytes to the buffer, which outlives it.
+    if unsafe { libc::gethostname(buffer.as_mut_ptr().cast(), buffer.len()) } != 0 {
+        return None;
+    }
+    Some(std::ffi::CStr::from_bytes_until_nul(&buffer).ok()?.to_str().ok()?.to_owned())
+}
+
+/// Returns the name of this machine, or `None` if the system does not tell it.
+#[cfg(not(unix))]
+pub(crate) fn host_name() -> Option<String> {
+    std::env::var("COMPUTERNAME").ok()
+}
+
 /// Mode in which a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {

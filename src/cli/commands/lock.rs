@@ -28,7 +28,8 @@ pub(crate) fn run(context: &CommandContext, flags: &args::Lock) -> Result<Comman
         Ok(None) => Ok(wrapper.stopped_by.map_or(CommandExit::Code(exit::LOCK_BUSY), CommandExit::Signal)),
         Err(failure) => Err(failure),
     };
-    store.close_after_releases();
+    // If the shutdown fails, the key expires by itself, so the outcome of the command stays the same.
+    let _ = store.shutdown().wait();
     ending
 }
 

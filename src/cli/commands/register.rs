@@ -19,7 +19,8 @@ pub(crate) fn run(context: &CommandContext, flags: &Register) -> Result<CommandE
     // starts.
     drop(store.lease(flags.ttl).wait()?);
     let ending = keep_registered(context, &mut store, flags);
-    store.close_after_releases();
+    // If the shutdown fails, the key expires by itself, so the outcome of the command stays the same.
+    let _ = store.shutdown().wait();
     ending
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use super::join_place::MEMBERS_MAX;
@@ -56,6 +57,10 @@ pub(crate) struct ClusterConfig {
     pub(crate) known_peers: Vec<(String, String)>,
     /// Addresses of members of the cluster to join.
     pub(crate) join: Vec<String>,
+    /// How long to keep trying the addresses in `join`. If `None`, opening fails after one request timeout.
+    pub(crate) join_timeout: Option<Duration>,
+    /// Becomes true when the caller no longer waits for this member to open. It has no effect afterwards.
+    pub(crate) is_open_cancelled: Arc<AtomicBool>,
     /// A string that is hashed into the cluster id, to distinguish clusters with the same initial members.
     pub(crate) token: String,
     pub(crate) secret: Option<Redacted<Vec<u8>>>,
@@ -114,6 +119,8 @@ impl Default for ClusterConfig {
             peers_timeout: None,
             known_peers: Vec::new(),
             join: Vec::new(),
+            join_timeout: None,
+            is_open_cancelled: Arc::default(),
             token: "spinney-cluster".to_owned(),
             secret: None,
             previous_secrets: Vec::new(),
@@ -148,6 +155,12 @@ impl ClusterConfig {
     pub(super) fn waits_for_peers(&self) -> Option<Duration> {
         let has_other_peers = self.peers.iter().any(|(name, _)| *name != self.name);
         if has_other_peers { self.peers_timeout } else { None }
+    }
+
+    /// Returns how long a new member repeats its attempts to form or join a cluster, or `None` if it makes only
+    /// one attempt.
+    pub(super) fn retries_for(&self) -> Option<Duration> {
+        self.waits_for_peers().or(self.join_timeout)
     }
 
     /// Returns the name of the setting that lists the other members, `join` or `peers`, for use in error

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::model::codec;
 use crate::base::model::key::{self, Key};
+use crate::base::model::spelling::nearest;
 use crate::base::node::Node;
 use crate::settings::convert::names;
 use crate::settings::convert::shape::{Shape, ShapeKind};
@@ -35,9 +36,6 @@ const LOCAL_BYTES_MAX: usize = 4 << 10;
 /// To list the keys that a settings type reads, we run its `Deserialize` code once per path and observe what
 /// it asks for. Each run is called a trace. This limits the number of traces for one list.
 const TRACES_MAX: usize = 10_000;
-
-/// When suggesting a correction for a misspelt name, only this many of its leading bytes are compared.
-const NEAREST_BYTES_MAX: usize = 100;
 
 /// The wildcard in a key pattern. It matches any entry of a map or list, as in `/app/users/*/password`.
 pub(crate) const ANY: &str = "*";
@@ -373,32 +371,4 @@ impl<'a, T> KeyWalk<'a, T> {
 /// Returns `key` and the directories above it.
 pub(crate) fn key_and_ancestors(key: &Key) -> impl Iterator<Item = Key> {
     std::iter::successors(Some(key.clone()), Key::parent)
-}
-
-/// Suggests a correction for the misspelt `name`: the `known` name with the smallest edit distance. Returns
-/// `None` if `known` is empty, or if that distance exceeds half the length of the longer of the two names.
-fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
-    let (distance, nearest) = known.iter().map(|known| (edit_distance(name, known), *known)).min()?;
-    let is_similar = 2 * distance <= name.len().max(nearest.len());
-    if is_similar { Some(nearest) } else { None }
-}
-
-/// Returns the Levenshtein distance in bytes, ignoring ASCII case. Only the first [`NEAREST_BYTES_MAX`] bytes
-/// of `name` are considered.
-fn edit_distance(name: &str, known: &str) -> usize {
-    // `row[n]` is the distance between the part of `name` processed so far and the first `n` bytes of
-    // `known`.
-    let mut row: Vec<usize> = (0..=known.len()).collect();
-    for (done, byte) in name.bytes().take(NEAREST_BYTES_MAX).enumerate() {
-        let mut diagonal = row[0];
-        row[0] = done + 1;
-        for (at, other) in known.bytes().enumerate() {
-            let substitution = diagonal + usize::from(!byte.eq_ignore_ascii_case(&other));
-            let insertion = row[at] + 1;
-            let deletion = row[at + 1] + 1;
-            diagonal = row[at + 1];
-            row[at + 1] = substitution.min(insertion).min(deletion);
-        }
-    }
-    row[known.len()]
 }

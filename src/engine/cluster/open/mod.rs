@@ -19,6 +19,7 @@ mod listen;
 mod start;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -61,14 +62,14 @@ impl ClusterEngine {
             ..cluster.clone()
         };
 
-        let deadline = Clock::deadline(cluster.waits_for_peers().unwrap_or_default());
+        let deadline = Clock::deadline(cluster.retries_for().unwrap_or_default());
         let mut opener = MemberOpener { disk, config, cluster, deadline, cluster_known_at: None };
         loop {
             let reason = match opener.attempt()? {
                 OpenAttempt::Started(engine) => return Ok(engine),
                 OpenAttempt::Waiting(reason) => reason,
             };
-            if Clock::until(deadline).is_zero() {
+            if opener.must_give_up() {
                 return Err(Error::NotJoined { why: reason.to_string() });
             }
             cluster.report_wait(&reason);
@@ -83,7 +84,7 @@ struct MemberOpener<'a> {
     config: StoreConfig,
     cluster: &'a ClusterConfig,
     /// When to give up waiting for the peers, which a member with an empty directory does if the option
-    /// `wait_for_peers` is set.
+    /// `wait_for_peers` or `retry_join_for` is set.
     deadline: Instant,
     /// If an earlier attempt to form a new cluster was told that the cluster already exists, the address of
     /// the member that said so. The next attempt asks there too, because the address may not be in the
@@ -93,11 +94,16 @@ struct MemberOpener<'a> {
 
 enum OpenAttempt {
     Started(Arc<ClusterEngine>),
-    /// The member cannot start yet and should try again. This happens only with the setting `wait_for_peers`.
+    /// The member cannot start yet and should try again. See [`ClusterConfig::retries_for`].
     Waiting(WaitReason),
 }
 
 impl MemberOpener<'_> {
+    /// Whether the time to wait for other members is up, or the caller has cancelled the opening.
+    fn must_give_up(&self) -> bool {
+        Clock::until(self.deadline).is_zero() || self.cluster.is_open_cancelled.load(Ordering::Relaxed)
+    }
+
     fn attempt(&mut self) -> Result<OpenAttempt, Error> {
         let cluster = self.cluster;
         let existing = existing_member(&self.disk, cluster)?;
@@ -185,7 +191,7 @@ impl MemberOpener<'_> {
         let net = BoundListeners::bind(self.cluster)?;
         let identity = match net.applicant(self.cluster).join(addresses) {
             Ok(identity) => identity,
-            Err(JoinFailure { why, is_final: false }) if self.cluster.waits_for_peers().is_some() => {
+            Err(JoinFailure { why, is_final: false }) if self.cluster.retries_for().is_some() => {
                 return Ok(OpenAttempt::Waiting(WaitReason::NotAdded(why)));
             }
             Err(failure) => return Err(failure.into()),
@@ -242,7 +248,7 @@ impl MemberOpener<'_> {
                 );
             }
             let Some(reason) = status.awaited_founders() else { return OpenAttempt::Started(engine) };
-            if Clock::until(self.deadline).is_zero() {
+            if self.must_give_up() {
                 break reason;
             }
             self.cluster.report_wait(&reason);

@@ -41,7 +41,7 @@ impl MirrorEngine {
         Ok(engine)
     }
 
-    fn new(store: StoreConfig, config: MirrorConfig) -> Self {
+    fn new(mut store: StoreConfig, config: MirrorConfig) -> Self {
         let loaded = config.cache.as_ref().map_or(Ok(None), |path| {
             // Limit the size of the cache file to the mirrored data plus another `tree_bytes`, because the
             // file also contains separate copies of the last valid settings.
@@ -53,7 +53,7 @@ impl MirrorEngine {
         let clock = Clock::start(Timestamp::default());
         // Forked processes inherit the same `RandomState`, so mix in the process id and the time.
         let seed = RandomState::new().hash_one((std::process::id(), clock.monotonic()));
-        let name = store.name.clone().unwrap_or_else(|| format!("process {}", std::process::id()));
+        let name = store.name.get_or_insert_with(|| format!("process {}", std::process::id())).clone();
         let mut session =
             Session::new(name, (*config.prefixes).clone(), config.addresses.clone(), clock.now(), seed);
         let mut settings = RememberedSettings::default();

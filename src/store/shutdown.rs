@@ -1,0 +1,163 @@
+//! [`Store::shutdown`], and the HTTP server that a store can own.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::thread;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::{Handle, Store, Waiter};
+use crate::base::os::threads::spawn;
+use crate::engine::Clock;
+use crate::error::Error;
+
+/// How long a shutdown waits until the keys of locks, leases and registrations are deleted. That is enough for
+/// an election. In a longer outage, the keys are left to expire.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Interval between checks of whether the keys of locks, leases and registrations are deleted.
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// How long a store waits for its HTTP server to stop. The server itself gives its requests five seconds.
+const SERVER_STOP_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Limit for a whole shutdown, in case a disk or a callback hangs. It is longer than the default timeouts of all
+/// steps together, and shorter than the 30 seconds after which Kubernetes kills a process.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// What a store has to do at its end, besides closing its engine.
+#[derive(Default)]
+pub(super) struct ShutdownDuties {
+    /// The HTTP server that was opened together with the store. Dropping the box stops the server.
+    server: Mutex<Option<Box<dyn Send>>>,
+    leaves_cluster: AtomicBool,
+    /// Lets only the first shutdown take the steps, and makes concurrent ones wait for it.
+    once: OnceLock<()>,
+}
+
+impl Store {
+    /// Shuts the store down cleanly, for all its handles. Call this last, when your program has finished the work
+    /// that its locks protect. It takes these steps:
+    ///
+    /// 1. It releases all locks, leases and registrations, so that other replicas can take over at once. If the
+    ///    cluster does not confirm that within two seconds, they are left to expire.
+    /// 2. It stops the HTTP server, if the store's [URL](Store::open_url) has asked for one.
+    /// 3. A member hands over its leadership. It stays a member, so that it can restart with its data, unless
+    ///    its URL contains `leave_on_stop=true`. The last voter never leaves.
+    /// 4. It [closes](Store::close) the store.
+    ///
+    /// Once started, the shutdown continues even if you drop the waiter. A further call waits for the first one,
+    /// and succeeds. In a callback of this store, use [`Store::close`] instead, because a shutdown waits for
+    /// the callbacks.
+    ///
+    /// # Errors
+    ///
+    /// - The errors of `Cluster::leave`, if the member should leave but cannot. The store is closed nevertheless.
+    /// - [`Error::TimedOut`] after 25 seconds, for example because the disk hangs. It is safe to exit then.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// let _here = store.register("/services/web-1", "10.0.0.1:80", Duration::from_secs(10)).wait()?;
+    /// store.shutdown().wait()?;
+    /// assert!(store.get("/services/web-1").is_err());
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn shutdown(&self) -> Waiter<()> {
+        let store = self.clone();
+        Waiter::on_thread("spinney-stop", move || {
+            store.engine().check_process()?;
+            run_within(SHUTDOWN_TIMEOUT, move || {
+                let mut result = Ok(());
+                store.0.duties.once.get_or_init(|| result = store.take_shutdown_steps());
+                result
+            })
+        })
+    }
+
+    fn take_shutdown_steps(&self) -> Result<(), Error> {
+        // Release first, because a member can no longer write after it has left.
+        self.0.services.close();
+        let deadline = Clock::deadline(RELEASE_TIMEOUT);
+        while self.0.services.is_writing() && !Clock::until(deadline).is_zero() {
+            thread::sleep(RELEASE_POLL_INTERVAL);
+        }
+
+        // The requests that the server still has to answer need the cluster, too.
+        self.0.stop_server();
+        let left = self.leave_if_asked();
+        self.engine().close();
+        left
+    }
+
+    fn leave_if_asked(&self) -> Result<(), Error> {
+        #[cfg(feature = "cluster")]
+        if self.0.duties.leaves_cluster.load(Ordering::Relaxed)
+            && let Some(cluster) = self.cluster()
+        {
+            return match cluster.leave() {
+                // The last voter cannot leave. That is the normal end of a deployment, and not a failure.
+                Err(Error::Denied { reason: crate::error::LeaderError::Pointless }) => Ok(()),
+                left => left,
+            };
+        }
+        Ok(())
+    }
+
+    /// Makes [`Store::shutdown`] remove this member from its cluster.
+    pub(crate) fn leave_at_shutdown(&self) {
+        self.0.duties.leaves_cluster.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns a handle for the server that will be passed to [`Store::own_server`]. It works like a clone, but
+    /// does not keep the store open. Otherwise the store and its server would keep each other alive forever.
+    pub(crate) fn handle_for_own_server(&self) -> Self {
+        Self(Arc::new(Handle {
+            engine: self.0.engine.clone(),
+            services: Arc::clone(&self.0.services),
+            election_timeout: self.0.election_timeout,
+            background: self.0.background.clone(),
+            closes_on_drop: false,
+            duties: ShutdownDuties::default(),
+        }))
+    }
+
+    /// Keeps `server` until the store closes, and then drops it before the engine stops.
+    pub(crate) fn own_server(&self, server: Box<dyn Send>) {
+        *self.0.duties.server.lock() = Some(server);
+    }
+}
+
+impl Handle {
+    /// Stops the HTTP server that the store owns, if there is one.
+    pub(super) fn stop_server(&self) {
+        let Some(server) = self.duties.server.lock().take() else { return };
+        if self.engine.check_process().is_err() {
+            // In a forked child, the server's threads do not exist, and its sockets belong to the parent.
+            return std::mem::forget(server);
+        }
+
+        // Dropping the server joins its threads. This can be one of them, if a guard that validates a client's
+        // write closes the store. So join them on another thread, and give up after a while.
+        let _ = run_within(SERVER_STOP_TIMEOUT, move || {
+            drop(server);
+            Ok(())
+        });
+    }
+}
+
+/// Runs `work` on a new thread, and waits for its result. After `limit`, returns an error and lets it continue.
+fn run_within(
+    limit: Duration,
+    work: impl FnOnce() -> Result<(), Error> + Send + 'static,
+) -> Result<(), Error> {
+    let (sender, receiver) = crossbeam_channel::bounded(1);
+    let thread = spawn("spinney-stop", move || drop(sender.send(work())));
+    let thread = thread.map_err(|source| Error::NoThread { source })?;
+
+    let result = receiver.recv_timeout(limit).map_err(|_| Error::TimedOut)?;
+    let _ = thread.join();
+    result
+}

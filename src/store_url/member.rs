@@ -1,0 +1,109 @@
+//! Opens the member of a cluster that a store URL describes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use super::files;
+use super::options::StoreUrl;
+use crate::base::model::ids::Index;
+#[cfg(feature = "tls")]
+use crate::consensus::net::PeerTls;
+use crate::engine::Clock;
+use crate::error::Error;
+use crate::store::{Builder, Store};
+
+/// Default of the option `wait`. It leaves an operator enough time to start the members by hand.
+const WAIT_DEFAULT: Duration = Duration::from_secs(600);
+
+/// Interval at which a member of a new cluster checks whether the first leader has begun its work.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Opens the member. It stops waiting for its cluster when `is_cancelled` becomes true.
+pub(super) fn open(url: &StoreUrl, is_cancelled: &Arc<AtomicBool>) -> Result<Store, Error> {
+    let wait = url.timeout("wait").unwrap_or(WAIT_DEFAULT);
+    let deadline = Clock::deadline(wait);
+
+    let builder = with_credentials(builder(url, wait), url)?;
+    let store = builder.cancel_flag(Arc::clone(is_cancelled)).open()?;
+    if url.is_set("leave_on_stop") {
+        store.leave_at_shutdown();
+    }
+
+    wait_until_usable(&store, deadline, is_cancelled)?;
+    Ok(store)
+}
+
+fn builder(url: &StoreUrl, wait: Duration) -> Builder {
+    let name = url.text("name").unwrap_or_default();
+    let mut builder = Store::builder().dir(&url.target).member(name);
+
+    if url.is_set("peers") {
+        // Always wait for all peers, because the one that is missing may have run alone and hold the data.
+        builder = builder.peers(url.peers()).wait_for_peers(wait);
+    } else if url.text("founder") != Some(name) {
+        builder = builder.retry_join_for(wait);
+        for address in url.list("join") {
+            builder = builder.join(address);
+        }
+    }
+
+    if let Some(address) = url.text("listen").or(url.own_peer_address()) {
+        builder = builder.listen(address);
+    }
+    if let Some(address) = url.text("advertise") {
+        builder = builder.advertise(address);
+    }
+    if let Some(count) = url.count("voters") {
+        builder = builder.voters(count);
+    }
+    if let Some(token) = url.text("cluster_token") {
+        builder = builder.cluster_token(token);
+    }
+    if let Some(timeout) = url.timeout("request_timeout") {
+        builder = builder.request_timeout(timeout);
+    }
+    builder
+}
+
+/// Reads the secrets and certificates by which members recognise each other, and adds them to `builder`.
+fn with_credentials(mut builder: Builder, url: &StoreUrl) -> Result<Builder, Error> {
+    if let Some(secret) = files::secret(url, "secret", "secret_file")? {
+        builder = builder.secret(secret);
+    }
+    if let Some(secret) = files::read_secret(url, "previous_secret_file")? {
+        builder = builder.previous_secret(secret);
+    }
+
+    #[cfg(feature = "tls")]
+    if let Some(certificate) = url.text("peer_cert_file")
+        && let Some(key) = url.text("peer_key_file")
+        && let Some(ca) = url.text("peer_ca_file")
+    {
+        let tls = PeerTls::new(certificate, key, ca);
+        builder = builder.peer_tls(tls.map_err(|error| files::tls_error(url, "peer_cert_file", &error))?);
+    } else if url.is_set("peer_auto_tls") {
+        let tls = PeerTls::without_files();
+        builder = builder.peer_tls(tls.map_err(|error| files::tls_error(url, "peer_auto_tls", &error))?);
+    }
+    Ok(builder)
+}
+
+/// Waits until a new cluster has elected its first leader, whose first write raises the index above zero.
+///
+/// A member that has data does not wait, so that a service can restart during an outage. A member that has
+/// stopped taking part fails, because its service would otherwise run on data that never changes again.
+fn wait_until_usable(store: &Store, deadline: Instant, is_cancelled: &AtomicBool) -> Result<(), Error> {
+    loop {
+        if let Some(reason) = store.cluster().and_then(|cluster| cluster.stop_reason()) {
+            return Err(Error::Stopped { why: reason.to_string() });
+        }
+        if store.index() > Index::default() || is_cancelled.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        if Clock::until(deadline).is_zero() {
+            return Err(Error::NoLeader);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}

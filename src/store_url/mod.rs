@@ -1,0 +1,166 @@
+//! Opens a store from a *store URL*, such as `dir:data?serve=127.0.0.1:2379`, so that the deployment and not
+//! the program decides whether it runs alone, as a member or as a mirror.
+//!
+//! ```text
+//!   URL and variables ── parse.rs ──► StoreUrl ── rules.rs ──► member.rs, mirror.rs, serve.rs ──► Store
+//! ```
+//! Parsing and the rules are pure code, so a typo is refused before any file or socket is created. Their
+//! errors name an option, but never quote its value, because a misplaced password could be anywhere.
+//!
+//! To add an option, give it a row in `options.rs` and in `docs/reference/store-url.md`, list what it needs or
+//! excludes in `rules.rs`, and pass it on where its kind of store is opened.
+
+mod files;
+#[cfg(feature = "cluster")]
+mod member;
+#[cfg(feature = "connect")]
+mod mirror;
+mod options;
+mod parse;
+mod rules;
+#[cfg(feature = "http")]
+mod serve;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::base::os::calls::host_name;
+use crate::error::Error;
+use crate::store::{Builder, Store, Waiter};
+use options::{StoreMode, StoreUrl};
+
+impl Store {
+    /// Opens the store that `url` describes. Prefer [`Store::from_env`], unless your program has its own
+    /// configuration to take the URL from. This call reads no environment variables.
+    ///
+    /// | URL | opens |
+    /// | --- | --- |
+    /// | `memory:` | a store in memory |
+    /// | `dir:data` | a store that runs alone, in the directory `data` |
+    /// | `member:data?peers=a=HOST:PORT,b=HOST:PORT,c=HOST:PORT&name=a` | one of three members that form a cluster |
+    /// | `member:data?join=HOST:PORT&listen=HOST:PORT` | a member that joins a cluster |
+    /// | `http://HOST:PORT,http://HOST:PORT?prefixes=/app` | a mirror of those servers |
+    ///
+    /// With the option `serve=HOST:PORT`, a store that is not a mirror serves the HTTP API and the web page
+    /// until it closes. The manual lists [all options][options].
+    ///
+    /// Members can start in any order, because a new one waits for the others, by default for ten minutes.
+    /// If you drop the waiter, the attempt ends in the background, and frees its directory and its ports.
+    ///
+    /// [options]: https://docs.rs/crate/spinney/latest/source/docs/reference/store-url.md
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidSetting`] if the URL is invalid, or needs a feature that the program was built without.
+    /// Otherwise the errors of [`Builder::open`] or `Connector::connect`.
+    ///
+    /// ```
+    /// use spinney::Store;
+    ///
+    /// let store = Store::open_url("memory:?name=web-1").wait()?;
+    /// assert_eq!(store.name(), "web-1");
+    ///
+    /// let typo = Store::open_url("memory:?nmae=web-1").wait().unwrap_err();
+    /// assert!(typo.to_string().ends_with("did you mean `name`?"));
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn open_url(url: impl AsRef<str>) -> Waiter<Self> {
+        open_on_thread(parse::from_text(url.as_ref()))
+    }
+
+    /// Opens the store that the environment variable `SPINNEY_STORE` describes, with a URL as for
+    /// [`Store::open_url`]. This is the recommended way to open the store of a service, and
+    /// [`Store::shutdown`] is its counterpart.
+    ///
+    /// Each option can also be a variable of its own, such as `SPINNEY_STORE_NAME` for `name`, so that all
+    /// replicas can share one URL. `SPINNEY_STORE_PASSWORD` and `SPINNEY_STORE_SECRET` exist only as variables.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidSetting`] if a variable is misspelt or empty, or if `SPINNEY_STORE` is not set. There is
+    /// no default, because a replica must not run on an empty store of its own by mistake. Otherwise the
+    /// errors of [`Store::open_url`].
+    ///
+    /// ```
+    /// async fn run() -> Result<(), spinney::Error> {
+    ///     let store = spinney::Store::from_env().await?;
+    ///     println!("{} is up", store.name());
+    ///     store.shutdown().await
+    /// }
+    /// ```
+    pub fn from_env() -> Waiter<Self> {
+        open_on_thread(parse::from_variables(&std::env::vars_os().collect()))
+    }
+}
+
+/// Sets its flag when it is dropped, which tells the opening thread that nobody waits for the store any more.
+struct CancelOnDrop(Arc<AtomicBool>);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+fn open_on_thread(parsed: Result<StoreUrl, Error>) -> Waiter<Store> {
+    Waiter::new(async move {
+        let mut url = parsed?;
+        url.set_default_name(host_name().as_deref(), std::process::id());
+        rules::check(&url, rules::is_compiled_in)?;
+
+        let is_cancelled = Arc::new(AtomicBool::new(false));
+        let _cancel = CancelOnDrop(Arc::clone(&is_cancelled));
+        let opening = Waiter::on_thread("spinney-open", move || {
+            let store = open(&url, &is_cancelled)?;
+            if is_cancelled.load(Ordering::Relaxed) {
+                // Dropping the store would close it, but a member that has just joined may also have to leave.
+                store.shutdown().wait()?;
+                return Err(Error::Closed);
+            }
+            Ok(store)
+        });
+        opening.await
+    })
+}
+
+/// Opens the store and starts its server. `url` must have passed [`rules::check`].
+#[cfg_attr(not(feature = "cluster"), allow(unused_variables, reason = "only a member waits for long"))]
+fn open(url: &StoreUrl, is_cancelled: &Arc<AtomicBool>) -> Result<Store, Error> {
+    // Bind the server's port first. Otherwise a member could join its cluster, and then fail to start.
+    #[cfg(feature = "http")]
+    let server = serve::PreparedServer::bind(url)?;
+
+    let store = match url.mode {
+        StoreMode::Memory => named_builder(url).open()?,
+        StoreMode::Directory => open_directory(url)?,
+        #[cfg(feature = "cluster")]
+        StoreMode::Member => member::open(url, is_cancelled)?,
+        #[cfg(feature = "connect")]
+        StoreMode::Mirror => mirror::open(url)?,
+        #[cfg(not(all(feature = "cluster", feature = "connect")))]
+        _ => unreachable!("the rules refuse a kind of store whose feature is off"),
+    };
+
+    #[cfg(feature = "http")]
+    if let Some(server) = server {
+        server.start(url, &store)?;
+    }
+    Ok(store)
+}
+
+fn named_builder(url: &StoreUrl) -> Builder {
+    Store::builder().standalone_name(url.text("name"))
+}
+
+fn open_directory(url: &StoreUrl) -> Result<Store, Error> {
+    match named_builder(url).dir(&url.target).open() {
+        // The directory belongs to a cluster. The builder asks for `listen`, which `dir:` does not accept.
+        Err(Error::InvalidSetting { setting: "listen", reason }) => {
+            let reason = format!("{reason}; open it with `member:` instead of `dir:`");
+            Err(Error::InvalidSetting { setting: "listen", reason })
+        }
+        opened => opened,
+    }
+}
