@@ -21,8 +21,12 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
     })?;
 
-    let first = store.register("/services/web/1", "10.0.0.1:80", TTL).wait()?;
-    let second = store.register("/services/web/2", "10.0.0.2:80", TTL).wait()?;
+    // These calls return at once, even while a cluster is down. The keys are written in the background.
+    let arrivals = store.watch("/services/web").recursive().start()?;
+    let first = store.announce("/services/web/1", "10.0.0.1:80", TTL)?;
+    let second = store.announce("/services/web/2", "10.0.0.2:80", TTL)?;
+    arrivals.recv()?;
+    arrivals.recv()?;
     println!("replicas: {}", addresses(&store)?);
 
     drop(second);

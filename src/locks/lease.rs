@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Loss;
 use super::leases::{self, StoreBackend};
-use super::ledger::{LeaseKind, LeaseStatus, Target};
+use super::ledger::{self, LeaseKind, LeaseStatus, Target};
 use super::renewer::{Listener, Ticket};
 use crate::base::model::event::Change;
 use crate::base::model::key::Key;
@@ -81,20 +81,43 @@ impl Lease {
 
     /// Writes a key of the lease.
     pub(super) async fn write(&self, target: Target, value: Vec<u8>) -> Result<Arc<Change>, Error> {
+        self.check_write(&target, &value)?;
+        Ok(self.0.ticket()?.put(target, value).await?.expect("a put makes a change"))
+    }
+
+    /// Checks the key and value of a new registration, and leaves it to the background thread to write them.
+    pub(super) fn announce(&self, key: &Key, value: Vec<u8>) -> Result<(), Error> {
+        let store = &self.0.store;
+        if key.is_root() {
+            return Err(Error::RootReadOnly { index: store.index() });
+        }
+        let target = Target::Key(key.clone());
+        self.check_write(&target, &value)?;
+        ledger::check_first_put(&target, &value, store.engine().config().transaction_bytes)?;
+
+        self.0.ticket()?.announce(key.clone(), value);
+        if self.status().loss == Some(Loss::Closed) { Err(Error::Closed) } else { Ok(()) }
+    }
+
+    /// Returns why the store currently refuses the registration that owns this lease.
+    pub(super) fn refusal(&self) -> Option<String> {
+        self.0.ticket().ok()?.refusal()
+    }
+
+    /// Checks a key and its value as far as that is possible without asking the cluster.
+    fn check_write(&self, target: &Target, value: &[u8]) -> Result<(), Error> {
         // A mirror never sees a key outside the prefixes that it follows, so the lease would consider it
         // deleted.
         self.0.store.engine().check_mirrored(target.key())?;
 
         // Build an ordinary write and discard it, only to check the key and value against the store's limits.
-        let transaction = match &target {
-            Target::Key(key) => self.0.store.txn().set(key, &value),
+        let transaction = match target {
+            Target::Key(key) => self.0.store.txn().set(key, value),
             Target::InOrder(directory) => {
-                self.0.store.txn().put(directory, |put| put.value(&value).in_order())
+                self.0.store.txn().put(directory, |put| put.value(value).in_order())
             }
         };
-        transaction.into_command()?;
-
-        Ok(self.0.ticket()?.put(target, value).await?.expect("a put makes a change"))
+        transaction.into_command().map(drop)
     }
 
     /// Returns how much longer the lease is certain to last, according to this machine's clocks. A lease

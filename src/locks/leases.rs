@@ -102,6 +102,10 @@ impl Service for Leases {
     fn is_writing(&self) -> bool {
         self.renewer().is_some_and(|renewer| renewer.is_writing())
     }
+
+    fn warnings(&self) -> Vec<String> {
+        self.renewer().map(|renewer| renewer.refusals()).unwrap_or_default()
+    }
 }
 
 impl Drop for Leases {

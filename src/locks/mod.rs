@@ -5,7 +5,7 @@
 //! | run a job in one process at a time | [`Store::lock`] | [`Lock`] |
 //! | run it in at most `n` processes | [`Store::semaphore`] | [`Lock`] |
 //! | choose a leader that others can find | [`Store::election`] | [`Lock`] |
-//! | publish an address while the process runs | [`Store::register`] | [`Registration`] |
+//! | publish an address while the process runs | [`Store::announce`] | [`Registration`] |
 //! | keep several keys alive together | [`Store::lease`] | [`Lease`] |
 //!
 //! All of these are built on keys with a TTL. One background thread per store renews the keys, and dropping a
@@ -76,6 +76,7 @@ pub use lease::Lease;
 pub use lock::{Lock, LockBuilder};
 pub use registration::Registration;
 
+use crate::error::Error;
 #[doc(inline)]
 pub use crate::error::Loss;
 use crate::store::{IntoValue, Store, Waiter, parse};
@@ -88,7 +89,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidLock`](crate::Error::InvalidLock) if `ttl` is shorter than three election timeouts
+    /// [`Error::InvalidLock`] if `ttl` is shorter than three election timeouts
     /// (1.8 s by default), because such a lease would not survive a leader change. On a mirror, the minimum
     /// is 3 s longer, to leave time for reconnecting to another member.
     pub fn lease(&self, ttl: Duration) -> Waiter<Lease> {
@@ -124,14 +125,46 @@ impl Store {
         Election::new(self, key.as_ref())
     }
 
-    /// Writes `key`, and keeps it alive until the [`Registration`] is dropped. It replaces what an earlier
-    /// process has left there.
+    /// Writes `key` in the background, and keeps it alive until the [`Registration`] is dropped. It replaces
+    /// what an earlier process has left there.
+    ///
+    /// This call returns at once, so a service can start while the cluster is down. The key then appears when
+    /// the cluster returns. If the cluster refuses the key, [`Registration::problem`] says why.
     ///
     /// If this process crashes, the key expires after `ttl`. The minimum is the same as for [`Store::lease`].
     ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// let replicas = store.watch("/services/web").recursive().start()?;
+    /// let _here = store.announce("/services/web/1", "10.0.0.1:80", Duration::from_secs(10))?;
+    /// replicas.recv()?;
+    /// assert_eq!(store.list("/services/web")?.len(), 1);
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    ///
     /// # Errors
     ///
-    /// [`Error::InvalidLock`](crate::Error::InvalidLock) if `ttl` is too short, and any error of
+    /// - [`Error::InvalidKey`], [`Error::RootReadOnly`] or [`Error::TooLarge`] for a bad key or value.
+    /// - [`Error::InvalidLock`] if `ttl` is too short.
+    /// - [`Error::NotMirrored`] if the store is a mirror that does not follow `key`.
+    /// - [`Error::Closed`] if the store accepts no more writes.
+    pub fn announce(
+        &self,
+        key: impl AsRef<str>,
+        value: impl IntoValue,
+        ttl: Duration,
+    ) -> Result<Registration, Error> {
+        Registration::announce(self, key.as_ref(), value.into_value(), ttl)
+    }
+
+    /// Like [`Store::announce`], but waits until the key is written, and fails if that is not possible now.
+    /// Use it only if your program must not continue without the key, because it fails during an outage.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidLock`] if `ttl` is too short, and any error of
     /// [`Lease::put`].
     pub fn register(
         &self,

@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::store::{IntoValue, Store, Waiter};
 
 /// Key that exists as long as this process keeps it alive, such as the address of a service. From
-/// [`Store::register`].
+/// [`Store::announce`] or [`Store::register`].
 ///
 /// If the key expires while the store has no leader, or if it is deleted, it is written again. Dropping the
 /// registration deletes the key without waiting.
@@ -45,6 +45,23 @@ impl Registration {
         let lease = Lease::start(store, ttl, LeaseKind::Registration, Some(&key))?;
         lease.put(&key, value).await?;
         Ok(Self { lease, key })
+    }
+
+    pub(super) fn announce(store: &Store, key: &str, value: Vec<u8>, ttl: Duration) -> Result<Self, Error> {
+        let key = super::parse(key)?;
+        let lease = Lease::start(store, ttl, LeaseKind::Registration, Some(&key))?;
+        lease.announce(&key, value)?;
+        Ok(Self { lease, key })
+    }
+
+    /// Returns why the store refuses to write or renew the key, for example because the user lacks the right.
+    /// An outage is not a refusal. The registration keeps trying, so the key appears once the cause is fixed.
+    ///
+    /// The same message is listed in [`Status::warnings`](crate::Status::warnings), and is logged if the
+    /// feature `tracing` is enabled.
+    #[must_use]
+    pub fn problem(&self) -> Option<String> {
+        self.lease.refusal()
     }
 
     /// Key that is registered.

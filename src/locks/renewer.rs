@@ -129,6 +129,11 @@ impl<B: Backend> Renewer<B> {
         })
     }
 
+    /// Returns a message for each registration that the store currently refuses.
+    pub(super) fn refusals(&self) -> Vec<String> {
+        self.with_state(|state| state.ledger.refusals().map(|(_, message)| message.to_owned()).collect())
+    }
+
     pub(super) fn is_writing(&self) -> bool {
         self.with_state(|state| !state.writes.is_empty())
     }
@@ -246,6 +251,19 @@ impl<B: Backend> Ticket<B> {
     /// Writes a key of the lease, once the lease's earlier puts are done.
     pub(super) fn put(self: &Arc<Self>, target: Target, value: Vec<u8>) -> Call<B> {
         self.call(|call| Input::Put(self.lease, call, target, value))
+    }
+
+    /// Writes the key of a new registration in the background, and retries until the store accepts it.
+    pub(super) fn announce(&self, key: Key, value: Vec<u8>) {
+        self.renewer.step(Input::Announce(self.lease, key, value));
+    }
+
+    /// Returns why the store currently refuses this registration.
+    pub(super) fn refusal(&self) -> Option<String> {
+        self.renewer.with_state(|state| {
+            let (_, message) = state.ledger.refusals().find(|(lease, _)| *lease == self.lease)?;
+            Some(message.to_owned())
+        })
     }
 
     /// Ends the lease, and submits the deletion of its keys.

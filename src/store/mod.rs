@@ -509,7 +509,9 @@ impl Store {
     /// Returns statistics and problems of the store.
     #[must_use]
     pub fn status(&self) -> Status {
-        Status::of(self.engine())
+        let mut status = Status::of(self.engine());
+        status.warnings.extend(self.0.services.warnings());
+        status
     }
 
     /// Takes a snapshot, which replaces the log written so far, and waits until it is on disk. Reads and

@@ -49,7 +49,7 @@ pub struct Status {
     /// the leader's by a second or more.
     pub problems: Vec<String>,
     /// Messages about things that an administrator should fix although the store works: for example, that
-    /// other users can read the data directory.
+    /// other users can read the data directory, or that a registration of this process is refused.
     pub warnings: Vec<String>,
 }
 

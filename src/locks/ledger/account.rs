@@ -35,6 +35,10 @@ const WAITING_PUTS_MAX: usize = 65_536;
 /// each of these ran into a timeout, so only a few accumulate within one TTL.
 const UNKNOWN_PUTS_MAX: usize = 64;
 
+/// Longest pause between two attempts to write an announced key. Without this limit, a service with a long
+/// TTL would stay invisible for a long time after the cluster has returned.
+const ANNOUNCEMENT_RETRY_MAX: Duration = Duration::from_secs(1);
+
 /// The state of one lease: its keys, its timers and its pending writes.
 #[derive(Debug)]
 pub(super) struct Account {
@@ -46,6 +50,12 @@ pub(super) struct Account {
     pub(super) renewal_bytes: usize,
     /// True if the lease is a service registration whose key has disappeared and must be written again.
     is_missing: bool,
+    /// The key and value of a registration that has never been written. Each renewal tries to write them,
+    /// until the lease owns a key.
+    announced: Option<(Key, Vec<u8>)>,
+    /// If the store refuses the background writes of a registration, the message that says why. No caller
+    /// waits for these writes, so the error would otherwise go unnoticed.
+    refusal: Option<String>,
     /// If the lease belongs to a lock, its key in the lock's queue. This is kept even after the key is lost,
     /// because the release still has to delete the directories above it.
     pub(super) contender: Option<Node>,
@@ -85,6 +95,8 @@ impl Account {
             keys: BTreeMap::new(),
             renewal_bytes: 0,
             is_missing: false,
+            announced: None,
+            refusal: None,
             contender: None,
             renewed: Time::default(),
             next_renewal: Timer::default(),
@@ -131,7 +143,7 @@ impl Account {
         // A put with an unknown outcome may still create the first key, so keep the timer running to look for
         // it.
         let may_get_key = self.keys.is_empty() && !self.unknown.is_empty();
-        if self.write.is_none() && (self.is_alive() || may_get_key) {
+        if self.write.is_none() && (self.is_alive() || may_get_key || self.announced.is_some()) {
             Some(self.next_renewal.left(now))
         } else {
             None
@@ -181,6 +193,7 @@ impl Account {
 
     pub(super) fn end(&mut self, loss: Loss) {
         self.has_ended = true;
+        self.announced = None;
         self.lose(loss);
     }
 
@@ -208,6 +221,45 @@ impl Account {
         } else {
             outputs.push(Output::Done(call, Err(Error::Busy)));
         }
+    }
+
+    /// Starts the first write of a registration, and returns its transaction. If that write fails, the
+    /// renewals repeat it. Returns `None` if the lease has ended.
+    pub(super) fn announce(&mut self, key: Key, value: Vec<u8>, now: &Now) -> Option<Transaction> {
+        if self.has_ended {
+            return None;
+        }
+        self.announced = Some((key, value));
+        self.renewal(now)
+    }
+
+    /// Returns why the store currently refuses to write or renew this registration.
+    pub(super) fn refusal(&self) -> Option<&str> {
+        if self.has_ended { None } else { self.refusal.as_deref() }
+    }
+
+    /// Remembers that the store has refused a background write with `error`, if this lease is a registration.
+    fn record_refusal(&mut self, error: &Error) {
+        let announced = self.announced.as_ref().map(|(key, _)| key);
+        if self.kind == LeaseKind::Registration
+            && let Some(key) = announced.or(self.keys.keys().next())
+        {
+            let message = format!("{key} cannot be registered: {error:#}");
+            #[cfg(feature = "tracing")]
+            if self.refusal.is_none() {
+                tracing::warn!(target: "spinney::health", problem = message.as_str(), "a problem has begun");
+            }
+            self.refusal = Some(message);
+        }
+    }
+
+    /// Forgets an earlier refusal, because the store has accepted a write.
+    fn clear_refusal(&mut self) {
+        #[cfg(feature = "tracing")]
+        if let Some(message) = &self.refusal {
+            tracing::info!(target: "spinney::health", problem = message.as_str(), "a problem is over");
+        }
+        self.refusal = None;
     }
 
     /// Drops the put of `call` if it is still queued. If it was already sent, only its result is discarded.
@@ -252,8 +304,8 @@ impl Account {
         None
     }
 
-    /// Starts a renewal, and returns its transaction. If the key of a registration has disappeared, the
-    /// transaction writes it again. Returns `None` if the lease has ended or holds no keys.
+    /// Starts a renewal, and returns its transaction. If the key of a registration has disappeared or was
+    /// never written, the transaction writes it. Returns `None` if the lease has ended or has nothing to renew.
     ///
     /// Call [`Account::observe`] first, so that the transaction is based on the current state of the keys.
     pub(super) fn renewal(&mut self, now: &Now) -> Option<Transaction> {
@@ -261,6 +313,12 @@ impl Account {
         self.next_renewal = Timer::new(now.time, self.ttl / 10);
         if self.has_ended {
             return None;
+        }
+
+        if let Some((key, value)) = self.announced.clone() {
+            self.next_renewal = Timer::new(now.time, ANNOUNCEMENT_RETRY_MAX.min(self.ttl / 10));
+            let put = LeasePut { call: None, target: Target::Key(key), value };
+            return Some(self.start_write(Some(put), now));
         }
 
         let node = self.keys.values().next()?;
@@ -336,6 +394,7 @@ impl Account {
             self.renewed = start;
             self.next_renewal = Timer::new(start, self.ttl / 3);
             self.was_refused = false;
+            self.clear_refusal();
         }
 
         self.check_time(now.time);
@@ -388,6 +447,10 @@ impl Account {
                     self.next_renewal = Timer::default();
                 }
 
+                if failure == WriteFailure::Refused && call.is_none() && !was_shared && !write.is_outdated {
+                    self.record_refusal(error);
+                }
+
                 // If a key has changed or the lease has ended, the put itself is not at fault. Queue it
                 // again, so that `next_put` either retries it or reports the loss.
                 if (write.is_outdated || self.has_ended) && call.is_some() {
@@ -401,7 +464,9 @@ impl Account {
                     self.unknown.push_back(write);
                 }
             }
-            WriteFailure::Final if !self.keys.is_empty() => self.end(Loss::Closed),
+            WriteFailure::Final if !self.keys.is_empty() || self.announced.is_some() => {
+                self.end(Loss::Closed)
+            }
             WriteFailure::Final | WriteFailure::Unavailable => {}
         }
         call
@@ -594,6 +659,7 @@ impl Account {
         }
         self.keys.insert(key, node);
         self.is_missing = false;
+        self.announced = None;
     }
 }
 

@@ -76,6 +76,8 @@ pub enum Input {
     Open(LeaseId, LeaseKind, Duration),
     /// Writes a key with this value, once the earlier puts of the lease are done.
     Put(LeaseId, CallId, Target, Vec<u8>),
+    /// Writes the key of a registration that was just opened, and retries until the store accepts it.
+    Announce(LeaseId, Key, Vec<u8>),
     /// The caller of a put has stopped waiting. A put that was not sent yet is dropped.
     Cancel(LeaseId, CallId),
     /// Checks whether the lease has expired or lost a key. Send this before reading its [`LeaseStatus`].

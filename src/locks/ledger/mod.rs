@@ -156,6 +156,12 @@ impl Ledger {
                 self.account(lease).add_put(call, target, value, outputs);
                 lease
             }
+            Input::Announce(lease, key, value) => {
+                if let Some(put) = self.account(lease).announce(key, value, now) {
+                    self.send_alone(lease, put, outputs);
+                }
+                lease
+            }
             Input::Cancel(lease, call) => return self.account(lease).cancel(call),
             Input::Check(lease) if self.is_released(lease) => return,
             Input::Check(lease) => {
@@ -195,6 +201,11 @@ impl Ledger {
     /// Returns the keys of `lease` in sorted order.
     pub fn keys(&self, lease: LeaseId) -> impl Iterator<Item = &Key> {
         self.accounts[&lease].keys()
+    }
+
+    /// Returns the registrations that the store currently refuses, each with a message that says why.
+    pub fn refusals(&self) -> impl Iterator<Item = (LeaseId, &str)> {
+        self.accounts.iter().filter_map(|(lease, account)| Some((*lease, account.refusal()?)))
     }
 
     /// Returns the keys whose deletion was submitted but not yet answered. The store applies these deletions
@@ -447,6 +458,15 @@ impl Ledger {
     fn account(&mut self, lease: LeaseId) -> &mut Account {
         self.accounts.get_mut(&lease).expect("the lease is open")
     }
+}
+
+/// Checks that the first put of a lease fits into a transaction of `limit` bytes.
+pub(super) fn check_first_put(target: &Target, value: &[u8], limit: usize) -> Result<(), Error> {
+    let actual = OVERHEAD_BYTES + operations::put_bytes(target, value);
+    if actual > limit {
+        return Err(Error::TooLarge { what: "lease", actual, limit, setting: "transaction_bytes" });
+    }
+    Ok(())
 }
 
 /// Builds the transaction that deletes `node`, a key or lock directory of `lease`, along with its purpose.

@@ -1,5 +1,6 @@
 //! Leases, locks and semaphores of one store: order, fencing, losses, cancellation and bad input.
 
+mod announce;
 mod leases;
 // Some of its views are those of a mirror.
 #[cfg(feature = "connect")]

@@ -7,7 +7,7 @@ use spinney::locks::Loss;
 use spinney::{Error, Store};
 
 use super::{Member, TIMEOUT, assert_not_mirrored};
-use crate::support::proxy::Way;
+use crate::support::proxy::{Proxy, Way};
 use crate::support::wait_until;
 
 /// Shortest TTL on a mirror with default settings.
@@ -37,6 +37,7 @@ fn a_lock_outside_the_prefixes_is_never_taken_for_free() {
     let invalid = mirror.election("/jobs/weekly/\0");
     assert!(matches!(invalid.try_leader(), Err(Error::InvalidKey { .. })) && invalid.leader().is_none());
     assert_not_mirrored(mirror.register("/web/1", "", TIMEOUT).wait(), "/web/1");
+    assert_not_mirrored(mirror.announce("/web/1", "", TIMEOUT), "/web/1");
     let lease = mirror.lease(TIMEOUT).wait().unwrap();
     assert_not_mirrored(lease.put("/web/1", "").wait(), "/web/1");
     assert_eq!(member.store.index(), before);
@@ -142,4 +143,23 @@ fn locks_end_when_the_cluster_is_restored() {
     drop(member);
     assert_eq!(lock.lost().wait_timeout(TIMEOUT).unwrap(), Some(Loss::Expired));
     assert!(restored.store.get(lock.key()).is_ok(), "the key alone would not tell");
+}
+
+#[test]
+fn a_key_that_is_announced_during_an_outage_appears_afterwards() {
+    let member = Member::start();
+    let proxy = Proxy::start(member.server.addresses()[0]);
+    let url = format!("http://{}", proxy.address());
+    let connect = || Store::connector([&url]).request_timeout(Duration::from_secs(1)).connect().ok();
+    let mirror = (0..60).find_map(|_| connect()).unwrap();
+    proxy.cut();
+    wait_until("the mirror has no member", || mirror.status().mirror.unwrap().member.is_none());
+
+    // The second write is submitted later, so the first attempt of the registration has failed, too.
+    let here = mirror.announce("/web/1", "10.0.0.1:80", TIMEOUT).unwrap();
+    assert!(mirror.set("/other", "").is_err());
+    assert_eq!(here.problem(), None);
+
+    proxy.mend();
+    wait_until("the key appears", || member.store.get("/web/1").is_ok());
 }

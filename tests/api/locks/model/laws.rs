@@ -8,7 +8,7 @@ use spinney::internals::tree::{Command, Transaction};
 use spinney::{Action, Change, Error, Key, Loss, Node};
 
 use super::store::OTHER_VALUE;
-use super::{Lease, TIME_STEP, World};
+use super::{Lease, TIME_STEP, World, key_of};
 
 impl World {
     /// Each write fits into a transaction, and all versions of members know it.
@@ -122,6 +122,14 @@ impl World {
         };
         for key in self.leases.values().filter(is_active).flat_map(|lease| &lease.keys) {
             assert!(self.store.get(key).is_some_and(|node| node.value() != OTHER_VALUE), "{key} is not back");
+        }
+        for (id, lease) in &self.leases {
+            if lease.is_announced && is_active(&lease) {
+                assert!(self.store.get(&key_of(*id, 0)).is_some(), "the key of {id:?} has not appeared");
+            }
+        }
+        for (id, message) in self.ledger.refusals() {
+            assert!(self.leases[&id].is_refused, "a false alarm: {message}");
         }
     }
 

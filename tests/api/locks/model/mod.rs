@@ -112,6 +112,8 @@ struct World {
     count: u64,
     /// Whether other clients change the keys of leases.
     is_disturbed: bool,
+    /// Whether registrations start with a write in the background, as those of `Store::announce` do.
+    announces: bool,
 }
 
 /// Knowledge of a lease's holder, and what others have done to the lease.
@@ -125,6 +127,7 @@ struct Lease {
     loss: Option<Loss>,
     was_woken: bool,
     is_large: bool,
+    is_announced: bool,
     is_released: bool,
     /// Whether the store refuses to write or renew its keys.
     is_refused: bool,
@@ -151,6 +154,7 @@ impl World {
             leases: BTreeMap::new(),
             calls: BTreeMap::new(),
             count: 0,
+            announces: seed.is_multiple_of(2),
         }
     }
 
@@ -239,6 +243,7 @@ impl World {
         let kind =
             [LeaseKind::Keys, LeaseKind::Contender, LeaseKind::Registration][self.random.below(3) as usize];
         let is_large = kind == LeaseKind::Keys && self.random.one_in(6);
+        let is_announced = kind == LeaseKind::Registration && self.announces;
         let lease = Lease {
             kind,
             ttl,
@@ -247,12 +252,16 @@ impl World {
             loss: None,
             was_woken: false,
             is_large,
+            is_announced,
             is_released: false,
             is_refused: false,
             disturbed: None,
         };
         self.leases.insert(id, lease);
         self.step(Input::Open(id, kind, ttl));
+        if is_announced {
+            return self.step(Input::Announce(id, key_of(id, 0), b"announced".to_vec()));
+        }
         if kind == LeaseKind::Contender {
             let lock = format!("/locks/{}/{}", self.random.below(2), self.random.below(2));
             self.start_put(id, Target::InOrder(Key::parse(&lock).unwrap()), format!("contender {}", id.0));

@@ -1,0 +1,38 @@
+//! Registrations that write their key in the background.
+
+use std::time::Duration;
+
+use spinney::{Error, Store};
+
+use super::TIMEOUT;
+use crate::any_store;
+use crate::support::wait_until;
+
+#[test]
+fn bad_input_fails_at_once() {
+    let store = Store::builder().transaction_bytes(1_000).open().unwrap();
+    assert!(matches!(store.announce("/\0", "", TIMEOUT), Err(Error::InvalidKey { .. })));
+    assert!(matches!(store.announce("/", "", TIMEOUT), Err(Error::RootReadOnly { .. })));
+    assert!(matches!(store.announce("/web/1", "", Duration::ZERO), Err(Error::InvalidLock { .. })));
+    assert!(matches!(store.announce("/web/1", [0; 900], TIMEOUT), Err(Error::TooLarge { .. })));
+
+    store.close();
+    assert!(matches!(store.announce("/web/1", "", TIMEOUT), Err(Error::Closed)));
+}
+
+#[test]
+fn a_refusal_is_visible_until_its_cause_is_fixed() {
+    let store = any_store();
+    store.set("/web", "a file is in the way").unwrap();
+    let here = store.announce("/web/1", "starting", TIMEOUT).unwrap();
+    wait_until("the refusal is known", || here.problem().is_some());
+    assert!(store.status().warnings[0].starts_with("/web/1 cannot be registered: "));
+
+    store.delete("/web").unwrap();
+    wait_until("the refusal is over", || here.problem().is_none());
+    assert_eq!(store.get("/web/1").unwrap().text(), Some("starting"));
+    assert!(store.status().warnings.is_empty());
+
+    drop(here);
+    wait_until("the key is deleted", || store.get("/web/1").is_err());
+}
