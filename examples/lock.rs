@@ -1,5 +1,5 @@
-//! A nightly job that three workers start at the same time: one of them runs it. Then a worker loses its
-//! lock, and its late write is refused.
+//! Three workers want to rebuild an index at the same time, and one of them gets to do it. Then a worker loses
+//! its lock, and its late write is refused. For work that should happen once per period, see `Store::job`.
 //!
 //! ```text
 //!   cargo run --release --example lock
@@ -15,7 +15,7 @@ fn main() -> Result<(), Error> {
     thread::scope(|scope| {
         for worker in ["web-1", "web-2", "web-3"] {
             let store = &store;
-            scope.spawn(move || match run_nightly_job(store, worker) {
+            scope.spawn(move || match rebuild_index(store, worker) {
                 Ok(true) => println!("{worker} has run the job"),
                 Ok(false) => println!("{worker} has left it to another worker"),
                 Err(error) => println!("{worker}: {error}"),
@@ -25,12 +25,12 @@ fn main() -> Result<(), Error> {
 
     // An operator can break a lock by deleting its key. A holder also loses its lock if it is paused for
     // longer than the lock's TTL.
-    let slow = store.lock("/jobs/nightly").value("web-1").acquire().wait()?;
+    let slow = store.lock("/jobs/reindex").value("web-1").acquire().wait()?;
     store.delete(slow.key())?;
     println!("web-1 has lost the lock: {}", slow.lost().wait()?);
 
     // Another worker takes over. `check_held` keeps the former holder from overwriting its work.
-    let next = store.lock("/jobs/nightly").value("web-2").acquire().wait()?;
+    let next = store.lock("/jobs/reindex").value("web-2").acquire().wait()?;
     println!("web-2 holds it with token {}, after {}", next.token(), slow.token());
     if let Err(error) = store.txn().check_held(&slow).set("/jobs/last", "web-1").commit() {
         println!("the late write of web-1 is refused: {error}");
@@ -40,8 +40,8 @@ fn main() -> Result<(), Error> {
 }
 
 /// Runs the job, unless another worker holds the lock. Returns whether this worker completed the job.
-fn run_nightly_job(store: &Store, worker: &str) -> Result<bool, Error> {
-    let Some(lock) = store.lock("/jobs/nightly").value(worker).try_acquire().wait()? else {
+fn rebuild_index(store: &Store, worker: &str) -> Result<bool, Error> {
+    let Some(lock) = store.lock("/jobs/reindex").value(worker).try_acquire().wait()? else {
         return Ok(false);
     };
     for step in 1..=3 {

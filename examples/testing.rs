@@ -15,12 +15,12 @@ fn main() -> Result<(), Error> {
     let first = cluster.store(0);
     let second = cluster.store(1);
 
-    let lock = first.lock("/jobs/nightly").value("first").ttl(Duration::from_secs(2)).acquire().wait()?;
+    let lock = first.lock("/jobs/reindex").value("first").ttl(Duration::from_secs(2)).acquire().wait()?;
     println!("the first worker holds the lock with token {}", lock.token());
 
     cluster.isolate(&[0]);
     println!("its member is cut off");
-    let next = second.lock("/jobs/nightly").value("second").acquire().wait()?;
+    let next = second.lock("/jobs/reindex").value("second").acquire().wait()?;
     println!("the second worker holds the lock with token {}", next.token());
     assert!(next.token() > lock.token());
     assert!(!lock.is_held(), "two workers hold the lock");

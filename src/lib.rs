@@ -36,17 +36,18 @@
 //!
 //! # A lock
 //!
-//! When several replicas of a program want to run a job, a lock lets only one of them do so. If that replica
-//! crashes, the lock expires. See [`locks`], which also covers elections and service registration.
+//! A lock lets one replica of a program at a time do a task. If that replica crashes, the lock expires. For work
+//! that should happen once per night or per minute, use a [`Job`](locks::Job) instead. See [`locks`], which
+//! also covers elections and service registration.
 //!
 //! ```
 //! let store = spinney::Store::in_memory();
-//! if let Some(lock) = store.lock("/jobs/nightly").try_acquire().wait()? {
-//!     let report = "42 invoices sent";
-//!     // The write fails if the lock was lost during the job.
-//!     store.txn().check_held(&lock).set("/reports/nightly", report).commit()?;
+//! if let Some(lock) = store.lock("/jobs/reindex").try_acquire().wait()? {
+//!     let report = "42 pages indexed";
+//!     // The write fails if the lock was lost during the task.
+//!     store.txn().check_held(&lock).set("/reports/reindex", report).commit()?;
 //! } // Dropping the lock releases it.
-//! # assert!(store.get("/reports/nightly").is_ok());
+//! # assert!(store.get("/reports/reindex").is_ok());
 //! # Ok::<(), spinney::Error>(())
 //! ```
 //!
@@ -129,7 +130,7 @@
 //!
 //! ```
 //! async fn run_job(store: &spinney::Store) -> Result<(), spinney::Error> {
-//!     let lock = store.lock("/jobs/nightly").acquire().await?; // If cancelled, it leaves the queue.
+//!     let lock = store.lock("/jobs/reindex").acquire().await?; // If cancelled, it leaves the queue.
 //!     store.txn().check_held(&lock).set("/jobs/last", "done").await?; // If cancelled, it is still written.
 //!     lock.release().await
 //! }
@@ -160,8 +161,9 @@
 //! | [`Store::put`], [`Store::remove`] | write with conditions and TTLs; directories |
 //! | [`Store::txn`] | changes several keys together, under conditions |
 //! | [`Store::watch`] | delivers changes, from now on or from a past index: a [`Watch`] |
+//! | [`Store::job`] | run work once per period, on one of the replicas |
 //! | [`Store::lock`], [`Store::semaphore`], [`Store::election`] | acquire a [`Lock`]; elect a leader |
-//! | [`Store::register`], [`Store::lease`] | keep keys alive as long as the process |
+//! | [`Store::announce`], [`Store::lease`] | keep keys alive as long as the process |
 //! | [`Store::backup`], [`Store::restore`], [`Store::verify`] | copy a store, and check copies |
 //! | [`Store::builder`] | opens a store with options |
 //! | [`Store::shutdown`] | releases locks and registrations, hands over leadership, and closes the store |
@@ -395,6 +397,10 @@ pub mod internals {
     pub mod ledger {
         pub use crate::locks::ledger::*;
     }
+    /// Decisions of a periodic job, without threads, clock and store.
+    pub mod planner {
+        pub use crate::locks::job::planner::*;
+    }
     /// Parsers of files, settings and events.
     #[cfg(feature = "cli")]
     pub mod parsers {
@@ -419,6 +425,9 @@ mod manual {
     struct History;
     #[doc = include_str!("../docs/guides/locks.md")]
     struct Locks;
+    #[cfg(feature = "http")]
+    #[doc = include_str!("../docs/guides/jobs.md")]
+    struct Jobs;
     #[cfg(feature = "cluster")]
     #[doc = include_str!("../docs/guides/cluster.md")]
     struct Cluster;

@@ -29,7 +29,7 @@ pub fn read_setting<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
 /// Formats a duration as the settings store it.
 #[must_use]
 pub fn write_duration(duration: Duration) -> String {
-    settings::format_duration(duration)
+    crate::base::model::duration::format(duration)
 }
 
 /// Reads a PEM file, and returns each of its certificates in DER encoding.

@@ -180,9 +180,10 @@ pub enum Error {
         /// Description of the problem.
         reason: String,
     },
-    /// An option for opening the store is invalid.
+    /// An option for opening the store, or the schedule of a job, is invalid.
     InvalidSetting {
         /// Name of the setting in [`Builder`](crate::Builder), or in a [URL](crate::Store::open_url).
+        /// For a job, it is `schedule`.
         setting: &'static str,
         /// Description of the problem.
         reason: String,

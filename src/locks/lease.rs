@@ -159,6 +159,13 @@ impl Lease {
         self.0.ticket.keys().pop()
     }
 
+    /// Ends the lease for all its handles, and deletes its keys without waiting.
+    pub(super) fn release_in_background(&self) {
+        if let Ok(ticket) = self.0.ticket() {
+            ticket.release();
+        }
+    }
+
     /// Ends the lease and deletes its keys. Other handles of the lease report [`Loss::Released`].
     ///
     /// # Errors

@@ -241,13 +241,13 @@ impl QueuePlace {
 ///
 /// ```
 /// let store = spinney::Store::in_memory();
-/// let lock = store.lock("/jobs/nightly").value("web-1").acquire().wait()?;
+/// let lock = store.lock("/jobs/reindex").value("web-1").acquire().wait()?;
 /// assert!(lock.is_held());
-/// assert!(store.lock("/jobs/nightly").try_acquire().wait()?.is_none());
+/// assert!(store.lock("/jobs/reindex").try_acquire().wait()?.is_none());
 ///
 /// store.txn().check_held(&lock).set("/jobs/last", "done").commit()?;
 /// lock.release().wait()?;
-/// assert!(store.lock("/jobs/nightly").try_acquire().wait()?.is_some());
+/// assert!(store.lock("/jobs/reindex").try_acquire().wait()?.is_some());
 /// # Ok::<(), spinney::Error>(())
 /// ```
 #[must_use = "dropping it releases the lock"]
@@ -270,7 +270,17 @@ impl Lock {
     /// copy of the data. Once this is false, it stays false.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.0.lease.status().loss.is_none()
+        self.loss().is_none()
+    }
+
+    /// Returns why the lock was lost, or `None` while it is held.
+    pub(super) fn loss(&self) -> Option<Loss> {
+        self.0.lease.status().loss
+    }
+
+    /// Releases the lock as dropping it would, for a caller that shares it with others.
+    pub(super) fn release_in_background(&self) {
+        self.0.lease.release_in_background();
     }
 
     /// Returns how much longer the lock is certain to be held, even if all further renewals fail.
@@ -311,7 +321,7 @@ impl Transaction<'_> {
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
-    /// let lock = store.lock("/jobs/nightly").acquire().wait()?;
+    /// let lock = store.lock("/jobs/reindex").acquire().wait()?;
     /// store.delete(lock.key())?; // An operator ends the lock.
     /// let late = store.txn().check_held(&lock).set("/jobs/last", "done").commit();
     /// assert!(matches!(late, Err(spinney::Error::CompareFailed { .. })));

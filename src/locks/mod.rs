@@ -1,8 +1,9 @@
-//! Locks, elections and service registration, on keys that expire when their process dies.
+//! Locks, periodic jobs, elections and service registration, on keys that expire when their process dies.
 //!
 //! | to | call | and hold a |
 //! | --- | --- | --- |
-//! | run a job in one process at a time | [`Store::lock`] | [`Lock`] |
+//! | run a job once per period, on one of the replicas | [`Store::job`] | [`Job`] |
+//! | run a task in one process at a time | [`Store::lock`] | [`Lock`] |
 //! | run it in at most `n` processes | [`Store::semaphore`] | [`Lock`] |
 //! | choose a leader that others can find | [`Store::election`] | [`Lock`] |
 //! | publish an address while the process runs | [`Store::announce`] | [`Registration`] |
@@ -27,11 +28,11 @@
 //! use spinney::locks::Loss;
 //!
 //! let store = spinney::Store::in_memory();
-//! let first = store.lock("/jobs/nightly").acquire().wait()?;
+//! let first = store.lock("/jobs/reindex").acquire().wait()?;
 //! store.delete(first.key())?; // The same as an expiry, but sooner.
 //! assert!(matches!(first.lost().wait()?, Loss::Deleted { .. }));
 //!
-//! let second = store.lock("/jobs/nightly").acquire().wait()?;
+//! let second = store.lock("/jobs/reindex").acquire().wait()?;
 //! assert!(second.token() > first.token());
 //! store.txn().check_held(&second).set("/jobs/last", "second").commit()?;
 //! assert!(store.txn().check_held(&first).set("/jobs/last", "first").commit().is_err());
@@ -42,8 +43,8 @@
 
 // How the files work together (start reading at `lock.rs`, and follow the picture down):
 //
-//   Lock ── Election        Registration
-//     │        contenders: one queue of keys, /jobs/nightly/00000000000000000017, … (`queue`)
+//   Lock ── Election, Job   Registration
+//     │        contenders: one queue of keys, /jobs/reindex/00000000000000000017, … (`queue`)
 //     └──────────┬───────────────┘
 //              Lease           keys that this process keeps alive
 //                │
@@ -58,6 +59,7 @@
 // - A revert, import or restore never writes or deletes the keys of leases (see `is_leased`).
 
 mod election;
+pub(crate) mod job;
 mod lease;
 mod leases;
 pub(crate) mod ledger;
@@ -72,6 +74,7 @@ mod sync_primitives;
 use std::time::Duration;
 
 pub use election::{Election, Leader, Leaders};
+pub use job::{Job, JobRun, Schedule};
 pub use lease::Lease;
 pub use lock::{Lock, LockBuilder};
 pub use registration::Registration;
@@ -118,6 +121,19 @@ impl Store {
     /// ```
     pub fn semaphore(&self, key: impl AsRef<str>, permits: u32) -> LockBuilder {
         LockBuilder::new(self, key.as_ref(), Some(permits))
+    }
+
+    /// Returns the periodic job at `key`, which one replica completes in each period of `schedule`. See [`Job`].
+    /// This call does not wait for the cluster, so it also works during an outage.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::InvalidSetting`] if the schedule is invalid, for example because its period is zero.
+    /// - [`Error::InvalidKey`] or [`Error::TooLarge`] for a bad key.
+    /// - [`Error::InvalidLock`] if the key is in use for other data.
+    /// - [`Error::NotMirrored`] if the store is a mirror that does not follow `key`.
+    pub fn job(&self, key: impl AsRef<str>, schedule: Schedule) -> Result<Job, Error> {
+        Job::new(self, key.as_ref(), schedule)
     }
 
     /// Returns the election at `key`: a lock whose holder is visible to others. See [`Election`].

@@ -4,9 +4,9 @@
 //! The file's name is the contender's fencing token:
 //!
 //! ```text
-//!   /jobs/nightly/00000000000000000017   exclusive 5c9f…⏎web-1     holds the lock
-//!   /jobs/nightly/00000000000000000021   exclusive 07aa…⏎web-2     watches 17
-//!   /jobs/nightly/00000000000000000022   exclusive e411…⏎web-3     watches 21
+//!   /jobs/reindex/00000000000000000017   exclusive 5c9f…⏎web-1     holds the lock
+//!   /jobs/reindex/00000000000000000021   exclusive 07aa…⏎web-2     watches 17
+//!   /jobs/reindex/00000000000000000022   exclusive e411…⏎web-3     watches 21
 //! ```
 //! The first line of the file contains the mode and a random id. The rest is the label that the contender has
 //! chosen. A waiter watches only the keys that block it, so a release wakes only the next in line.
@@ -24,6 +24,10 @@ use crate::store::View;
 /// bits are random. Older clients generate entirely random ids.
 pub(super) const ID_MARK: u128 = 0x5c9f0;
 pub(super) const ID_TIME_MASK: u64 = (1 << 44) - 1;
+
+/// The name of the key in which a periodic job records its last completed period. The key is hidden, so that
+/// earlier versions accept it in the directory of a lock.
+pub(super) const JOB_RECORD_NAME: &str = "_done";
 
 /// A holder of a lock, or a waiter for it. The holders are at the front of the queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +60,12 @@ pub(super) fn read(view: &View, lock: &Key) -> Vec<Contender> {
 
 /// Checks that the key `lock` is used for nothing but locks. Other locks may be below it.
 pub(super) fn check(view: &View, lock: &Key) -> Result<(), Error> {
+    // A job's record proves that the key is not mistyped. The job must not stop because it has stored its
+    // results in its own directory.
+    if lock.join(JOB_RECORD_NAME).is_ok_and(|record| view.get(record).is_ok()) {
+        return Ok(());
+    }
+
     let is_other = |node: &&Node| !node.is_dir() && decode_contender(node.name(), node.value()).is_none();
     let reason = match view.get(lock) {
         Ok(directory) if directory.is_dir() => match directory.descendants().find(is_other) {

@@ -89,9 +89,6 @@ mod tests;
 pub use crate::base::model::settings_problem::Problem;
 #[cfg(feature = "cli")]
 pub(crate) use convert::de::read;
-#[cfg(feature = "cli")]
-pub(crate) use convert::duration::format as format_duration;
-pub(crate) use convert::duration::parse as parse_duration;
 #[cfg(feature = "client")]
 pub(crate) use convert::names::{decode as decode_name, encode as encode_name};
 pub use guard::Guard;

@@ -111,6 +111,12 @@ impl<'a> Transaction<'a> {
         Self { store, command: Ok(TransactionCommand::default()), advance_to: None, note: None }
     }
 
+    /// Continues a transaction that was put aside with [`Transaction::into_command`].
+    pub(crate) fn resume(store: &'a Store, signed: Signed) -> Self {
+        let Signed { transaction, advance_to, signature } = signed;
+        Self { store, command: Ok(transaction), advance_to, note: signature.note }
+    }
+
     /// Adds a condition on the node at `key`. It applies to the state before the first operation.
     pub fn check(self, key: impl AsRef<str>) -> CheckBuilder<'a> {
         CheckBuilder { transaction: self, key: key.as_ref().to_owned() }

@@ -1,7 +1,9 @@
 //! [`IntoValue`]: types that can be written as values.
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
+use crate::base::model::duration;
 use crate::base::model::ids::Index;
 use crate::state::tree::Value;
 
@@ -20,7 +22,7 @@ use crate::state::tree::Value;
 /// assert_eq!(store.get("/port")?.text(), Some("8080"));
 /// assert_eq!(store.get("/timeout")?.text(), Some("30s"));
 ///
-/// let lock = store.lock("/jobs/nightly").acquire().wait()?;
+/// let lock = store.lock("/jobs/reindex").acquire().wait()?;
 /// store.set("/jobs/last", lock.token())?;
 /// assert_eq!(store.get("/jobs/last")?.parse(), Some(lock.token().get()));
 /// # Ok::<(), spinney::Error>(())
@@ -55,6 +57,12 @@ impl<T: AsRef<[u8]> + ?Sized> IntoValue for &T {
 impl<const N: usize> IntoValue for [u8; N] {
     fn into_value(self) -> Vec<u8> {
         self.to_vec()
+    }
+}
+
+impl IntoValue for Duration {
+    fn into_value(self) -> Vec<u8> {
+        duration::format(self).into_bytes()
     }
 }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::base::model::duration;
 use crate::error::Error;
-use crate::settings::parse_duration;
 
 /// The variable that contains the URL. The variables of the options begin with this name, too.
 pub(super) const URL_VARIABLE: &str = "SPINNEY_STORE";
@@ -125,7 +125,7 @@ pub(super) fn is_client_url(text: &str) -> bool {
 }
 
 fn is_timeout(text: &str) -> bool {
-    parse_duration(text).is_some_and(|timeout| !timeout.is_zero() && timeout <= TIMEOUT_MAX)
+    duration::parse(text).is_some_and(|timeout| !timeout.is_zero() && timeout <= TIMEOUT_MAX)
 }
 
 /// An option that a URL or a variable can set.
@@ -222,7 +222,7 @@ impl StoreUrl {
     }
 
     pub(super) fn timeout(&self, option: &str) -> Option<Duration> {
-        parse_duration(self.text(option)?)
+        duration::parse(self.text(option)?)
     }
 
     /// Returns the names and addresses in the option `peers`.

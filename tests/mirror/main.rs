@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod client;
+mod jobs;
 mod locks;
 mod member;
 mod store_url;

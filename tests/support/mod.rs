@@ -21,6 +21,7 @@ pub(crate) mod directories;
 #[cfg(all(feature = "v3", feature = "ui"))]
 pub(crate) mod grpc;
 pub(crate) mod http_client;
+pub(crate) mod jobs;
 pub(crate) mod launcher;
 pub(crate) mod line;
 #[cfg(feature = "cluster")]

@@ -8,7 +8,7 @@
 //!   `term_history` (detecting members whose data does not belong together).
 //! - Typed settings: `settings_problem` and `settings_fallback`, whose types are also sent between a mirror
 //!   and a member.
-//! - Helpers: `codec` (the binary encoding), `random`, `redact`, `rfc3339`, `spelling` and `url`.
+//! - Helpers: `codec` (the binary encoding), `duration`, `random`, `redact`, `rfc3339`, `spelling` and `url`.
 //!
 //! Two counters are easy to confuse. An *index* counts the changes of the tree, whereas a *log index* is a
 //! position in the Raft log. *Log time* is the cluster's shared clock, which the leader records in each log
@@ -16,6 +16,7 @@
 
 pub(crate) mod codec;
 pub(crate) mod dedup;
+pub(crate) mod duration;
 pub(crate) mod edit;
 pub(crate) mod entry;
 pub(crate) mod event;
@@ -25,7 +26,7 @@ pub(crate) mod lineage;
 pub(crate) mod random;
 #[cfg(any(feature = "client", feature = "cluster", feature = "connect"))]
 pub(crate) mod redact;
-mod rfc3339;
+pub(crate) mod rfc3339;
 #[cfg_attr(
     not(any(feature = "connect", feature = "http")),
     allow(unreachable_pub, reason = "the protocol of mirrors exports these types")

@@ -1,5 +1,5 @@
-//! Formats timestamps according to RFC 3339, in UTC. As in etcd, fractional seconds are printed without
-//! trailing zeros.
+//! Formats and parses timestamps according to RFC 3339, in UTC. As in etcd, fractional seconds are printed
+//! without trailing zeros.
 //!
 //! These few lines save a dependency on a date crate.
 
@@ -27,6 +27,28 @@ impl fmt::Display for Timestamp {
         }
         f.write_str("Z")
     }
+}
+
+/// Parses a time in UTC with at most three fractional digits, such as `2013-12-04T12:01:21.874Z`.
+pub(crate) fn parse(text: &str) -> Option<Timestamp> {
+    let text = text.strip_suffix('Z')?;
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let number = |digits: &str| digits.parse::<u32>().ok().map(u64::from);
+    let fields: Vec<u64> = whole.split(['-', 'T', ':']).map(number).collect::<Option<_>>()?;
+    let [year @ 1970..1_000_000, month, day, hour @ 0..24, minute @ 0..60, second @ 0..60] = fields[..]
+    else {
+        return None;
+    };
+    if fraction.len() > 3 {
+        return None;
+    }
+    let millis = number(&format!("{fraction:0<3}"))?;
+
+    // Search the days around that year, which also rejects dates such as 30 February. The estimate uses the
+    // average length of a year, and is off by less than two days.
+    let new_year = (year - 1970) * 146_097 / 400;
+    let days = (new_year.saturating_sub(2)..new_year + 369).find(|days| date(*days) == (year, month, day))?;
+    Some(Timestamp::new((days * DAY_SECONDS + hour * 3600 + minute * 60 + second) * 1000 + millis))
 }
 
 /// Returns year, month and day of the date that is `days` after 1 January 1970.
@@ -77,6 +99,18 @@ mod tests {
         assert_eq!(format(4_107_542_399_999), "2100-02-28T23:59:59.999Z");
         assert_eq!(format(4_107_542_400_000), "2100-03-01T00:00:00Z");
         assert_eq!(format(11_223_372_036_000), "2325-08-28T03:20:36Z");
+    }
+
+    #[test]
+    fn a_time_is_parsed_as_it_was_formatted() {
+        for year in 1970..2400 {
+            for text in [format!("{year}-01-01T00:00:00Z"), format!("{year}-12-31T23:59:59.05Z")] {
+                assert_eq!(parse(&text).unwrap().to_string(), text);
+            }
+        }
+        for text in ["", "2026-02-30T00:00:00Z", "2026-01-01T24:00:00Z", "2026-01-01T00:00:00+01:00"] {
+            assert_eq!(parse(text), None, "{text}");
+        }
     }
 
     #[test]

@@ -3,8 +3,8 @@
 //! The store keeps every value as text, so the *target type*, the Rust type that is being deserialized,
 //! decides whether `80` is a number or a string. Start with `de.rs`, which lists how each type is stored.
 //!
-//! - Reading: `de.rs` deserializes nodes, and `scalar.rs` the text of a single value, helped by `duration.rs`
-//!   and `json.rs`. `source.rs` merges the *layers* that a value can come from: environment variables, the
+//! - Reading: `de.rs` deserializes nodes, and `scalar.rs` the text of a single value, helped by
+//!   `json.rs`. `source.rs` merges the *layers* that a value can come from: environment variables, the
 //!   store and a settings file.
 //! - Reading types with `flatten`, `tag` or `untagged`: serde buffers their values without saying which types
 //!   it expects. `hints.rs` finds that out by trial and error, using `probe.rs`, `refusal.rs` and
@@ -17,7 +17,6 @@
 pub(super) mod bad_keys;
 pub(super) mod content;
 pub(super) mod de;
-pub(super) mod duration;
 pub(super) mod forward;
 pub(super) mod hints;
 pub(super) mod json;

@@ -7,9 +7,10 @@ use serde::de::value::{BorrowedStrDeserializer, MapDeserializer, StringDeseriali
 use serde::de::{Deserializer, Error as _, IntoDeserializer, Visitor};
 
 use super::forward::forward_similar_types;
+use super::json;
 use super::read_error::{Names, ReadError, Result};
 use super::refusal::Needed;
-use super::{duration, json};
+use crate::base::model::duration;
 use crate::error::excerpt;
 use crate::settings::secret::{REDACTED, REDACTED_ERROR};
 

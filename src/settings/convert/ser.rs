@@ -7,7 +7,8 @@ use serde::ser::{self, Error as _, Serialize, Serializer};
 
 use super::content::{self, Children, Content, Leaf};
 use super::read_error::Name;
-use super::{duration, names, scalar};
+use super::{names, scalar};
+use crate::base::model::duration;
 use crate::base::model::key::Key;
 use crate::error::Error;
 use crate::settings::secret;

@@ -1,6 +1,7 @@
 //! Leases, locks and semaphores of one store: order, fencing, losses, cancellation and bad input.
 
 mod announce;
+mod jobs;
 mod leases;
 // Some of its views are those of a mirror.
 #[cfg(feature = "connect")]

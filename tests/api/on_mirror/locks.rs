@@ -1,12 +1,14 @@
 //! Locks and leases on a mirror, whose tree has only some keys and no renewals.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use spinney::locks::Loss;
 use spinney::{Error, Store};
 
 use super::{Member, TIMEOUT, assert_not_mirrored};
+use crate::support::jobs::{JobThread, LONG_TTL, YEARLY, completed_periods};
 use crate::support::proxy::{Proxy, Way};
 use crate::support::wait_until;
 
@@ -26,6 +28,7 @@ fn a_lock_outside_the_prefixes_is_never_taken_for_free() {
     let (mirror, before) = (member.mirror("/jobs/weekly"), member.store.index());
     for key in ["/jobs/nightly", "/jobs"] {
         assert_not_mirrored(mirror.lock(key).try_acquire().wait(), key);
+        assert_not_mirrored(mirror.job(key, YEARLY), key);
         assert_not_mirrored(mirror.semaphore(key, 2).acquire().wait(), key);
         assert_not_mirrored(mirror.election(key).campaign("me").wait(), key);
         assert_not_mirrored(mirror.election(key).leaders(), key);
@@ -162,4 +165,27 @@ fn a_key_that_is_announced_during_an_outage_appears_afterwards() {
 
     proxy.mend();
     wait_until("the key appears", || member.store.get("/web/1").is_ok());
+}
+
+#[test]
+fn a_job_finds_out_that_its_commit_was_applied_although_the_response_was_lost() {
+    let member = Member::start();
+    let (mirror, proxy) = member.mirror_behind_proxy("/job");
+    let proxy = Arc::new(proxy);
+    let link = Arc::clone(&proxy);
+    let first_run = Once::new();
+    let replica = JobThread::start(&mirror, "every 100ms".parse().unwrap(), LONG_TTL, move |_| {
+        first_run.call_once(|| link.freeze(Way::Back));
+        Ok(())
+    });
+
+    wait_until("the commit is applied", || !completed_periods(&member.store).is_empty());
+    proxy.cut();
+    wait_until("the mirror has no member", || mirror.status().mirror.unwrap().member.is_none());
+    proxy.mend();
+
+    wait_until("the job continues", || completed_periods(&member.store).len() >= 2);
+    assert!(!replica.has_reported("may run again"));
+    mirror.close();
+    replica.join().unwrap();
 }

@@ -79,9 +79,14 @@ fn the_tests_of_stores_settings_and_locks_pass_on_a_mirror() {
     let mut tests = Command::new(std::env::current_exe().unwrap());
     tests.env(VARIABLE, "1").args(["store::", "waiting::", "settings::", "locks::"]);
     // These open no mirror, or open their own.
-    for module in
-        ["on_mirror::", "_version::", "locks::model::", "settings::laws::", "settings::file_writers::"]
-    {
+    for module in [
+        "on_mirror::",
+        "_version::",
+        "locks::model::",
+        "jobs::model::",
+        "settings::laws::",
+        "settings::file_writers::",
+    ] {
         tests.args(["--skip", module]);
     }
     let output = tests.run();

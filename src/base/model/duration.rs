@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use crate::store::IntoValue;
-
 /// The supported units and their lengths in nanoseconds, from shortest to longest.
 const UNITS: [(&str, u128); 7] = [
     ("ns", 1),
@@ -47,12 +45,6 @@ pub(crate) fn format(duration: Duration) -> String {
     let fits = |(_, unit_nanos): &&(&str, u128)| nanos.is_multiple_of(*unit_nanos);
     let (unit, unit_nanos) = UNITS[..4].iter().rev().find(fits).unwrap_or(&UNITS[0]);
     format!("{}{unit}", nanos / unit_nanos)
-}
-
-impl IntoValue for Duration {
-    fn into_value(self) -> Vec<u8> {
-        format(self).into_bytes()
-    }
 }
 
 /// Converts a decimal number of units, such as `1.5`, to nanoseconds, rounding down. Returns `None` if the

@@ -1,0 +1,315 @@
+//! [`JobDriver`] carries out the decisions of the [`Planner`] on a store. It leaves only the user's work to
+//! its caller, so threads, async tasks and the command line all share this code.
+
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use super::planner::{JobAction, JobEvent, JobReading, JobSpan, Planner};
+use super::{Job, JobRun, WorkResult};
+use crate::base::model::ids::Timestamp;
+use crate::base::model::rfc3339;
+use crate::base::node::Node;
+use crate::engine::{Clock, sleep};
+use crate::error::{Error, ErrorKind, Loss, explain};
+use crate::locks::{Lock, leases, queue};
+use crate::state::tree::Signed;
+use crate::state::watch::Watch;
+use crate::store::{Transaction, Waiter, block_on};
+
+/// The TTL of a job's record, about ten years. The record is not meant to expire. It has a TTL because such
+/// keys stay out of the history of edits, where a frequent job would push out the edits that people have made.
+const RECORD_TTL: Duration = Duration::from_secs(3650 * 24 * 3600);
+
+/// Runs one job on one replica. Dropping it releases the job's lock.
+pub(crate) struct JobDriver {
+    job: Job,
+    span: JobSpan,
+    planner: Planner,
+    /// The action that has to be carried out next.
+    action: JobAction,
+    started: Instant,
+    /// Ends a sleep when the record changes or the store closes.
+    watch: Watch,
+    /// The record as it was last read, or `None` if it was missing.
+    record: Option<Node>,
+    /// True once a read has shown that the job's directory is not used for other data.
+    has_checked_directory: bool,
+    lock: Option<Arc<Lock>>,
+    /// The writes that the current run wants to commit together with the record.
+    writes: Arc<Mutex<Signed>>,
+    /// Why the last commit has failed. It is reported only if the period turns out to be incomplete.
+    commit_error: Option<Error>,
+    /// The kind of the store's error that was last reported, so that an outage is reported only once.
+    reported: Option<ErrorKind>,
+}
+
+impl JobDriver {
+    pub(crate) fn new(job: Job, span: JobSpan) -> Result<Self, Error> {
+        let checked = leases::check_ttl(&job.store, job.ttl, Some(&job.key));
+        checked.inspect_err(|error| job.report(format_args!("cannot start: {error:#}")))?;
+
+        Ok(Self {
+            span,
+            planner: Planner::new(job.schedule, span),
+            action: JobAction::Read,
+            started: Clock::instant(),
+            watch: job.store.watch(&job.record_key).start()?,
+            record: None,
+            has_checked_directory: false,
+            lock: None,
+            writes: Arc::default(),
+            commit_error: None,
+            reported: None,
+            job,
+        })
+    }
+
+    /// Commits the previous run if it has succeeded, and waits until this replica has to do the work again.
+    /// Returns `None` when the job is over. Pass the outcome of the work to [`JobDriver::end_run`].
+    pub(crate) async fn next_run(&mut self) -> Result<Option<JobRun>, Error> {
+        loop {
+            let outcome = match self.action {
+                JobAction::Read => self.read().await,
+                JobAction::Sleep(duration) => self.sleep(duration).await,
+                JobAction::Repair(period) => self.repair(period).await,
+                JobAction::Acquire => self.acquire().await,
+                JobAction::Work(period) => return Ok(Some(self.start_run(period))),
+                JobAction::Commit(period) => Ok(self.commit(period).await),
+                JobAction::ReportUnrecorded => self.report_unrecorded(),
+                JobAction::Finish => return Ok(None),
+            };
+
+            match outcome {
+                Ok(event) => self.advance(event),
+                Err(error) if self.can_retry(&error) => {
+                    self.report_once(&error);
+                    self.advance(JobEvent::Failed);
+                }
+                Err(error) if self.span == JobSpan::OnePeriod => return Err(error),
+                Err(error) if matches!(error.root_cause(), Error::Closed) => return Ok(None),
+                Err(error) => {
+                    // Report the error as well, because nobody may look at the result of a spawned task.
+                    self.job.report(format_args!("has stopped: {error:#}"));
+                    return Err(error);
+                }
+            }
+        }
+    }
+
+    /// Like [`JobDriver::next_run`], but blocks this thread.
+    pub(super) fn wait_for_next_run(&mut self) -> Result<Option<JobRun>, Error> {
+        let mut next = pin!(self.next_run());
+        block_on(|context| next.as_mut().poll(context))
+    }
+
+    /// Takes the outcome of the work. After a failure, this releases the lock.
+    pub(crate) fn end_run(&mut self, outcome: WorkResult) {
+        let Err(error) = outcome else { return self.advance(JobEvent::Succeeded) };
+        match error.downcast_ref::<Loss>() {
+            Some(Loss::Closed) => {}
+            Some(loss) => self.job.report(format_args!("was cancelled, because its lock is lost: {loss}")),
+            None => self.job.report(format_args!("has failed: {}", explain(&*error))),
+        }
+        self.advance(JobEvent::Failed);
+    }
+
+    fn advance(&mut self, event: JobEvent) {
+        self.action = self.planner.step(event, Clock::since(self.started));
+        if !self.planner.needs_lock() {
+            self.release();
+        }
+
+        // The job is working normally again, so the next error is news.
+        if let (JobEvent::Read(_), JobAction::Sleep(_) | JobAction::Work(_)) = (event, self.action) {
+            self.reported = None;
+        }
+    }
+
+    /// Releases the lock, even if the user's work has kept its [`JobRun`].
+    fn release(&mut self) {
+        if let Some(lock) = self.lock.take() {
+            lock.release_in_background();
+        }
+    }
+
+    /// Returns true if the job continues after the current action has failed with `error`.
+    fn can_retry(&self, error: &Error) -> bool {
+        // A failed sleep cannot be retried after a pause, and an unrecorded run is not a failed request.
+        if matches!(self.action, JobAction::Sleep(_) | JobAction::ReportUnrecorded) {
+            return false;
+        }
+        if self.span == JobSpan::OnePeriod {
+            return matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::LeaseLost);
+        }
+
+        match (error, error.root_cause()) {
+            // This error does not tell why the store has stopped. The next action finds out.
+            (Error::LeaseLost { .. }, _) => true,
+            // A mirror resumes when its servers get their data back.
+            (_, Error::Stopped { .. }) => self.job.store.engine().is_mirror(),
+            _ => error.kind() != ErrorKind::Stopped,
+        }
+    }
+
+    fn report_once(&mut self, error: &Error) {
+        if self.reported != Some(error.kind()) && !matches!(error.root_cause(), Error::Closed) {
+            self.reported = Some(error.kind());
+            self.job.report(format_args!("is waiting: {error:#}"));
+        }
+    }
+}
+
+/// The actions.
+impl JobDriver {
+    async fn read(&mut self) -> Result<JobEvent, Error> {
+        // The read includes all changes that the watch has seen so far, so they need not end the next sleep.
+        while self.watch.try_recv().is_ok() {}
+
+        let store = &self.job.store;
+        let view = store.latest().await?;
+        if !self.has_checked_directory {
+            queue::check(&view, &self.job.key)?;
+            self.has_checked_directory = true;
+        }
+
+        self.record = view.root().descendant(&self.job.record_key).cloned();
+        let text = self.record.as_ref().and_then(Node::text);
+        Ok(JobEvent::Read(JobReading {
+            done: text.and_then(|text| rfc3339::parse(text.trim())),
+            now: store.now().max(view.time()),
+            cluster: store.engine().identity().cluster,
+        }))
+    }
+
+    async fn sleep(&self, duration: Duration) -> Result<JobEvent, Error> {
+        let mut timer = pin!(sleep(duration));
+        let woken = poll_fn(|context| match self.watch.poll_recv(context) {
+            Poll::Ready(Some(_)) => Poll::Ready(Ok(())),
+            Poll::Ready(None) => Poll::Ready(Err(Error::Closed)),
+            Poll::Pending => timer.as_mut().poll(context),
+        });
+
+        if let Err(error) = woken.await {
+            // A watch also ends if this member was removed or has failed. A read then returns the reason.
+            self.job.store.latest().await?;
+            return Err(error);
+        }
+        Ok(JobEvent::Succeeded)
+    }
+
+    async fn repair(&self, period: Timestamp) -> Result<JobEvent, Error> {
+        let key = &self.job.record_key;
+        let check = self.job.store.txn().check(key);
+        let transaction = match &self.record {
+            Some(node) if node.is_dir() => {
+                return Err(Error::NotAFile { key: key.clone(), index: self.job.store.index() });
+            }
+            Some(node) => check.is(node.value()),
+            None => check.absent(),
+        };
+
+        match self.with_record(transaction, period).await {
+            Ok(_) if self.record.is_some() => {
+                self.job
+                    .report(format_args!("has reset {key} to {period}, because it held no time in the past"));
+            }
+            // If the condition has failed, another replica was faster.
+            Ok(_) | Err(Error::CompareFailed { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(JobEvent::Succeeded)
+    }
+
+    async fn acquire(&mut self) -> Result<JobEvent, Error> {
+        let Job { store, key, ttl, holder, .. } = &self.job;
+        let lock = store.lock(key).ttl(*ttl).value(holder).acquire().await?;
+        self.lock = Some(Arc::new(lock));
+        Ok(JobEvent::Succeeded)
+    }
+
+    fn start_run(&mut self, period: Timestamp) -> JobRun {
+        self.writes = Arc::default();
+        JobRun { period, lock: self.held_lock(), writes: Arc::clone(&self.writes) }
+    }
+
+    async fn commit(&mut self, period: Timestamp) -> JobEvent {
+        let lock = self.held_lock();
+        let writes = self.writes.lock().clone();
+        let transaction = Transaction::resume(&self.job.store, writes).check_held(&lock).delete(lock.key());
+
+        match self.with_record(transaction, period).await {
+            Ok(_) => JobEvent::Succeeded,
+            Err(error) if is_outage(&error) && lock.is_held() => JobEvent::Interrupted,
+            Err(error) => {
+                // If the lock is lost, say so, because its failed condition would be hard to understand.
+                self.commit_error = Some(match lock.loss() {
+                    Some(loss) => Error::LeaseLost { key: lock.key().clone(), loss },
+                    None => error,
+                });
+                JobEvent::Failed
+            }
+        }
+    }
+
+    fn report_unrecorded(&mut self) -> Result<JobEvent, Error> {
+        let error = self.commit_error.take().expect("the planner reports only after a failed commit");
+        if self.span == JobSpan::OnePeriod {
+            return Err(error);
+        }
+        self.job.report(format_args!("may run again, because its completion was not confirmed: {error:#}"));
+        Ok(JobEvent::Succeeded)
+    }
+
+    /// Adds the operations that set the record to `period`. The record is renewed at once, because it then
+    /// counts as leased, so that reverts and imports leave it alone.
+    fn with_record<'a>(&self, transaction: Transaction<'a>, period: Timestamp) -> Transaction<'a> {
+        transaction
+            .put(&self.job.record_key, |put| put.value(period.to_string()).ttl(RECORD_TTL))
+            .put(&self.job.record_key, |put| put.refresh().if_exists().ttl(RECORD_TTL))
+    }
+
+    fn held_lock(&self) -> Arc<Lock> {
+        self.lock.clone().expect("the planner works and commits only after it has acquired the lock")
+    }
+}
+
+impl Drop for JobDriver {
+    fn drop(&mut self) {
+        self.release();
+    }
+}
+
+/// Returns true if `error` is likely to pass within moments. An upgrade of the cluster takes longer than that.
+fn is_outage(error: &Error) -> bool {
+    error.kind() == ErrorKind::Unavailable && !matches!(error, Error::NotUpgraded { .. })
+}
+
+/// Polls the user's `work`, unless its lock is `lost`. Turns a loss and a panic into an error.
+pub(super) fn poll_work(
+    work: Pin<&mut dyn Future<Output = WorkResult>>,
+    lost: &mut Waiter<Loss>,
+    context: &mut Context<'_>,
+) -> Poll<WorkResult> {
+    if let Poll::Ready(loss) = Pin::new(lost).poll(context) {
+        return Poll::Ready(Err(loss.unwrap_or(Loss::Closed).into()));
+    }
+
+    catch_panic(|| work.poll(context))?
+}
+
+/// Calls the user's `work`, and turns a panic into an error with its message.
+pub(super) fn catch_panic<T>(
+    work: impl FnOnce() -> T,
+) -> Result<T, Box<dyn std::error::Error + Send + Sync>> {
+    catch_unwind(AssertUnwindSafe(work)).map_err(|panic| {
+        let formatted = panic.downcast_ref::<String>().map(String::as_str);
+        let message = formatted.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+        format!("it panicked: {message}").into()
+    })
+}

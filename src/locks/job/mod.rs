@@ -1,0 +1,222 @@
+//! [`Job`]: work that one replica of a service completes in each period.
+//!
+//! A job is a lock, plus a hidden key in the lock's directory that records the last completed period.
+//! `planner.rs` makes all decisions, and `driver.rs` carries them out. This file contains the public API.
+
+pub(crate) mod driver;
+pub(crate) mod planner;
+mod schedule;
+
+use std::fmt;
+use std::future::poll_fn;
+use std::io::{self, Write as _};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+pub use schedule::Schedule;
+
+use super::{Lock, TTL_DEFAULT, queue};
+use crate::base::model::ids::Timestamp;
+use crate::base::model::key::Key;
+use crate::error::Error;
+use crate::state::tree::Signed;
+use crate::store::{IntoValue, Store, Transaction};
+use driver::{JobDriver, catch_panic, poll_work};
+use planner::JobSpan;
+
+/// The result of the user's work. The error is boxed, so that the work can use `?` on errors of any type.
+type WorkResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
+
+/// Work that one replica of a service completes in each period, from [`Store::job`].
+///
+/// Every replica calls [`run`](Job::run) or [`run_blocking`](Job::run_blocking). When a period begins, one of
+/// them does the work. If it returns an error, panics or dies, another replica takes over. Periods that were
+/// missed entirely are not made up for.
+///
+/// **Work outside the store can run again.** If a replica crashes after it has sent an email, but before the
+/// period is recorded as done, the next replica sends that email again. Only the writes that you pass to
+/// [`JobRun::write_when_done`] are applied exactly once.
+///
+/// ```
+/// # #[cfg(feature = "http")]
+/// # fn start(store: spinney::Store) -> Result<(), spinney::Error> {
+/// let job = store.job("/jobs/report", "daily at 02:00 UTC".parse()?)?;
+/// tokio::spawn(job.run(async move |run| {
+///     let report = format!("42 invoices until {}", run.period());
+///     run.write_when_done(store.txn().set("/reports/latest", report))?;
+///     Ok(())
+/// }));
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "call `run` or `run_blocking` to take part in the job"]
+pub struct Job {
+    store: Store,
+    key: Key,
+    record_key: Key,
+    schedule: Schedule,
+    ttl: Duration,
+    holder: Vec<u8>,
+    on_error: Box<dyn Fn(&str) + Send + Sync>,
+}
+
+impl Job {
+    pub(super) fn new(store: &Store, key: &str, schedule: Schedule) -> Result<Self, Error> {
+        let schedule = schedule.check()?;
+        let key = super::parse(key)?;
+        if key.is_root() {
+            let reason = "a job needs a directory of its own, such as /jobs/report".to_owned();
+            return Err(Error::InvalidLock { key: Some(key), reason });
+        }
+        store.engine().check_mirrored(&key)?;
+        queue::check(&store.view(), &key)?;
+
+        // Build a write and discard it, only to check the key against the store's limits.
+        let record_key = key.join(queue::JOB_RECORD_NAME)?;
+        store.txn().put(&key, |put| put.in_order()).into_command()?;
+
+        // `eprintln!` would panic if stderr is closed, which would end the job.
+        let on_error = Box::new(|message: &str| drop(writeln!(io::stderr(), "spinney: {message}")));
+        let store = store.clone();
+        Ok(Self { store, key, record_key, schedule, ttl: TTL_DEFAULT, holder: Vec::new(), on_error })
+    }
+
+    /// Time after which another replica takes over from one that has crashed. Default: 10 s. It does not limit
+    /// how long the work may take. For the minimum, see [`LockBuilder::ttl`](super::LockBuilder::ttl).
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.ttl = ttl;
+        self
+    }
+
+    /// Sets a label, such as a host name, that shows operators who runs the job. It is empty by default.
+    pub fn value(mut self, holder: impl IntoValue) -> Self {
+        self.holder = holder.into_value();
+        self
+    }
+
+    /// Passes a message to `report` whenever a run fails, or the store keeps the job from running. By default,
+    /// these messages are printed to stderr, so that a job never fails unnoticed.
+    pub fn on_error(mut self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        self.on_error = Box::new(report);
+        self
+    }
+
+    /// Calls `work` whenever it is this replica's turn, until the store is closed. It works on any async runtime.
+    ///
+    /// A period is done when `work` returns `Ok`. If this replica loses the job's lock in the meantime, the
+    /// future of `work` is dropped. To stop taking part, drop the future of this call. Until then, it keeps the
+    /// store open, unless you call [`Store::close`].
+    ///
+    /// Each run uses a clone of `work`. If the closure owns a value that cannot be cloned, put it into an [`Arc`].
+    ///
+    /// # Errors
+    ///
+    /// Failed runs and outages do not end the job: see [`Job::on_error`]. It fails only if its TTL is too short,
+    /// if no thread can be started for its timer, or if the store can never write again, as a removed member.
+    pub async fn run(self, work: impl AsyncFn(JobRun) -> WorkResult + Clone) -> Result<(), Error> {
+        let mut driver = JobDriver::new(self, JobSpan::Forever)?;
+        while let Some(run) = driver.next_run().await? {
+            // The work is dropped at the end of this block, so it has stopped before the lock is released.
+            let outcome = {
+                let mut lost = run.lock.lost();
+                let mut running = pin!(call_once(work.clone(), run));
+                poll_fn(|context| poll_work(running.as_mut(), &mut lost, context)).await
+            };
+            driver.end_run(outcome);
+        }
+        Ok(())
+    }
+
+    /// Like [`Job::run`], but blocks this thread. A thread cannot be cancelled, so long work should check
+    /// `run.lock().is_held()` between its steps, and return when that is false.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Job::run`].
+    pub fn run_blocking(self, mut work: impl FnMut(JobRun) -> WorkResult) -> Result<(), Error> {
+        let mut driver = JobDriver::new(self, JobSpan::Forever)?;
+        while let Some(run) = driver.wait_for_next_run()? {
+            driver.end_run(catch_panic(|| work(run)).and_then(|outcome| outcome));
+        }
+        Ok(())
+    }
+
+    /// Tells the user what has happened. `what` continues a sentence that begins with the job's name.
+    fn report(&self, what: fmt::Arguments<'_>) {
+        (self.on_error)(&format!("job {} {what}", self.key));
+    }
+}
+
+/// Calls `work` by value. If an async closure that contains a reference is called by reference instead, the
+/// compiler cannot prove that its future is `Send`, so the job could not be spawned.
+async fn call_once(work: impl AsyncFnOnce(JobRun) -> WorkResult, run: JobRun) -> WorkResult {
+    work(run).await
+}
+
+impl fmt::Debug for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Job")
+            .field("key", &self.key)
+            .field("schedule", &self.schedule)
+            .finish_non_exhaustive()
+    }
+}
+
+/// One attempt to complete a period of a [`Job`]. It is valid until the work that received it returns.
+pub struct JobRun {
+    period: Timestamp,
+    lock: Arc<Lock>,
+    writes: Arc<Mutex<Signed>>,
+}
+
+impl JobRun {
+    /// The time at which the period began. All attempts at one period get the same value, so another system
+    /// can use it to recognize a repeated request.
+    #[must_use]
+    pub fn period(&self) -> Timestamp {
+        self.period
+    }
+
+    /// The lock that this replica holds during the run, for its [token](Lock::token), for
+    /// [`Lock::is_held`] and for [`Transaction::check_held`].
+    pub fn lock(&self) -> &Lock {
+        &self.lock
+    }
+
+    /// Keeps `transaction` until the work returns `Ok`, and then commits it together with the record that the
+    /// period is done. Its writes are therefore applied exactly once for each completed period.
+    ///
+    /// Several calls add up to one transaction on the job's store. If the store refuses it, for example because
+    /// a condition does not hold, the run has failed.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidKey`] or [`Error::TooLarge`] if `transaction` is invalid, and [`Error::LeaseLost`] if the
+    /// run is over.
+    pub fn write_when_done(&self, transaction: Transaction<'_>) -> Result<(), Error> {
+        let added = Signed::from(transaction.into_command()?);
+        if let Some(loss) = self.lock.loss() {
+            return Err(Error::LeaseLost { key: self.lock.key().clone(), loss });
+        }
+
+        let mut writes = self.writes.lock();
+        writes.transaction.checks.extend(added.transaction.checks);
+        writes.transaction.operations.extend(added.transaction.operations);
+        writes.advance_to = writes.advance_to.max(added.advance_to);
+        if added.signature.note.is_some() {
+            writes.signature = added.signature;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for JobRun {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("JobRun")
+            .field("period", &self.period)
+            .field("lock", &self.lock)
+            .finish_non_exhaustive()
+    }
+}
