@@ -76,6 +76,7 @@ impl Election {
     /// If the store is a mirror that does not follow the election's key, because returning `None` would
     /// wrongly claim that there is no leader. Code that may run on a mirror should call
     /// [`Election::try_leader`].
+    #[deprecated(since = "0.4.0", note = "it can panic on a mirror: use `try_leader`")]
     #[must_use]
     #[track_caller]
     pub fn leader(&self) -> Option<Leader> {

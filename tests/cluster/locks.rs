@@ -308,7 +308,7 @@ fn frozen_and_killed_processes_are_replaced_and_fenced() {
 
     // The holder of the lock at `key`, once it has written with its token.
     let holder = |key: &str| {
-        let holder = store.election(key).leader()?;
+        let holder = store.election(key).try_leader().unwrap()?;
         let written = store.get(format!("/work{key}")).ok()?;
         let work = format!("{} {}", holder.token, holder.value);
         (written.text() == Some(&work)).then_some((holder.value, work))

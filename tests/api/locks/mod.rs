@@ -244,7 +244,7 @@ fn each_change_of_the_leader_is_seen() {
     let store = any_store();
     let election = store.election("/lock");
     let mut leaders = election.leaders().unwrap();
-    assert_eq!((election.leader(), leaders.recv()), (None, Some(None)));
+    assert_eq!((election.try_leader().unwrap(), leaders.recv()), (None, Some(None)));
     assert_eq!(leaders.recv_timeout(Duration::from_millis(1)), Err(RecvTimeoutError::Timeout));
 
     let first = election.campaign("a:80").wait().unwrap();
@@ -254,7 +254,7 @@ fn each_change_of_the_leader_is_seen() {
     drop(first);
     let second = second.join().unwrap().unwrap();
     assert_eq!(leaders.recv().flatten().unwrap().value, "b:80");
-    assert_eq!(election.leader().unwrap().token, second.token());
+    assert_eq!(election.try_leader().unwrap().unwrap().token, second.token());
 
     drop((second, election));
     assert_eq!(leaders.recv(), Some(None));
@@ -386,7 +386,8 @@ fn locks_below_each_other_are_independent() {
     let [outer, inner] = ["/leader", "/leader/shard-1"].map(|key| store.election(key));
     let first = outer.campaign("web-1").wait().unwrap();
     let shard = inner.campaign("web-2").wait().unwrap();
-    let leaders = || [&outer, &inner].map(|election| election.leader().map(|leader| leader.token));
+    let leaders =
+        || [&outer, &inner].map(|election| election.try_leader().unwrap().map(|leader| leader.token));
     assert_eq!(leaders(), [Some(first.token()), Some(shard.token())]);
     assert!(store.lock("/leader").try_acquire().wait().unwrap().is_none());
 

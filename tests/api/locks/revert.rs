@@ -90,6 +90,6 @@ fn a_copy_of_its_key_is_no_holder() {
     store.set(first.key(), saved.value()).unwrap();
     assert!(is_fenced(&store, &first) && !first.is_held());
     let second = store.lock("/job").try_acquire().wait().unwrap().expect("the copy blocks no contender");
-    assert_eq!(store.election("/job").leader().unwrap().token, second.token());
+    assert_eq!(store.election("/job").try_leader().unwrap().unwrap().token, second.token());
     assert!(is_fenced(&store, &first) && !is_fenced(&store, &second));
 }

@@ -22,6 +22,7 @@ fn await_renewal(member: &Store, key: &str) {
 }
 
 #[test]
+#[allow(deprecated, reason = "`Election::leader` has to keep its behaviour")]
 fn a_lock_outside_the_prefixes_is_never_taken_for_free() {
     let member = Member::start();
     let _held = member.store.lock("/jobs/nightly").ttl(10 * TIMEOUT).acquire().wait().unwrap();
@@ -63,7 +64,7 @@ fn mirrors_and_members_share_one_queue() {
     let first = one.election("/jobs/nightly").campaign("one").wait().unwrap();
     assert!(other.lock("/jobs/nightly").try_acquire().wait().unwrap().is_none());
     assert!(member.store.lock("/jobs/nightly").try_acquire().wait().unwrap().is_none());
-    assert_eq!(other.election("/jobs/nightly").leader().unwrap().token, first.token());
+    assert_eq!(other.election("/jobs/nightly").try_leader().unwrap().unwrap().token, first.token());
 
     let second = other.lock("/jobs/nightly").acquire();
     let second = std::thread::spawn(move || second.wait().unwrap());
