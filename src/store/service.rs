@@ -90,6 +90,11 @@ impl Store {
         Ok(service)
     }
 
+    /// Returns true once the program has begun to close the store or to shut it down.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.0.services.0.lock().is_closed
+    }
+
     /// Returns the service of type `S`, if it has started.
     pub(crate) fn running_service<S: Service>(&self) -> Option<Arc<S>> {
         self.0.services.0.lock().find()

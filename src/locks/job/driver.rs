@@ -87,6 +87,8 @@ impl JobDriver {
 
             match outcome {
                 Ok(event) => self.advance(event),
+                // Errors are expected during a shutdown, for example because the member leaves its cluster.
+                Err(_) if self.job.store.is_closing() => return Ok(None),
                 Err(error) if self.can_retry(&error) => {
                     self.report_once(&error);
                     self.advance(JobEvent::Failed);
