@@ -35,7 +35,7 @@ test("several edits are reviewed, and written as one transaction with a note", a
 
   await button(page, "Review").click();
   await see(page, "This deletes 1 key.");
-  await see(page, "2 keys created, 1 key changed, 1 key deleted");
+  await see(page, "1 key created, 1 key changed, 1 key deleted");
   await expectTexts(page.locator("dialog del"), ["80"]);
   await expectTexts(page.locator("dialog ins"), ["postgres://db", "8080"]);
   assert.equal(await store.get("/many/port"), "80");

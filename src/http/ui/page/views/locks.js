@@ -82,7 +82,9 @@ function leaseRow({ id, keys, ttl, expires }) {
  */
 function valueWithLease(node) {
   if (!node.lease) return valuePreview(node);
-  return [node.value !== "" && [valuePreview(node), " "], h("span.muted", `lease ${node.lease}`)];
+
+  const lease = h("span.muted", { title: node.lease }, `lease ${node.lease}`);
+  return [node.value !== "" && [valuePreview(node), " "], lease];
 }
 
 /** @param {NamedLock} lock */
