@@ -91,6 +91,8 @@ pub use crate::base::model::settings_problem::Problem;
 pub(crate) use convert::de::read;
 #[cfg(feature = "client")]
 pub(crate) use convert::names::{decode as decode_name, encode as encode_name};
+#[cfg(feature = "client")]
+pub(crate) use convert::scalar::{float as parse_float, parse_bool};
 pub use guard::Guard;
 #[cfg(feature = "client")]
 pub(crate) use layers::environment::variable_key;

@@ -64,6 +64,8 @@ pub struct Connector {
     /// The parsed URLs of the members, or a message that says why one is invalid. The message never contains
     /// a password.
     addresses: Result<Vec<Address>, String>,
+    /// The address to try first, instead of a random one.
+    preferred: Option<Address>,
     /// The directories and files to mirror. `None` mirrors the whole tree.
     prefixes: Option<Vec<String>>,
     credentials: Credentials,
@@ -121,6 +123,7 @@ impl Store {
     pub fn connector(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Connector {
         Connector {
             addresses: urls.into_iter().map(|url| url.as_ref().trim().parse()).collect(),
+            preferred: None,
             prefixes: None,
             credentials: Credentials::default(),
             request_timeout: Duration::from_secs(5),
@@ -145,6 +148,13 @@ impl Connector {
     /// the prefixes from earlier calls of [`Connector::mirror`].
     pub fn mirror_nothing(mut self) -> Self {
         self.prefixes = Some(Vec::new());
+        self
+    }
+
+    /// Makes the new mirror first try the URL to which the mirror `other` is connected.
+    #[cfg(feature = "client")]
+    pub(crate) fn prefer_member_of(mut self, other: &Store) -> Self {
+        self.preferred = other.engine().mirror().and_then(|mirror| mirror.connected_address());
         self
     }
 
@@ -313,6 +323,7 @@ impl Connector {
         };
         Ok(MirrorConfig {
             addresses,
+            preferred: self.preferred.clone(),
             prefixes: Arc::new(prefixes),
             credentials: self.credentials.clone(),
             request_timeout: self.request_timeout,

@@ -107,7 +107,7 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
 
 /// Parses a float. Returns `None` if the text is not a number, or if it overflows `F`. An explicit `inf` is
 /// accepted.
-fn float<F: FromStr + Into<f64> + Copy>(text: &str) -> Option<F> {
+pub(crate) fn float<F: FromStr + Into<f64> + Copy>(text: &str) -> Option<F> {
     let has_digits = text.contains(|c: char| c.is_ascii_digit());
     let number: F = text.parse().ok()?;
     if has_digits && number.into().is_infinite() { None } else { Some(number) }

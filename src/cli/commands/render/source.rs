@@ -1,39 +1,52 @@
-//! Fetches the keys that a template reads into a *mirror*, a local copy that follows the server's changes.
+//! Fetches the keys that templates read into a *mirror*, a local copy that follows the server's changes.
 //!
-//! A template may compute the names of its keys, so they are known only when it runs. Whenever it reads a key
-//! that is not mirrored yet, the mirror is replaced with one that also covers that key, and the template runs
+//! A template may compute the names of its keys, so they are known only when it runs. If a run has read keys
+//! that are not mirrored yet, the mirror is replaced with one that also covers them, and the templates run
 //! again. As a result, the user needs no permission for other keys, and changes to them cause no traffic.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use crossbeam_channel::Select;
+use crossbeam_channel::{Receiver, Select};
 
-use super::template::{Rendered, Template};
+use super::reader::KeyReader;
+use super::template::Template;
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
+use crate::base::problem::ProblemKind;
 use crate::cli::failure::{CommandFailure, exit};
 use crate::engine::mirror::protocol::PREFIXES_MAX;
 use crate::error::{Error, ErrorKind};
 use crate::state::watch::Watch;
 use crate::store::{Connector, Store, View};
 
-/// A template, together with a local mirror of the keys that it reads.
+/// The result of running all templates on one view of the store.
+pub(super) struct Rendering {
+    /// The text of each template, or the reason why this view cannot be rendered.
+    pub(super) texts: Result<Vec<String>, CommandFailure>,
+    /// The store's index at the time of the view.
+    pub(super) index: u64,
+    /// Identifies the store that the view comes from, if the server reports that.
+    pub(super) lineage: Option<Lineage>,
+}
+
+/// The templates, together with a local mirror of the keys that they read.
 pub(super) struct RenderSource {
-    template: Template,
+    templates: Vec<Template>,
     connector: Connector,
     /// The keys and directories that are mirrored.
     prefixes: Vec<Key>,
     /// The local copy of the keys, and one watch for each mirrored prefix. This is `None` before the first
     /// connection, and after the mirror has stopped or its data was rejected.
     mirror: Option<(Store, Vec<Watch>)>,
-    /// Identifies the cluster data from which the template was last rendered, if the server reports that.
-    pub(super) lineage: Option<Lineage>,
+    /// Identifies the cluster data from which the templates were last rendered, if the server reports that.
+    lineage: Option<Lineage>,
 }
 
 impl RenderSource {
-    pub(super) fn new(template: Template, connector: Connector) -> Self {
+    pub(super) fn new(templates: Vec<Template>, connector: Connector) -> Self {
         Self {
-            template,
+            templates,
             connector: connector.mirror_nothing(),
             prefixes: Vec::new(),
             mirror: None,
@@ -41,47 +54,76 @@ impl RenderSource {
         }
     }
 
-    /// Renders the template from data that the cluster's leader has confirmed to be current. Returns the
-    /// text, and the store's index for that data.
-    pub(super) fn render(&mut self) -> Result<(String, u64), CommandFailure> {
-        loop {
-            let store = match &self.mirror {
-                Some((store, _)) => store.clone(),
-                None => self.connect(self.prefixes.clone())?,
-            };
-            let view = store.latest().wait().inspect_err(|error| {
-                // Drop a mirror that has stopped, so that the next attempt reconnects.
-                if matches!(error, Error::Stopped { .. }) {
-                    self.mirror = None;
-                }
-            })?;
-            self.lineage = lineage_of(&store);
+    /// Replaces the templates, and stops mirroring the keys of the previous ones.
+    pub(super) fn set_templates(&mut self, templates: Vec<Template>) {
+        self.templates = templates;
+        self.prefixes.clear();
+        self.mirror = None;
+    }
 
-            match self.template.render(&view)? {
-                Rendered::Needs(key) => {
-                    self.connect(extended(&self.prefixes, key))?;
+    /// Renders all templates from one view, which the cluster's leader has confirmed to be current.
+    pub(super) fn render(&mut self) -> Result<Rendering, CommandFailure> {
+        loop {
+            let (store, view) = self.latest_view()?;
+            self.lineage = lineage_of(&store);
+            let keys = Arc::new(KeyReader::new(store.clone(), view.clone()));
+            let mut texts: Result<Vec<_>, _> =
+                self.templates.iter().map(|template| template.render(&keys)).collect();
+
+            // The first key is always added, even if a prefix seems to cover it. In that case it is a reserved
+            // key, and connecting fails with the explanation.
+            if let [first, others @ ..] = &keys.unmirrored()[..] {
+                let mut prefixes = extended(&self.prefixes, first.clone());
+                for key in others {
+                    if !covers(&prefixes, key) {
+                        prefixes = extended(&prefixes, key.clone());
+                    }
                 }
-                Rendered::Text(_) if is_empty(&store, &view)? => {
-                    self.disconnect();
-                    return Err(CommandFailure::with_code("the store is empty", exit::SERVER_ERROR));
-                }
-                Rendered::Text(text) => return Ok((text, view.index().get())),
+                self.connect(prefixes)?;
+                continue;
             }
+
+            if texts.is_ok() && is_empty(&store, &view)? {
+                self.disconnect();
+                texts = Err(CommandFailure::with_code("the store is empty", exit::SERVER_ERROR));
+            }
+            return Ok(Rendering { texts, index: view.index().get(), lineage: self.lineage.clone() });
         }
     }
 
-    /// Waits up to `timeout` for a mirrored key to change. Returns true if the template should be rendered
-    /// again: a key or the store's lineage has changed, or the mirror reports a problem and may have missed
-    /// changes.
-    pub(super) fn wait(&mut self, timeout: Duration) -> bool {
+    /// Returns the mirror and a current view of it. Connects first if there is no working mirror.
+    fn latest_view(&mut self) -> Result<(Store, View), Error> {
+        if let Some((store, _)) = &self.mirror {
+            match store.latest().wait() {
+                Ok(view) => return Ok((store.clone(), view)),
+                // The cluster has lost its data. The mirror's error advises a restart, which would not help,
+                // because `render` remembers the store on disk. Connect anew, and let the caller compare.
+                Err(error) if matches!(error, Error::Stopped { .. }) || has_stopped(store) => {
+                    self.disconnect()
+                }
+                Err(error) => return Err(error),
+            }
+        }
+
+        let store = self.connect(self.prefixes.clone())?;
+        let view = store.latest().wait()?;
+        Ok((store, view))
+    }
+
+    /// Waits up to `timeout` for a mirrored key to change, or for a message in `interruptions`, which it leaves
+    /// there. Returns true if the templates should be rendered again: a key or the store's lineage has changed,
+    /// or the mirror reports a problem and may have missed changes.
+    pub(super) fn wait(&self, timeout: Duration, interruptions: &Receiver<()>) -> bool {
         let mut select = Select::new();
         for watch in self.mirror.iter().flat_map(|(_, watches)| watches) {
             select.recv(watch.receiver());
         }
+        let interrupted = select.recv(interruptions);
         let ready = select.ready_timeout(timeout);
 
         let Some((store, watches)) = &self.mirror else { return false };
         match ready {
+            Ok(number) if number == interrupted => false,
             Ok(number) => watches[number].try_iter().count() > 0,
             // An old server starts to report its lineage once it is upgraded. That triggers no watch event,
             // but the lineage has to be recorded.
@@ -102,6 +144,10 @@ impl RenderSource {
         for prefix in &prefixes {
             connector = connector.mirror(prefix);
         }
+        // Stay with the member that is known to answer. A frozen one would delay each new connection.
+        if let Some((current, _)) = &self.mirror {
+            connector = connector.prefer_member_of(current);
+        }
         let store = connector.connect()?;
 
         let watches = prefixes.iter().map(|prefix| store.watch(prefix).recursive().hidden().start());
@@ -109,6 +155,11 @@ impl RenderSource {
         self.prefixes = prefixes;
         Ok(store)
     }
+}
+
+fn has_stopped(store: &Store) -> bool {
+    let (_, problems) = store.engine().log_status();
+    problems.iter().any(|problem| problem.kind == ProblemKind::Stopped)
 }
 
 fn lineage_of(store: &Store) -> Option<Lineage> {
@@ -128,6 +179,10 @@ fn is_empty(store: &Store, view: &View) -> Result<bool, Error> {
         // Either way, it is not empty.
         Err(_) => Ok(false),
     }
+}
+
+pub(super) fn covers(prefixes: &[Key], key: &Key) -> bool {
+    prefixes.iter().any(|prefix| key == prefix || key.is_below(prefix))
 }
 
 /// Adds `key` to the list of mirrored `prefixes`. If the list would get too long, adds the closest ancestor

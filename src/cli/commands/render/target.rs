@@ -1,168 +1,198 @@
-//! Replaces the output file of `render` atomically, and keeps track of it in hidden files in the same
-//! directory.
+//! Replaces the output files of `render`.
 //!
-//! ```text
-//!   NAME                  the file, after following symbolic links
-//!   .spinney-new.NAME     the new content, while the --check command examines it
-//!   .spinney-state.NAME   a `RenderState` as JSON; a process locks this file before it writes NAME
-//!   .spinney-store.NAME   the lineage, which identifies the store that NAME was rendered from
-//! ```
-//!
-//! The lineage is kept in a separate file, because version 0.3 overwrites only the first 128 bytes of the
-//! state file. It is ignored unless a state has been recorded. So an operator who wants to render from a
-//! different store only has to remove the state file.
+//! The new content of a file is first *staged*: it is written to the file's state directory, and synced. A
+//! rename then replaces the file atomically. No file is renamed until all are staged and checked, so that a
+//! full disk or a refused file leaves all of them as they were.
 
-use std::fs::{self, File};
+use std::fs::{self, Metadata};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{self, Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
-use crate::base::model::lineage::Lineage;
-use crate::base::os::calls::inherit_owner;
+use super::state::{self, RenderState, StateDirectory};
+use crate::cli::args::Render;
+use crate::cli::failure::CommandFailure;
+use crate::cli::wrap::note;
 
-/// The state file is padded to this size. The size is constant and smaller than a disk sector, so a single
-/// write replaces the whole content.
-const STATE_BYTES: usize = 128;
-
-/// What `render` has to remember about an output file across restarts.
-#[derive(Clone, Copy, Default, PartialEq, Deserialize, Serialize)]
-pub(super) struct RenderState {
-    /// The highest store index from which the file has been rendered. Older data is refused.
-    pub(super) index: u64,
-    /// Set while the `--reload` command still has to run successfully. It holds the store index at which the
-    /// file was replaced.
-    pub(super) reload_for: Option<u64>,
+/// An output file, locked against other `render` processes.
+pub(super) struct TargetFile<'a> {
+    /// The path as the user gave it.
+    pub(super) name: &'a Path,
+    /// The absolute path, without symbolic links.
+    pub(super) path: PathBuf,
+    /// The new content, if it differs from the file. Dropping it removes the temporary file. That must happen
+    /// under the lock, so this field comes before `directory`.
+    pub(super) staged: Option<NamedTempFile>,
+    pub(super) directory: StateDirectory,
 }
 
-/// The output file of `render`. While this value exists, it holds a lock that keeps other `render` processes
-/// from writing the file.
-pub(super) struct TargetFile {
-    path: PathBuf,
-    pub(super) state: RenderState,
-    pub(super) state_path: PathBuf,
-    state_file: File,
+/// Waits for the locks on all output files, and returns them in the order of the command line.
+pub(super) fn lock_all(flags: &Render) -> Result<Vec<TargetFile<'_>>, CommandFailure> {
+    check_distinct(flags)?;
+    let mut files = Vec::new();
+    for name in flags.files() {
+        files.push((resolve(name).map_err(|error| write_failure(name, &error))?, name));
+    }
+
+    // All processes lock in the order of the paths, so that two of them cannot wait for each other.
+    files.sort();
+    let mut targets = Vec::new();
+    for (path, name) in files {
+        let directory = StateDirectory::lock(&path, flags.state_dir.as_deref());
+        let directory = directory.map_err(|error| write_failure(name, &error))?;
+        targets.push(TargetFile { name, path, staged: None, directory });
+    }
+    targets.sort_by_cached_key(|target| flags.files().position(|name| name == target.name));
+    Ok(targets)
 }
 
-impl TargetFile {
-    /// Waits for the lock on the output file at `path`, and reads the state that earlier runs have recorded.
-    pub(super) fn lock(path: &Path) -> io::Result<Self> {
-        // `try_exists` fails for a cycle of symbolic links, so the loop below terminates.
-        if path.try_exists()? && !path.is_file() {
-            return Err(io::Error::other("exists, and is not a file"));
-        }
-        let mut path = path::absolute(path)?;
-        while let Ok(link) = fs::read_link(&path) {
-            if path.starts_with("/proc") || path.starts_with("/dev/fd") {
-                return Err(io::Error::other("names an open descriptor; give a file, or - for stdout"));
-            }
-            path.set_file_name(link);
-        }
-
-        let (directory, name) = helper_file(&path, "state");
-        let state_path = directory.join(name);
-        let mut options = File::options();
-        options.read(true).write(true).create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
-        let state_file = options.open(&state_path)?;
-        state_file.lock()?;
-
-        let damaged = |_| io::Error::other(format!("{} is damaged; remove it", state_path.display()));
-        let state = match state_file.metadata()?.len() {
-            0 => RenderState::default(),
-            _ => serde_json::from_reader(&state_file).map_err(damaged)?,
+/// Fails if an output file is also a template, or is given twice, possibly under different names.
+pub(super) fn check_distinct(flags: &Render) -> Result<(), CommandFailure> {
+    let templates: Vec<PathBuf> = flags.templates().filter_map(|path| path.canonicalize().ok()).collect();
+    let mut seen = Vec::new();
+    for name in flags.files() {
+        // The file's directory may appear later. Until then, each attempt to write reports the error.
+        let Ok(path) = resolve(name) else { continue };
+        let problem = if templates.contains(&path) {
+            "the file would replace its template"
+        } else if seen.contains(&path) {
+            "the file is given twice"
+        } else {
+            seen.push(path);
+            continue;
         };
-        inherit_owner(&state_file, &fs::metadata(directory)?)?;
-        Ok(Self { path, state, state_path, state_file })
+        return Err(CommandFailure::plain(format!(
+            "{}: {problem}; choose another output file",
+            name.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Renames all staged files into place, and records for every file that it reflects the store at `index`.
+pub(super) fn replace_all(
+    targets: &mut [TargetFile<'_>],
+    index: u64,
+    needs_reload: bool,
+) -> Result<(), CommandFailure> {
+    let mut changed: Vec<_> = targets.iter_mut().filter(|target| target.staged.is_some()).collect();
+    let previous: Vec<RenderState> = changed.iter().map(|target| target.directory.state).collect();
+
+    // Save the states first, so that a crash after a rename loses neither the index nor the pending reload.
+    let are_several = changed.len() > 1;
+    for (target, previous) in changed.iter_mut().zip(&previous) {
+        target.record(RenderState {
+            index,
+            reload_for: if needs_reload { Some(index) } else { previous.reload_for },
+            is_incomplete: are_several || previous.is_incomplete,
+        })?;
     }
 
-    /// Writes `text` to a temporary file with the same permissions and owner as the output file. Returns
-    /// `None` if the output file already contains exactly this text.
-    pub(super) fn stage(&self, text: &str) -> io::Result<Option<NamedTempFile>> {
-        let old = if self.path.try_exists()? { Some(fs::metadata(&self.path)?) } else { None };
-        if old.is_some() && fs::read(&self.path)? == text.as_bytes() {
-            return Ok(None);
-        }
-
-        let (directory, name) = helper_file(&self.path, "new");
-        // A process that was killed may have left its temporary file behind.
-        let _ = fs::remove_file(directory.join(&name));
-        // The temporary file starts out readable only by its owner.
-        let mut new = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempfile_in(directory)?;
-        new.write_all(text.as_bytes())?;
-        if let Some(old) = old {
-            fchown(&new, Some(old.uid()), Some(old.gid()))
-                .map_err(|error| io::Error::other(format!("cannot keep its owner and group: {error}")))?;
-            new.as_file().set_permissions(old.permissions())?;
-        }
-        new.as_file().sync_all()?;
-        Ok(Some(new))
-    }
-
-    /// Replaces the output file with `new`. `state` is saved first, so that a crash right after the rename
-    /// loses neither the rendered index nor the pending reload.
-    pub(super) fn replace(&mut self, new: NamedTempFile, state: RenderState) -> io::Result<()> {
-        let previous = self.state;
-        self.record(state)?;
-        if let Err(error) = new.persist(&self.path) {
-            // The output file is unchanged, so try to restore its state as well.
-            let _ = self.record(previous);
-            return Err(error.into());
-        }
-
-        // Make the rename durable. Ignore errors, because some file systems neither support nor need syncing
-        // a directory.
-        let _ = File::open(self.path.with_file_name("")).and_then(|directory| directory.sync_all());
-        Ok(())
-    }
-
-    /// Reads the saved lineage, which identifies the store that the file was last rendered from. Returns
-    /// `None` if no lineage or no state has been saved.
-    pub(super) fn lineage(&self) -> io::Result<Option<Lineage>> {
-        let (directory, name) = helper_file(&self.path, "store");
-        let path = directory.join(name);
-        if self.state == RenderState::default() || !path.try_exists()? {
-            return Ok(None);
-        }
-        let damaged = |_| io::Error::other(format!("{} is damaged; remove it", path.display()));
-        fs::read_to_string(&path)?.parse().map(Some).map_err(damaged)
-    }
-
-    /// Saves the lineage, which identifies the store that the file is being rendered from. Call this before
-    /// saving the state with [`Self::record`] or [`Self::replace`].
-    pub(super) fn record_lineage(&self, lineage: Option<&Lineage>) -> io::Result<()> {
-        let (directory, name) = helper_file(&self.path, "store");
-        let path = directory.join(&name);
-        match lineage {
-            Some(lineage) if self.lineage()?.as_ref() != Some(lineage) => {
-                let mut new = tempfile::Builder::new().prefix(&name).tempfile_in(&directory)?;
-                new.write_all(lineage.to_string().as_bytes())?;
-                inherit_owner(new.as_file(), &fs::metadata(&directory)?)?;
-                new.as_file().sync_all()?;
-                new.persist(path)?;
+    // Sync only after the last rename, to keep the time short in which old and new files are mixed.
+    for position in 0..changed.len() {
+        let Err(error) = changed[position].replace() else { continue };
+        if position == 0 {
+            // All files are unchanged, so try to restore their states as well.
+            for (target, previous) in changed.iter_mut().zip(&previous) {
+                let _ = target.record(*previous);
             }
-            // The operator has removed the state file to switch stores, and the new store reports no lineage.
-            // Delete the old lineage, or it would apply again as soon as a state is saved.
-            None if self.state == RenderState::default() && path.try_exists()? => fs::remove_file(path)?,
-            _ => {}
         }
-        Ok(())
+        finish_writing(&changed[..position]);
+        return Err(changed[position].failure(&error));
     }
+    finish_writing(&changed);
 
-    /// Saves `state` durably, unless it is unchanged.
-    pub(super) fn record(&mut self, state: RenderState) -> io::Result<()> {
-        if self.state != state {
-            self.state = state;
-            let text = format!("{:STATE_BYTES$}", serde_json::to_string(&state)?);
-            self.state_file.write_all_at(text.as_bytes(), 0)?;
-            self.state_file.sync_data()?;
-        }
-        Ok(())
+    for target in targets {
+        target.record(RenderState { index, is_incomplete: false, ..target.directory.state })?;
+    }
+    Ok(())
+}
+
+/// Makes the renames of the `replaced` files durable, and logs them.
+fn finish_writing(replaced: &[&mut TargetFile<'_>]) {
+    for target in replaced {
+        state::sync_directory(&target.path.with_file_name(""));
+        note(format_args!("wrote {}", target.name.display()));
     }
 }
 
-/// Returns the directory and the name of the helper file `.spinney-KIND.NAME` that belongs next to `path`.
-fn helper_file(path: &Path, kind: &str) -> (PathBuf, String) {
-    (path.with_file_name(""), format!(".spinney-{kind}.{}", path.file_name().unwrap_or_default().display()))
+impl TargetFile<'_> {
+    /// Stages `text`, unless the file already contains it. The staged file gets the permissions and owner of the
+    /// output file, or those in `last_seen` if the output file has been deleted.
+    pub(super) fn stage(&mut self, text: &str, last_seen: Option<&Metadata>) -> io::Result<()> {
+        let old = if self.path.try_exists()? { Some(fs::metadata(&self.path)?) } else { None };
+        if old.is_none() || fs::read(&self.path)? != text.as_bytes() {
+            let model = old.as_ref().or(last_seen);
+            self.staged = Some(write_temporary(&self.directory.path, text.as_bytes(), model)?);
+        }
+        Ok(())
+    }
+
+    /// Renames the staged file to the output file.
+    fn replace(&mut self) -> io::Result<()> {
+        let Some(staged) = self.staged.take() else { return Ok(()) };
+        let staged = match staged.persist(&self.path) {
+            Ok(_) => return Ok(()),
+            Err(failed) if failed.error.kind() == io::ErrorKind::CrossesDevices => failed.file,
+            Err(failed) => return Err(failed.error),
+        };
+
+        // `--state-dir` is on another file system, and a rename cannot leave that. So a copy has to pass
+        // through a directory beside the output file.
+        let content = fs::read(staged.path())?;
+        let model = staged.as_file().metadata()?;
+        let nearby = state::default_path(&self.path);
+        state::create_directory(&nearby, 0o700)?;
+        let copy = write_temporary(&nearby, &content, Some(&model));
+        let result = copy.and_then(|copy| Ok(copy.persist(&self.path)?));
+        let _ = fs::remove_dir(nearby);
+        result.map(drop)
+    }
+
+    pub(super) fn record(&mut self, state: RenderState) -> Result<(), CommandFailure> {
+        self.directory.record(state).map_err(|error| self.failure(&error))
+    }
+
+    pub(super) fn failure(&self, error: &io::Error) -> CommandFailure {
+        write_failure(self.name, error)
+    }
+}
+
+/// Writes and syncs a temporary file in `directory`, with the permissions and owner of `model`. Without a
+/// model, only its owner can read it.
+fn write_temporary(directory: &Path, content: &[u8], model: Option<&Metadata>) -> io::Result<NamedTempFile> {
+    // A process that was killed may have left its temporary file behind.
+    let _ = fs::remove_file(directory.join("new"));
+    let mut new = tempfile::Builder::new().prefix("new").rand_bytes(0).tempfile_in(directory)?;
+    new.write_all(content)?;
+
+    if let Some(model) = model {
+        fchown(&new, Some(model.uid()), Some(model.gid()))
+            .map_err(|error| io::Error::other(format!("cannot keep its owner and group: {error}")))?;
+        new.as_file().set_permissions(model.permissions())?;
+    }
+    new.as_file().sync_all()?;
+    Ok(new)
+}
+
+/// Follows all symbolic links in the path of an output file. The file need not exist, but its directory must.
+fn resolve(name: &Path) -> io::Result<PathBuf> {
+    // `try_exists` fails for a cycle of symbolic links, so the loop below terminates.
+    if name.try_exists()? && !name.is_file() {
+        return Err(io::Error::other("exists, and is not a file"));
+    }
+    let mut path = path::absolute(name)?;
+    while let Ok(link) = fs::read_link(&path) {
+        if path.starts_with("/proc") || path.starts_with("/dev/fd") {
+            return Err(io::Error::other("names an open descriptor; give a file, or - for stdout"));
+        }
+        path.set_file_name(link);
+    }
+    Ok(path.with_file_name("").canonicalize()?.join(path.file_name().unwrap_or_default()))
+}
+
+fn write_failure(file: &Path, error: &io::Error) -> CommandFailure {
+    CommandFailure::plain(format_args!("cannot write {}: {error}", file.display()))
 }

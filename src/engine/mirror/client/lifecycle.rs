@@ -56,6 +56,9 @@ impl MirrorEngine {
         let name = store.name.get_or_insert_with(|| format!("process {}", std::process::id())).clone();
         let mut session =
             Session::new(name, (*config.prefixes).clone(), config.addresses.clone(), clock.now(), seed);
+        if let Some(address) = &config.preferred {
+            session.prefer(address);
+        }
         let mut settings = RememberedSettings::default();
         if let Ok(Some(cache)) = &loaded {
             settings = RememberedSettings::restore(cache);

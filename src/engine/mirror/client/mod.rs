@@ -72,6 +72,8 @@ const LONG_WAIT: Duration = Duration::from_secs(60);
 pub(crate) struct MirrorConfig {
     /// The configured addresses of members. The list is never empty.
     pub(crate) addresses: Vec<Address>,
+    /// The address to try first. It is ignored unless it is one of `addresses`.
+    pub(crate) preferred: Option<Address>,
     pub(crate) prefixes: Arc<Prefixes>,
     pub(crate) credentials: Credentials,
     pub(crate) request_timeout: Duration,
@@ -282,6 +284,11 @@ impl MirrorEngine {
 
     pub(crate) fn cluster(&self) -> ClusterId {
         self.inner.lock().session.position().unwrap_or_default().cluster
+    }
+
+    #[cfg(feature = "client")]
+    pub(crate) fn connected_address(&self) -> Option<Address> {
+        self.inner.lock().session.connected_address().cloned()
     }
 
     /// Returns the lineage of the mirror's data, which identifies the store that it came from.

@@ -143,6 +143,11 @@ impl Search {
         search
     }
 
+    /// Moves `address` to the front of the addresses to try, if it is among them.
+    pub(super) fn prefer(&mut self, address: &Address) {
+        self.endpoints.sort_by_key(|endpoint| endpoint.address != *address);
+    }
+
     /// Begins a search for an alternative to the member at `current`.
     ///
     /// The address `current` is tried as well, because it may be a load balancer with several members behind

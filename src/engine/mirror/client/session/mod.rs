@@ -182,6 +182,11 @@ impl<T> Session<T> {
         }
     }
 
+    /// Makes the first connection attempt go to `address`, if that is one of the configured addresses.
+    pub(super) fn prefer(&mut self, address: &Address) {
+        self.search.prefer(address);
+    }
+
     /// Records that the cache file contains data up to `position`. If a member has no leader and its data is
     /// older than that, the mirror starts from the cache instead.
     pub fn set_cache_position(&mut self, position: Position, lineage: Option<Lineage>) {
@@ -668,6 +673,11 @@ impl<T> Session<T> {
     /// arrived. The estimate can move backwards when a new frame arrives.
     pub fn log_time(&self, now: Duration) -> Timestamp {
         self.log_time.0.after(now.saturating_sub(self.log_time.1))
+    }
+
+    #[cfg(feature = "client")]
+    pub(super) fn connected_address(&self) -> Option<&Address> {
+        self.link.as_ref().map(|link| &link.address)
     }
 
     /// Returns the `Welcome` frame of the connected member, or `None` while disconnected.

@@ -1,5 +1,7 @@
 //! `render`: templates, the replacement of the file, and `--watch`.
 
+mod files;
+
 use std::fs::{self, File, Permissions};
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
@@ -13,8 +15,9 @@ use tempfile::TempDir;
 use crate::own::{Outcome, good, run};
 use crate::servers::{Server, spinney};
 use crate::support::addresses::free_addresses;
-use crate::support::launcher::{Launch as _, Process};
+use crate::support::launcher::{Launch as _, Process, signal_process};
 use crate::support::members::Members;
+use crate::support::proxy::Proxy;
 use crate::support::run::Run as _;
 use crate::support::{comes, directory, wait_until};
 
@@ -86,7 +89,7 @@ impl Site {
         let (status, _, err) = self.render(flags);
         assert!(status == code && err.contains(text), "status {status}, and not {text:?}: {err}");
         assert_eq!(fs::read(self.path("out")).ok(), before);
-        assert!(!self.path(".spinney-new.out").exists());
+        assert!(!self.path(".spinney-out~/new").exists());
         err
     }
 
@@ -127,7 +130,7 @@ fn templates_read_keys_lists_and_trees() {
         ),
         (
             "{{ get('/app/none', none) is none }} {{ list('/app')[0] | json }}",
-            r#"True {"key": "/app/db", "name": "db"}"#,
+            r#"true {"key": "/app/db", "name": "db"}"#,
         ),
         ("{{ list('/missing') | length }}", "0"),
         (
@@ -163,7 +166,7 @@ fn an_error_names_the_line_and_no_value_and_keeps_the_file() {
         ("{{ tree('/app').prot }}", 1, "prot"),
         ("{{ tree('/app').prot | shell }}", 1, "in:2: "),
         ("{{ tree('/app').prot | yaml }}", 1, "in:2: "),
-        ("{{ {'a': [tree('/app').prot]} | json }}", 1, "in:2: undefined"),
+        ("{{ {'a': [tree('/app').prot]} | json }}", 1, "prot` is undefined"),
         ("{{ list('/app') | map(attribute='valeu') | join(',') }}", 1, "in:2: undefined"),
         ("{% set n = namespace() %}{% set n.n = n %}{{ n | json }}", 1, "in:2: "),
         ("{{ get(typo, 'default') }}", 1, "in:2: "),
@@ -175,6 +178,7 @@ fn an_error_names_the_line_and_no_value_and_keeps_the_file() {
         ("{{ secret | float }}", 1, "in:2: "),
         ("{{ secret + 1 }}", 1, "in:2: "),
         ("{{ get('/_spinney/users') }}", 4, "is reserved"),
+        ("{{ exists('/') }}{{ get('/_spinney/users') }}", 4, "is reserved"),
         ("{% for %}", 1, "in:2: "),
         ("{% macro m() %}{{ m() }}{% endmacro %}{{ m() }}", 1, "in:2: recursion limit"),
         ("{{ 'x' * 90000000 }}", 1, "the template needs more"),
@@ -254,7 +258,7 @@ fn a_new_file_is_private_and_an_old_one_keeps_its_mode_owner_and_link() {
     assert_eq!(metadata().ino(), old.ino(), "the same text has replaced the file");
 
     store.set("/app/port", 81).unwrap();
-    site.write("real/.spinney-new.file", "left by a process that was killed");
+    site.write("real/.spinney-file~/new", "left by a process that was killed");
     assert_eq!(site.text(PORT), "port 81\n");
     let new = metadata();
     assert_eq!((new.mode(), new.uid(), new.gid()), (old.mode(), old.uid(), old.gid()));
@@ -328,10 +332,10 @@ fn an_unreachable_empty_older_or_foreign_store_is_refused() {
     drop(server);
     site.url = other_url;
     other.set("/unrelated", "1").unwrap();
-    site.refuses(&[], 4, "the store is at index 4, older than the 5 that was rendered");
+    site.refuses(&[], 4, "the data of another store");
     (0..10).for_each(|number| drop(other.set("/unrelated", number).unwrap()));
     site.refuses(&[], 4, "the data of another store");
-    fs::remove_file(site.path(".spinney-state.out")).unwrap();
+    fs::remove_dir_all(site.path(".spinney-out~")).unwrap();
     assert_eq!((site.render(&[]).0, &*site.read("out")), (0, "0"));
 }
 
@@ -351,7 +355,9 @@ fn a_user_needs_rights_only_for_the_keys_of_the_template() {
     site.write("in", "\n{{ list('/teams/elm') }}");
     site.refuses(&["--username", "oak:oak"], 4, "/teams/elm");
     site.write("in", "{{ list('/teams/oak/none') }}");
-    assert_eq!((site.render(&["--username", "oak:oak"]).0, &*site.read("out")), (0, "[]"));
+    let flags = ["--username", "oak:oak", "--pass-password", "--reload", "env > seen"];
+    assert_eq!((site.render(&flags).0, &*site.read("out")), (0, "[]"));
+    assert!(site.read("seen").contains("ETCDCTL_USERNAME=oak:oak"));
 }
 
 #[test]
@@ -415,7 +421,7 @@ fn a_watch_keeps_the_file_while_the_store_is_older_and_follows_when_it_is_back()
     let older = Store::in_memory();
     older.set("/app/port", 80).unwrap();
     let server = serve_at(&older, address);
-    site.wait_for("log", "older than");
+    site.wait_for("log", "out stays as it is");
     drop(server);
     store.set("/app/port", 82).unwrap();
     let _server = serve_at(&store, address);
@@ -441,4 +447,137 @@ fn a_member_without_a_leader_is_not_rendered() {
     members.start_member(1);
     site.wait_for("reloads", "port");
     assert_eq!(site.read("reloads"), "port 81\n");
+}
+
+#[test]
+fn a_template_reads_the_environment_and_the_host_name_but_not_the_password() {
+    let (_store, _server, site) = start("{{ env('ZONE') }} {{ env('NO_ZONE', 'west') }} {{ hostname() }}\n");
+    let render_with = |name: &str, value: &str| {
+        let mut command = site.command();
+        command.env(name, value);
+        run(command, &[], "")
+    };
+    assert_eq!(render_with("ZONE", "{{ east }}").0, 0);
+    let host = String::from_utf8(Command::new("uname").arg("-n").run().stdout).unwrap();
+    assert_eq!(site.read("out"), format!("{{{{ east }}}} west {host}"));
+
+    site.write("in", "{{ env('NO_ZONE') }}");
+    site.refuses(&[], 1, "in:1: the variable NO_ZONE is not set");
+
+    let url = site.url.replace("//", "//oak:hunter2@");
+    for (name, value) in
+        [("ETCDCTL_USERNAME", "oak:hunter2"), ("ETCDCTL_ENDPOINTS", &url), ("SPINNEY_STORE", &url)]
+    {
+        site.write("in", &format!("{{{{ env('{name}', '') }}}}"));
+        let (code, _, err) = render_with(name, value);
+        assert!(code == 1 && err.contains("the store's password") && !err.contains("hunter2"), "{err}");
+    }
+}
+
+#[test]
+fn the_number_of_connections_does_not_grow_with_the_keys() {
+    let (_store, server, mut site) = start("");
+    let healthy = Proxy::start(server.addresses()[0]);
+    let template = "{% for n in range(20) %}{{ get('/app/' ~ n, 'x') }}{% endfor %}";
+    site.url = format!("http://{}", healthy.address());
+    assert_eq!(site.text(template), "x".repeat(20));
+
+    // One connection finds the keys, and one mirrors them. On a busy machine, a slow attempt may be repeated.
+    assert!(healthy.passed() <= 6, "{} connections", healthy.passed());
+}
+
+#[test]
+fn a_frozen_member_is_not_tried_again_for_each_new_key() {
+    let (store, _server, mut site) = start("{{ get('/ports/' ~ get('/app/port'), get('/app/port')) }}");
+    // Like a frozen process, this listener lets the kernel complete connections, and never answers.
+    let frozen = TcpListener::bind("127.0.0.1:0").unwrap();
+    site.url = format!("http://{},{}", frozen.local_addr().unwrap(), site.url);
+    let _watching = site.watch(&["--quiet-for", "0s"]);
+
+    // Each port makes the template read another key, which requires a new mirror.
+    for port in 100..130 {
+        store.set("/app/port", port).unwrap();
+        site.wait_for("out", &port.to_string());
+    }
+
+    // Choosing a member at random would give about 16 attempts. We expect at most one, but on a busy machine,
+    // the mirror also tries the frozen member when the healthy one is slow.
+    frozen.set_nonblocking(true).unwrap();
+    let attempts = frozen.incoming().take_while(Result::is_ok).count();
+    assert!(attempts <= 6, "{attempts} attempts");
+}
+
+#[test]
+fn a_flag_limits_the_time_of_the_check_and_the_reload() {
+    let (_store, _server, site) = start(PORT);
+    let message = "took more than 100ms, the limit of --command-timeout";
+    site.refuses(&["--command-timeout", "100ms", "--check", "sleep 600"], 1, message);
+
+    let (code, _, err) = site.render(&["--command-timeout", "100ms", "--reload", "sleep 600"]);
+    assert!(code == 1 && err.contains(&format!("--reload {message}")), "{err}");
+}
+
+#[test]
+fn a_failing_reload_backs_off_but_new_content_is_reloaded() {
+    let (store, _server, site) = start(PORT);
+    let _watching = site.watch(&["--quiet-for", "0s", "--reload", "cat out >> reloads; grep -q 99 out"]);
+    for (port, pause) in (81..).zip([2, 4, 8, 16, 32, 60]) {
+        site.wait_for("log", &format!("--reload failed with status 1; trying again in {pause}s"));
+        store.set("/app/port", port).unwrap();
+    }
+    site.wait_for("reloads", "port 86");
+
+    // An update that changes no file does not cut the pause short.
+    store.delete("/app/port").unwrap();
+    site.wait_for("log", "key not found");
+    store.set("/app/port", 99).unwrap();
+    site.wait_for("log", "out is up to date");
+    assert_eq!(site.read("reloads").matches("port 86").count(), 1);
+}
+
+#[test]
+fn sighup_reads_the_templates_again_and_a_deleted_file_comes_back() {
+    let (store, _server, site) = start(PORT);
+    site.write("out", "");
+    fs::set_permissions(site.path("out"), Permissions::from_mode(0o644)).unwrap();
+    let watching = site.watch(&["--quiet-for", "0s"]);
+    site.wait_for("out", "port 80");
+
+    site.write("in", "{% for %}");
+    signal_process(&watching, "HUP");
+    site.wait_for("log", "keeping the previous templates");
+    store.set("/app/port", 81).unwrap();
+    site.wait_for("out", "port 81");
+
+    site.write("in", "host {{ get('/host', 'a') }}");
+    signal_process(&watching, "HUP");
+    site.wait_for("out", "host a");
+    store.set("/host", "b").unwrap();
+    site.wait_for("out", "host b");
+
+    fs::remove_file(site.path("out")).unwrap();
+    site.wait_for("out", "host b");
+    assert_eq!(fs::metadata(site.path("out")).unwrap().mode() & 0o777, 0o644);
+}
+
+#[test]
+#[ignore = "long"]
+fn after_a_wipe_there_is_one_remedy_and_it_works() {
+    let (_store, server, site) = start(PORT);
+    let address = server.addresses()[0];
+    let _watching = site.watch(&["in", "out2"]);
+    site.wait_for("out2", "port 80");
+    drop(server);
+
+    let wiped = Store::in_memory();
+    let _server = serve_at(&wiped, address);
+    site.wait_for("log", "`; trying again");
+    let message = site.refuses(&["in", "out2"], 4, "the data of another store, or was emptied");
+    let log = site.read("log");
+    assert!(log.contains(message.trim_end()) && !log.contains("restart"), "{log}");
+
+    wiped.set("/app/port", 81).unwrap();
+    let remedy = message.split('`').nth(1).unwrap();
+    Command::new("sh").args(["-c", remedy]).run();
+    site.wait_for("out2", "port 81");
 }

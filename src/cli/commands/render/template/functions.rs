@@ -1,0 +1,164 @@
+//! The functions with which a template reads the store, the environment and the name of the host.
+
+use std::env::{self, VarError};
+use std::sync::Arc;
+
+use minijinja::value::{Rest, Value};
+use minijinja::{ErrorKind, State, context};
+
+use super::{Result, invalid};
+use crate::base::node::Node;
+use crate::cli::commands::render::reader::KeyReader;
+
+/// Environment variables in which this program, the library or etcdctl expect credentials.
+const CREDENTIAL_VARIABLES: [&str; 4] =
+    ["ETCDCTL_USERNAME", "ETCDCTL_USER", "ETCDCTL_PASSWORD", "SPINNEY_STORE"];
+/// Environment variables with URLs, which may contain credentials in the form `user:password@host`.
+const URL_VARIABLES: [&str; 3] = ["ETCDCTL_ENDPOINTS", "ETCDCTL_ENDPOINT", "ETCDCTL_PEERS"];
+
+/// Returns a map of all functions by name. Those that read the store do so through `keys`.
+pub(super) fn context(keys: &Arc<KeyReader>) -> Value {
+    let reading = |function: fn(&State, &KeyReader, &str) -> Result<Value>| {
+        let keys = Arc::clone(keys);
+        Value::from_function(move |state: &State, key: String| function(state, &keys, &key))
+    };
+    let keys = Arc::clone(keys);
+    context! {
+        get => Value::from_function(move |key: String, default: Rest<Value>| get(&keys, &key, &default)),
+        exists => reading(exists),
+        list => reading(list),
+        glob => reading(glob),
+        tree => reading(tree),
+        env => Value::from_function(variable),
+        hostname => Value::from_function(hostname),
+    }
+}
+
+/// The template function `get(key, default)`, which returns the value of a key, or the default if the key is
+/// missing.
+fn get(keys: &KeyReader, key: &str, default: &[Value]) -> Result<Value> {
+    match find(keys, key)? {
+        Some(node) => text(&node),
+        None => default_argument(default)?.ok_or_else(|| not_found(key)),
+    }
+}
+
+/// The template function `exists(key)`, which is true for a value and for a directory.
+fn exists(_: &State, keys: &KeyReader, key: &str) -> Result<Value> {
+    Ok(find(keys, key)?.is_some().into())
+}
+
+/// The template function `list(directory)`, which describes each child. A missing directory counts as empty.
+fn list(state: &State, keys: &KeyReader, directory: &str) -> Result<Value> {
+    match find(keys, directory)? {
+        Some(node) if node.is_dir() => node.children().map(|child| list_item(state, child)).collect(),
+        Some(node) => Err(invalid(format!("not a directory: {}", node.key()))),
+        None => Ok(Vec::<Value>::new().into()),
+    }
+}
+
+/// The template function `glob(pattern)`, which describes each value whose key matches a pattern such as
+/// `/services/*/port`.
+fn glob(state: &State, keys: &KeyReader, pattern: &str) -> Result<Value> {
+    // Read only the directory before the first wildcard, so that the user needs no rights above it.
+    let parts: Vec<&str> = pattern.split('/').filter(|part| !part.is_empty()).collect();
+    let fixed = parts.iter().take_while(|part| !part.contains('*')).count();
+    let start = find(keys, &format!("/{}", parts[..fixed].join("/")))?;
+
+    let mut matches: Vec<&Node> = start.iter().collect();
+    for part in &parts[fixed..] {
+        matches = matches.into_iter().flat_map(Node::children).collect();
+        state.consume_fuel(matches.len() as u64)?;
+        matches.retain(|node| matches_wildcards(node.name(), part));
+    }
+    matches.into_iter().filter(|node| !node.is_dir()).map(|node| list_item(state, node)).collect()
+}
+
+/// Returns true if `name` matches `pattern`, in which each `*` stands for any text.
+fn matches_wildcards(name: &str, pattern: &str) -> bool {
+    let pieces: Vec<&str> = pattern.split('*').collect();
+    let [first, middle @ .., last] = &pieces[..] else { return name == pattern };
+
+    let Some(mut rest) = name.strip_prefix(first) else { return false };
+    for piece in middle {
+        let Some((_, after)) = rest.split_once(piece) else { return false };
+        rest = after;
+    }
+    rest.ends_with(last)
+}
+
+/// The template function `tree(directory)`, which returns everything below a directory as nested maps.
+fn tree(state: &State, keys: &KeyReader, directory: &str) -> Result<Value> {
+    content(state, &find(keys, directory)?.ok_or_else(|| not_found(directory))?)
+}
+
+/// The template function `env(name, default)`, which returns the value of an environment variable.
+///
+/// It is a function and not a map, so that a template cannot dump all variables with the secrets in them.
+fn variable(name: String, default: Rest<Value>) -> Result<Value> {
+    let value = match env::var(&name) {
+        Ok(value) => value,
+        Err(VarError::NotUnicode(_)) => return Err(invalid(format!("the variable {name} is not UTF-8"))),
+        Err(VarError::NotPresent) => {
+            let unset = || invalid(format!("the variable {name} is not set; set it, or give env a default"));
+            return default_argument(&default)?.ok_or_else(unset);
+        }
+    };
+
+    let is_url_with_user = URL_VARIABLES.contains(&name.as_str()) && value.contains('@');
+    if is_url_with_user || CREDENTIAL_VARIABLES.contains(&name.as_str()) {
+        return Err(invalid(format!(
+            "{name} may contain the store's password; if the file needs it, copy it to another variable"
+        )));
+    }
+    Ok(value.into())
+}
+
+fn hostname() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// Extracts the optional default from the remaining arguments of a function. The functions do not declare it
+/// as an `Option`, because minijinja would then treat an explicit `none` as an omitted argument.
+fn default_argument(arguments: &[Value]) -> Result<Option<Value>> {
+    if arguments.len() > 1 {
+        return Err(ErrorKind::TooManyArguments.into());
+    }
+    Ok(arguments.first().cloned())
+}
+
+fn find(keys: &KeyReader, key: &str) -> Result<Option<Node>> {
+    keys.get(key).map_err(invalid)
+}
+
+fn not_found(key: &str) -> minijinja::Error {
+    invalid(format!("key not found: {key}"))
+}
+
+/// Returns a map with the `name`, `key` and `value` of a node. A directory has no `value`.
+fn list_item(state: &State, node: &Node) -> Result<Value> {
+    let value = if node.is_dir() { None } else { Some(("value", content(state, node)?)) };
+    let names = [("name", node.name().into()), ("key", node.key().as_str().into())];
+    Ok(Value::from_pairs(names.into_iter().chain(value)))
+}
+
+/// Converts a node for use in a template: a value becomes a string, and a directory becomes nested maps. The
+/// recursion is bounded by the maximum depth of keys, `KEY_PARTS_MAX`.
+fn content(state: &State, node: &Node) -> Result<Value> {
+    // Charge each node against the template's work limit here, because minijinja counts only the top level of
+    // a function's result.
+    state.consume_fuel(4 + (node.key().len() + node.value().len()) as u64 / 64)?;
+    if !node.is_dir() {
+        return text(node);
+    }
+    let children = node.children().map(|child| Ok((child.name(), content(state, child)?)));
+    children.collect::<Result<Vec<_>>>().map(Value::from_pairs)
+}
+
+fn text(node: &Node) -> Result<Value> {
+    match node.text() {
+        _ if node.is_dir() => Err(invalid(format!("{} is a directory; use list or tree", node.key()))),
+        Some(text) => Ok(text.into()),
+        None => Err(invalid(format!("the value of {} is not UTF-8", node.key()))),
+    }
+}

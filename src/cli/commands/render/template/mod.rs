@@ -1,0 +1,80 @@
+//! Compiles and runs Jinja templates.
+//!
+//! [`functions`] gives a template its input, such as `get` and `env`. [`filters`] contains our own filters,
+//! which convert and quote values. [`strict`] adapts the filters and tests of minijinja, so that a missing key
+//! is an error in them, too.
+
+mod filters;
+mod functions;
+mod strict;
+#[cfg(test)]
+mod tests;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use minijinja::syntax::SyntaxConfig;
+use minijinja::{Environment, ErrorKind, UndefinedBehavior};
+
+use super::reader::KeyReader;
+use crate::cli::failure::CommandFailure;
+
+/// The limit on the work of one rendering, in minijinja's unit "fuel". Template instructions and the keys
+/// that they read consume fuel. So does data, at one unit per 64 bytes, which limits memory and output to 128
+/// MB.
+const FUEL_MAX: u64 = 2_000_000;
+
+type Result<T, E = minijinja::Error> = std::result::Result<T, E>;
+
+/// A compiled template, stored in a minijinja environment together with its filters.
+pub(super) struct Template(Environment<'static>);
+
+impl Template {
+    pub(super) fn load(path: &Path) -> Result<Self, CommandFailure> {
+        let name = path.display().to_string();
+        let source =
+            std::fs::read_to_string(path).map_err(|why| CommandFailure::plain(format!("{name}: {why}")))?;
+        Self::compile(&name, source)
+    }
+
+    fn compile(name: &str, source: String) -> Result<Self, CommandFailure> {
+        let mut environment = Environment::empty();
+        let syntax = SyntaxConfig::builder().keep_trailing_newline(true).build();
+        environment.set_syntax(syntax.expect("the delimiters are the default ones"));
+        environment.set_undefined_behavior(UndefinedBehavior::Strict);
+        // In debug mode, error messages say which value is undefined.
+        environment.set_debug(true);
+        environment.set_fuel(Some(FUEL_MAX));
+
+        strict::install(&mut environment);
+        filters::install(&mut environment);
+
+        environment.add_template_owned(name.to_owned(), source).map_err(|error| failure(name, &error))?;
+        Ok(Self(environment))
+    }
+
+    pub(super) fn render(&self, keys: &Arc<KeyReader>) -> Result<String, CommandFailure> {
+        let (name, template) = self.0.templates().next().expect("`compile` has added one");
+        template.render(functions::context(keys)).map_err(|error| failure(name, &error))
+    }
+}
+
+fn invalid(what: impl Into<String>) -> minijinja::Error {
+    minijinja::Error::new(ErrorKind::InvalidOperation, what.into())
+}
+
+/// Converts a template error into a message for the user. It leaves out minijinja's debug output, because
+/// that would reveal the values of keys.
+fn failure(name: &str, error: &minijinja::Error) -> CommandFailure {
+    let line = error.line().map(|line| format!(":{line}")).unwrap_or_default();
+    let what = match (error.kind(), error.detail()) {
+        (ErrorKind::OutOfFuel, _) => format!("the template needs more than {FUEL_MAX} steps"),
+        // This message contains the operands. It has no kind of its own, so only its text identifies it.
+        (_, Some(detail)) if detail.starts_with("unable to calculate") => {
+            "a calculation overflows, or divides by zero".to_owned()
+        }
+        (_, Some(detail)) => detail.to_owned(),
+        (kind, None) => kind.to_string(),
+    };
+    CommandFailure::plain(format_args!("{name}{line}: {what}"))
+}

@@ -1,0 +1,298 @@
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use minijinja::Environment;
+
+use super::{KeyReader, Template};
+use crate::store::Store;
+
+/// Defines the variables that the tests use. The text under test follows on line 2.
+const PRELUDE: &str = "{% set missing = tree('/app').typo %}{% set secret = get('/app/password') %}\
+    {% set rows = [{'a': 2}, {'a': 1}] -%}\n";
+
+/// A correct call of each filter, as its names and its arguments. The first argument is the filter's input.
+const FILTER_CALLS: &[(&str, &[&str])] = &[
+    ("b64encode capitalize e escape lines lower pprint safe shell string title upper", &["'text'"]),
+    ("bool fromjson", &["'true'"]),
+    ("b64decode", &["'YQ=='"]),
+    ("abs", &["1"]),
+    ("round", &["1.25", "1", "'floor'"]),
+    ("int", &["'1'", "0", "10"]),
+    ("float", &["'1'", "0"]),
+    ("indent", &["'text'", "2", "true", "true"]),
+    ("trim", &["'text'", "'t'"]),
+    ("split", &["'text'", "'e'", "1"]),
+    ("replace", &["'text'", "'t'", "'n'", "1"]),
+    ("format", &["'%s'", "'text'"]),
+    ("json tojson yaml", &["rows", "2"]),
+    ("count first last length list max min reverse sort unique", &["[2, 1]"]),
+    ("batch slice", &["[2, 1]", "2", "0"]),
+    ("chain zip", &["[2, 1]", "[3]"]),
+    ("join", &["[2, 1]", "','"]),
+    ("map", &["['text']", "'indent'", "2"]),
+    ("select reject", &["[2, 1]", "'eq'", "1"]),
+    ("selectattr rejectattr", &["rows", "'a'", "'eq'", "1"]),
+    ("sum", &["rows", "'a'", "0"]),
+    ("groupby", &["rows", "'a'"]),
+    ("dictsort items", &["rows[0]"]),
+    ("attr", &["rows[0]", "'a'"]),
+];
+
+/// A correct call of each test that must refuse a missing key, in the same form.
+const TEST_CALLS: &[(&str, &[&str])] = &[
+    ("escaped false filter iterable lower none safe sequence test true upper", &["'text'"]),
+    ("even odd", &["1"]),
+    ("!= < <= == > >= divisibleby eq equalto ge greaterthan gt le lessthan lt ne sameas", &["1", "2"]),
+    ("endingwith in startingwith", &["'text'", "'t'"]),
+];
+
+struct Sample(Arc<KeyReader>);
+
+impl Sample {
+    fn new() -> Self {
+        let store = Store::in_memory();
+        for (key, value) in [
+            ("/app/password", "hunter2"),
+            ("/app/pin", "4711"),
+            ("/services/api/port", "81"),
+            ("/services/web-a/port", "82"),
+            ("/services/web-b/host", "b"),
+            ("/services/_hidden/port", "83"),
+        ] {
+            store.set(key, value).unwrap();
+        }
+        let view = store.view();
+        Self(Arc::new(KeyReader::new(store, view)))
+    }
+
+    fn render(&self, text: &str) -> Result<String, String> {
+        let template = Template::compile("in", format!("{PRELUDE}{text}")).expect(text);
+        template.render(&self.0).map_err(|failure| failure.text().to_owned())
+    }
+
+    #[track_caller]
+    fn gives(&self, expression: &str, expected: &str) {
+        assert_eq!(self.render(&format!("{{{{ {expression} }}}}")).as_deref(), Ok(expected), "{expression}");
+    }
+
+    /// Asserts that printing `expression` fails with a message that names the line and shows no value.
+    #[track_caller]
+    fn refuses(&self, expression: &str) {
+        let message = self.render(&format!("{{{{ {expression} }}}}")).expect_err(expression);
+        assert!(message.starts_with("in:2: "), "{expression}: {message}");
+        assert!(!message.contains("hunter2") && !message.contains("4711"), "{expression}: {message}");
+    }
+
+    /// Asserts that the expression which `call` builds works with `arguments`, and fails if any one of them is
+    /// a missing key.
+    fn needs_each_argument(&self, arguments: &[&str], call: impl Fn(&[&str]) -> String) {
+        let correct = call(arguments);
+        self.render(&format!("{{{{ {correct} }}}}")).expect(&correct);
+
+        for position in 0..arguments.len() {
+            let mut arguments = arguments.to_vec();
+            arguments[position] = "missing";
+            self.refuses(&call(&arguments));
+        }
+    }
+}
+
+/// Returns the names of all `filters` or all `tests` that minijinja or our environment knows. minijinja lists
+/// them only in its debug output.
+fn known_names(kind: &str) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for environment in [Environment::new(), Template::compile("in", String::new()).unwrap().0] {
+        let output = format!("{environment:?}");
+        let (_, rest) = output.split_once(&format!("{kind}: [")).unwrap();
+        let (list, _) = rest.split_once(']').unwrap();
+        names.extend(list.split(", ").map(|name| name.trim_matches('"').to_owned()));
+    }
+    names
+}
+
+fn arguments_of(calls: &[(&str, &'static [&'static str])], name: &str) -> &'static [&'static str] {
+    let call = calls.iter().find(|(names, _)| names.split(' ').any(|known| known == name));
+    call.unwrap_or_else(|| panic!("{name} is new: offer it in strict.rs, and add a call of it here")).1
+}
+
+#[test]
+fn every_filter_except_default_refuses_a_missing_key() {
+    let sample = Sample::new();
+    for name in known_names("filters") {
+        if name == "default" || name == "d" {
+            sample.gives(&format!("missing | {name}('other')"), "other");
+            continue;
+        }
+
+        let arguments = arguments_of(FILTER_CALLS, &name);
+        sample.needs_each_argument(arguments, |all| format!("{} | {name}({})", all[0], all[1..].join(", ")));
+        sample.refuses(&format!("[missing] | map('{name}', {})", arguments[1..].join(", ")));
+
+        // A missing key within a list must not reach the file either. These filters ignore the items.
+        if !["bool", "count", "length"].contains(&name.as_str()) {
+            sample.refuses(&format!("[missing] | {name}({})", arguments[1..].join(", ")));
+        }
+    }
+}
+
+#[test]
+fn every_test_refuses_a_missing_key_unless_it_asks_for_presence_or_type() {
+    let sample = Sample::new();
+    for name in known_names("tests") {
+        match name.as_str() {
+            "undefined" => sample.gives("missing is undefined", "true"),
+            "defined" | "boolean" | "float" | "int" | "integer" | "mapping" | "number" | "string" => {
+                sample.gives(&format!("missing is {name}"), "false");
+            }
+            // Only `select` can call a test with a name such as `==`.
+            _ => sample.needs_each_argument(arguments_of(TEST_CALLS, &name), |all| {
+                format!("[{}] | select('{name}', {}) | length", all[0], all[1..].join(", "))
+            }),
+        }
+    }
+}
+
+#[test]
+fn every_operator_function_and_statement_refuses_a_missing_key() {
+    let sample = Sample::new();
+    for operator in "+ - * / // % ** ~ == != < <= > >= and".split(' ') {
+        sample.needs_each_argument(&["1", "2"], |all| all.join(&format!(" {operator} ")));
+    }
+    for operator in [" in ", " not in ", " or "] {
+        sample.needs_each_argument(&["''", "'text'"], |all| all.join(operator));
+    }
+    sample.needs_each_argument(&["1", "2", "3"], |all| all.join(" < "));
+    sample.needs_each_argument(&["rows", "0"], |all| format!("{}[{}]", all[0], all[1]));
+    sample.needs_each_argument(&["rows", "0", "1", "1"], |all| format!("{}[{}]", all[0], all[1..].join(":")));
+    sample.needs_each_argument(&["1", "5", "2"], |all| format!("range({})", all.join(", ")));
+
+    for function in "- not get exists list glob tree env dict namespace debug".split(' ') {
+        sample.refuses(&format!("{function}(missing)"));
+    }
+    for expression in ["missing.a", "missing()", "1 if missing else 2", "[missing]", "{'a': missing}"] {
+        sample.refuses(expression);
+    }
+    for statement in ["{% if missing %}{% endif %}", "{% for item in missing %}{% endfor %}"] {
+        sample.render(statement).expect_err(statement);
+    }
+}
+
+#[test]
+fn a_missing_attribute_or_option_of_a_filter_is_refused() {
+    let sample = Sample::new();
+    for name in ["groupby", "join", "map", "max", "min", "sort", "sum", "unique"] {
+        sample.needs_each_argument(&["'a'"], |all| format!("rows | {name}(attribute={})", all[0]));
+        sample.refuses(&format!("rows | {name}(attribute='typo')"));
+    }
+    sample.refuses("rows | sort(attribute='a, typo')");
+    sample.refuses("rows | selectattr('typo', 'eq', 1)");
+    sample.refuses("'text' | indent(width=missing)");
+}
+
+#[test]
+fn a_template_can_handle_a_missing_key_on_purpose() {
+    let sample = Sample::new();
+    for (expression, text) in [
+        ("[missing, 1] | select('defined') | join", "1"),
+        ("[missing, 1] | select | join", "1"),
+        ("[missing, 1] | list | map('default', 0) | join", "01"),
+        ("rows | selectattr('typo') | length", "0"),
+        ("rows | map(attribute='typo', default=0) | join", "00"),
+        ("rows | groupby('typo', default=0) | length", "1"),
+        ("[] | first | default('other')", "other"),
+        ("('text' if false) | upper", ""),
+        ("'text' if false", ""),
+    ] {
+        sample.gives(expression, text);
+    }
+}
+
+#[test]
+fn builtin_filters_keep_the_escaping_and_the_limits_of_the_template() {
+    let sample = Sample::new();
+    let escaped = "{% autoescape true %}{{ '<,' | replace(',', '<br>' | safe) }}{% endautoescape %}";
+    assert_eq!(sample.render(escaped).unwrap(), "&lt;<br>");
+    assert!(sample.render("{{ 'text' | indent(9999999999) }}").unwrap_err().contains("needs more than"));
+}
+
+#[test]
+fn conversions_follow_typed_settings_or_fail() {
+    let sample = Sample::new();
+    for (expression, text) in [
+        ("['false', '0', 'No', ' OFF ', 0, none, []] | map('bool') | unique | join", "false"),
+        ("['true', '1', 'YES', 'on\\n', 2] | map('bool') | unique | join", "true"),
+        ("[' 7\\n', '-7', '+007', 7.9, true] | map('int') | join(' ')", "7 -7 7 7 1"),
+        ("'-0xFF' | int(base=16)", "-255"),
+        ("'nan' | int(5)", "5"),
+        ("none | float(default=5)", "5"),
+        ("[' 1e3', '0.5', 2] | map('float') | join(' ')", "1000.0 0.5 2.0"),
+        ("get('/app/pin', 0) is string", "true"),
+    ] {
+        sample.gives(expression, text);
+    }
+
+    for value in ["secret", "''", "'nan'", "'1e999'", "'--1'", "'0x10'"] {
+        for filter in ["bool", "int", "float"] {
+            sample.refuses(&format!("{value} | {filter}"));
+        }
+    }
+    for value in ["'1.5'", "'1e3'", "'inf' | float", "none", "('9' * 50)"] {
+        sample.refuses(&format!("{value} | int"));
+    }
+    sample.refuses("'1' | int(base=99)");
+    sample.refuses("get('/app/pin') is odd");
+    sample.refuses("get('/app/pin') is gt(9999)");
+}
+
+#[test]
+fn a_boolean_is_written_in_lower_case_and_none_is_not_written() {
+    let sample = Sample::new();
+    for usage in ["X", "X | string", "X | trim", "[X] | join", "'%s' | format(X)", "'a' | replace('a', X)"] {
+        sample.gives(&usage.replace('X', "get('/unset', false)"), "false");
+        sample.refuses(&usage.replace('X', "get('/unset', none)"));
+    }
+    sample.gives("false | shell", "'false'");
+    sample.gives("false | title", "False");
+    sample.gives("'%d' | format(true)", "1");
+    sample.gives("[false, none] | json", "[false, null]");
+}
+
+#[test]
+fn json_and_base64_are_decoded_and_errors_show_no_value() {
+    let sample = Sample::new();
+    let json = r#"{"a": [1, -2, 0.5, true, null], "b": "{{ 1 }}", "c": 18446744073709551615}"#;
+    sample.gives(&format!("'{json}' | fromjson | json"), json);
+    sample.gives("'grün?' | b64encode", "Z3LDvG4/");
+    sample.gives("['YQ==', 'YQ', 'Z3LD\\nvG4/\\n'] | map('b64decode') | join", "aagrün?");
+
+    for expression in [
+        "secret | fromjson",
+        "('[' * 1000) | fromjson",
+        "(secret ~ '!') | b64decode",
+        "'/w==' | b64decode",
+        "get('/app/pin') | int // 0",
+        "get('/app/pin') | int ** 4711",
+        "'%d' | format(secret)",
+        "tree('/app')[secret]",
+    ] {
+        sample.refuses(expression);
+    }
+}
+
+#[test]
+fn glob_and_exists_find_keys() {
+    let sample = Sample::new();
+    for (pattern, values) in [
+        ("/services/*/port", "81 82"),
+        ("services/web-*/*", "82 b"),
+        ("/*/w*-*b/*t", "b"),
+        ("/services/api/port", "81"),
+        ("/services/api*i/*", ""),
+        ("/services/*", ""),
+        ("/unset/*", ""),
+    ] {
+        sample.gives(&format!("glob('{pattern}') | join(' ', attribute='value')"), values);
+    }
+    sample.gives("exists('/app') and exists('/app/pin')", "true");
+    sample.gives("exists('/unset') or exists('/app/pin/below')", "false");
+}

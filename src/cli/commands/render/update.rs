@@ -1,0 +1,182 @@
+//! The two steps of an update: [`Renderer::write_files`], and then [`Renderer::reload`].
+
+use std::ffi::OsStr;
+use std::fs::{self, Metadata};
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use super::preview::CheckPreview;
+use super::source::{RenderSource, Rendering};
+use super::state::RenderState;
+use super::target::{self, TargetFile};
+use crate::base::model::lineage::Lineage;
+use crate::cli::args::Render;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CommandFailure, exit};
+use crate::cli::terminal::shell_word;
+use crate::cli::wrap::{CommandExit, Job, TimeLimits, now};
+use crate::engine::mirror::protocol::{ForeignData, check_succession};
+
+/// The time between SIGTERM and SIGKILL when a `--check` or `--reload` command is stopped.
+const COMMAND_GRACE: Duration = Duration::from_secs(2);
+
+/// Brings the output files up to date, and runs the user's commands for them.
+pub(super) struct Renderer<'a> {
+    context: &'a CommandContext,
+    flags: &'a Render,
+    pub(super) source: RenderSource,
+    /// The permissions and owner that each output file had when it was last seen. A deleted file gets them
+    /// back, because its program might otherwise be unable to read it.
+    last_seen: Vec<Option<Metadata>>,
+}
+
+impl<'a> Renderer<'a> {
+    pub(super) fn new(context: &'a CommandContext, flags: &'a Render, source: RenderSource) -> Self {
+        let last_seen = flags.files().map(|file| fs::metadata(file).ok().filter(Metadata::is_file)).collect();
+        Self { context, flags, source, last_seen }
+    }
+
+    /// Remembers the current permissions and owners of the output files. Returns false if a file is missing.
+    pub(super) fn inspect_files(&mut self) -> bool {
+        let mut all_exist = true;
+        for (file, last_seen) in self.flags.files().zip(&mut self.last_seen) {
+            match fs::metadata(file) {
+                Ok(metadata) if metadata.is_file() => *last_seen = Some(metadata),
+                _ => all_exist = false,
+            }
+        }
+        all_exist
+    }
+
+    /// Renders the templates, and replaces the files whose text has changed. If any template or check fails, no
+    /// file is replaced. Returns true if a file was replaced.
+    pub(super) fn write_files(&mut self) -> Result<bool, CommandFailure> {
+        let mut targets = target::lock_all(self.flags)?;
+        let rendering = self.source.render()?;
+
+        // Check the store before reporting errors of templates. If the cluster was wiped, their keys are
+        // missing, but that is only a symptom.
+        if let Err(refusal) = check_store(&targets, &rendering) {
+            self.source.disconnect();
+            return Err(refusal);
+        }
+
+        for ((target, text), last_seen) in targets.iter_mut().zip(rendering.texts?).zip(&self.last_seen) {
+            let recorded = target.directory.record_lineage(rendering.lineage.as_ref());
+            recorded.map_err(|error| target.failure(&error))?;
+            target.stage(&text, last_seen.as_ref()).map_err(|error| target.failure(&error))?;
+        }
+        self.check(&targets)?;
+
+        let has_changes = targets.iter().any(|target| target.staged.is_some());
+        target::replace_all(&mut targets, rendering.index, self.flags.reload.is_some())?;
+        Ok(has_changes)
+    }
+
+    /// Runs the `--check` command for each file that has new content.
+    fn check(&self, targets: &[TargetFile<'_>]) -> Result<(), CommandFailure> {
+        let Some(check) = &self.flags.check else { return Ok(()) };
+        for target in targets.iter().filter(|target| target.staged.is_some()) {
+            let label = match targets.len() {
+                1 => "--check".to_owned(),
+                _ => format!("--check for {}", target.name.display()),
+            };
+            let preview = CheckPreview::build(target, targets).map_err(|error| target.failure(&error))?;
+            self.run_command(&label, check, &preview.file)?;
+        }
+        Ok(())
+    }
+
+    /// Runs the `--reload` command once if any file is waiting for it. The file may have been replaced by an
+    /// earlier attempt or process, so call this even if [`Self::write_files`] has failed.
+    pub(super) fn reload(&self) -> Result<(), CommandFailure> {
+        let Some(reload) = &self.flags.reload else { return Ok(()) };
+
+        // Release the locks before the command runs. It may restart a service that runs `render` for the same
+        // files as it starts, and would otherwise wait for them.
+        let targets = target::lock_all(self.flags)?;
+        let states: Vec<RenderState> = targets.iter().map(|target| target.directory.state).collect();
+        drop(targets);
+
+        if states.iter().any(|state| state.is_incomplete) {
+            return Ok(());
+        }
+        let pending = self.flags.files().zip(&states).find(|(_, state)| state.reload_for.is_some());
+        let Some((file, _)) = pending else { return Ok(()) };
+        self.run_command("--reload", reload, file)?;
+
+        // If another process has replaced a file in the meantime, its reload remains pending.
+        for (target, reloaded) in target::lock_all(self.flags)?.iter_mut().zip(&states) {
+            if target.directory.state.reload_for == reloaded.reload_for {
+                target.record(RenderState { reload_for: None, ..target.directory.state })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the shell command `text` with the path `file` in the variable `SPINNEY_FILE`, and waits for it.
+    /// `label` names the command in error messages. The command is stopped if this process exits.
+    fn run_command(&self, label: &str, text: &OsStr, file: &Path) -> Result<(), CommandFailure> {
+        let mut command = Job::command()?;
+        command.env("SPINNEY_FILE", file).stdin(Stdio::null());
+        self.context.share_connection(&mut command, self.flags.pass_password)?;
+
+        let timeout = self.flags.command_timeout;
+        let deadline = Some(now().saturating_add(timeout));
+        let limits = TimeLimits { grace: COMMAND_GRACE, deadline, ..TimeLimits::default() };
+        let job = Job::start(command, &["/bin/sh".into(), "-c".into(), text.into()], limits)?;
+
+        let what = loop {
+            match job.ending()? {
+                None => std::thread::sleep(Duration::from_millis(10)),
+                Some(CommandExit::Code(0)) => return Ok(()),
+                Some(CommandExit::Code(code)) => break format!("failed with status {code}"),
+                Some(CommandExit::Signal(signal)) => break format!("was ended by signal {signal}"),
+                Some(CommandExit::Expired) => {
+                    break format!("took more than {timeout:?}, the limit of --command-timeout");
+                }
+            }
+        };
+        Err(CommandFailure::plain(format_args!("the command of {label} {what}")))
+    }
+}
+
+/// Fails if `rendering` comes from another store than one of the files, or from older data.
+fn check_store(targets: &[TargetFile<'_>], rendering: &Rendering) -> Result<(), CommandFailure> {
+    let mut first_objection = None;
+    let mut directories = Vec::new();
+    for target in targets {
+        let lineage = target.directory.lineage().map_err(|error| target.failure(&error))?;
+        if let Some(why) = objection(target.directory.state.index, lineage.as_ref(), rendering) {
+            first_objection.get_or_insert(format!("{} stays as it is, because {why}", target.name.display()));
+            directories.push(shell_word(target.directory.path.as_os_str().as_encoded_bytes()).to_string());
+        }
+    }
+
+    let Some(what) = first_objection else { return Ok(()) };
+    let remedy = format!("if this is the right store, run `rm -r {}`", directories.join(" "));
+    Err(CommandFailure::with_code(format_args!("{what}; {remedy}"), exit::SERVER_ERROR))
+}
+
+/// Returns the reason, if any, why `new` must not replace a file that was rendered at `index` from the store
+/// that `lineage` identifies.
+fn objection(index: u64, lineage: Option<&Lineage>, new: &Rendering) -> Option<String> {
+    if let Err(foreign) = check_succession(lineage, new.lineage.as_ref()) {
+        return Some(format!("the server has {foreign}"));
+    }
+
+    // A server of version 0.3 reports no lineage. If the file was rendered from a cluster that a later version
+    // created, such a server must belong to a different cluster.
+    if new.lineage.is_none() && lineage.is_some_and(Lineage::is_stamped) {
+        return Some(format!("the server has {}", ForeignData::Stranger));
+    }
+
+    if new.index < index {
+        return Some(format!(
+            "the store is at index {}, older than the {index} that was rendered",
+            new.index
+        ));
+    }
+    None
+}

@@ -1,0 +1,163 @@
+//! The loop of `render --watch`, which decides when the files are updated and reports problems.
+
+use std::io;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, bounded};
+use signal_hook::consts::SIGHUP;
+use signal_hook::iterator::Signals;
+
+use super::load_templates;
+use super::update::Renderer;
+use crate::base::os::threads::spawn;
+use crate::cli::args::Render;
+use crate::cli::failure::CommandFailure;
+use crate::cli::wrap::debounce::Debounce;
+use crate::cli::wrap::{note, now, reap};
+
+/// How long `render --watch` waits before retrying after a failure. It also looks for deleted files and for
+/// problems of the mirror at this interval, because they trigger no watch event.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// The longest pause between two attempts of a failing reload. A program that was repaired gets its
+/// configuration within this time.
+const RELOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Spaces out the attempts of a failing reload, because each of them may restart a service.
+#[derive(Default)]
+pub(super) struct ReloadBackoff {
+    /// The pause after the most recent failure, or zero if the reload has not failed.
+    pause: Duration,
+    retry_at: Duration,
+}
+
+impl ReloadBackoff {
+    /// Records a failure at the time `now`, and returns the pause until the next attempt.
+    pub(super) fn record_failure(&mut self, now: Duration) -> Duration {
+        self.pause = (self.pause * 2).clamp(RETRY_PAUSE, RELOAD_PAUSE_MAX);
+        self.retry_at = now + self.pause;
+        self.pause
+    }
+
+    pub(super) fn allows_attempt(&self, now: Duration) -> bool {
+        self.retry_at <= now
+    }
+
+    fn is_failing(&self) -> bool {
+        !self.pause.is_zero()
+    }
+}
+
+struct RenderLoop<'a> {
+    flags: &'a Render,
+    renderer: Renderer<'a>,
+    debounce: Debounce,
+    hangups: Receiver<()>,
+    /// The reason why the last attempt to write the files failed, remembered so that it is printed only once.
+    write_problem: Option<String>,
+    backoff: ReloadBackoff,
+}
+
+/// Keeps the files up to date until a signal ends the process.
+pub(super) fn run(flags: &Render, renderer: Renderer<'_>) -> Result<(), CommandFailure> {
+    let mut watcher = RenderLoop {
+        flags,
+        renderer,
+        debounce: flags.quiet.debounce(),
+        hangups: receive_hangups()?,
+        write_problem: None,
+        backoff: ReloadBackoff::default(),
+    };
+    loop {
+        watcher.update();
+        watcher.wait();
+    }
+}
+
+impl RenderLoop<'_> {
+    fn update(&mut self) {
+        let had_problem = self.has_problem();
+        let written = self.renderer.write_files();
+
+        let problem = written.as_ref().err().map(|failure| failure.text().trim_end());
+        if problem != self.write_problem.as_deref()
+            && let Some(problem) = problem
+        {
+            note(format_args!("{problem}; trying again"));
+        }
+        self.write_problem = problem.map(str::to_owned);
+
+        // New content is reloaded without a pause, because it may be the correction that the program needs.
+        if matches!(written, Ok(true)) || self.backoff.allows_attempt(now()) {
+            match self.renderer.reload() {
+                Ok(()) => self.backoff = ReloadBackoff::default(),
+                Err(failure) => {
+                    let pause = self.backoff.record_failure(now());
+                    note(format_args!("{}; trying again in {pause:?}", failure.text().trim_end()));
+                }
+            }
+        }
+
+        if had_problem && !self.has_problem() {
+            for file in self.flags.files() {
+                note(format_args!("{} is up to date", file.display()));
+            }
+        }
+    }
+
+    fn has_problem(&self) -> bool {
+        self.write_problem.is_some() || self.backoff.is_failing()
+    }
+
+    /// Waits until keys have changed and the changes have settled, SIGHUP arrives, a file is missing, or a
+    /// failed step is due for a retry.
+    fn wait(&mut self) {
+        while !self.debounce.take(now()) {
+            // Collect child processes that have exited, so that they do not remain as zombies.
+            while reap().is_some() {}
+
+            let timeout = self.debounce.deadline().map_or(RETRY_PAUSE, |due| due.saturating_sub(now()));
+            if self.renderer.source.wait(timeout, &self.hangups) {
+                self.debounce.change(now());
+            }
+
+            let all_files_exist = self.renderer.inspect_files();
+            if self.hangups.try_recv().is_ok() {
+                self.read_templates_again();
+                return;
+            }
+
+            // While changes are still settling, the update that follows them also serves as the retry.
+            let is_reload_due = self.backoff.is_failing() && self.backoff.allows_attempt(now());
+            let needs_retry = !all_files_exist || self.write_problem.is_some() || is_reload_due;
+            if needs_retry && self.debounce.deadline().is_none() {
+                return;
+            }
+        }
+    }
+
+    /// Replaces all templates with the current content of their files, unless one of them is invalid.
+    fn read_templates_again(&mut self) {
+        match load_templates(self.flags) {
+            Ok(templates) => {
+                self.renderer.source.set_templates(templates);
+                note("read the templates again");
+            }
+            Err(failure) => {
+                note(format_args!("{}; keeping the previous templates", failure.text().trim_end()))
+            }
+        }
+    }
+}
+
+/// Installs a handler for SIGHUP, and returns a channel that receives a message when that signal arrives.
+fn receive_hangups() -> io::Result<Receiver<()>> {
+    let mut signals = Signals::new([SIGHUP])?;
+    let (sender, receiver) = bounded(1);
+    spawn("spinney-hangup", move || {
+        for _ in signals.forever() {
+            // If the channel is full, the templates are about to be read anyway.
+            let _ = sender.try_send(());
+        }
+    })?;
+    Ok(receiver)
+}

@@ -1,0 +1,125 @@
+//! The files that `render` keeps for itself, and several output files in one process.
+
+use std::fs;
+
+use super::{PORT, Site, start};
+use crate::support::{directory, directory_on_disk};
+
+/// Returns the sorted names of everything in the site's directory, including hidden files.
+fn entries(site: &Site) -> Vec<String> {
+    let entries = fs::read_dir(&site.directory).unwrap();
+    let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn no_file_of_ours_is_beside_the_output_even_during_the_check() {
+    let (store, _server, site) = start(PORT);
+    let (code, listed, _) = site.render(&["--check", "LC_ALL=C ls -Ap"]);
+    assert_eq!((code, &*listed), (0, ".spinney-out~/\nin\n"));
+    assert_eq!(entries(&site), [".spinney-out~", "in", "out"]);
+
+    // If temporary files are kept in memory, the second directory is on another file system.
+    for (port, state) in [(81, directory()), (82, directory_on_disk())] {
+        store.set("/app/port", port).unwrap();
+        let (code, listed, err) =
+            site.render(&["--check", "ls -A", "--state-dir", state.path().to_str().unwrap()]);
+        assert_eq!((code, &*listed), (0, "in\nout\n"), "{err}");
+        assert_eq!(entries(&site), ["in", "out"]);
+        assert_eq!(site.read("out"), format!("port {port}\n"));
+    }
+}
+
+#[test]
+fn the_state_of_the_third_version_is_taken_over_and_follows_the_flag() {
+    let (_store, _server, site) = start(PORT);
+    site.write("out", "port 79\n");
+    site.write(".spinney-state.out", &format!("{:128}", r#"{"index":900,"reload_for":900}"#));
+    site.write(".spinney-new.out", "left by a process that was killed");
+    site.refuses(&[], 4, "older than the 900 that was rendered");
+    assert_eq!(entries(&site), [".spinney-out~", "in", "out"]);
+
+    site.refuses(&["--state-dir", "state", "--reload", "touch reloaded"], 4, "older than the 900");
+    assert_eq!(entries(&site), ["in", "out", "reloaded", "state"]);
+}
+
+#[test]
+fn the_check_sees_the_real_name_the_neighbours_and_the_other_new_files() {
+    let (_store, _server, site) = start(PORT);
+    fs::create_dir(site.path("conf")).unwrap();
+    site.write("conf/mime.types", "types\n");
+    site.write("key.pem", "key\n");
+
+    let check = r#"case "$SPINNEY_FILE" in */conf/web.yml)
+        cd "${SPINNEY_FILE%/*}" && cat web.yml mime.types ../key.pem ../out; esac"#;
+    let (code, seen, err) = site.render(&["in", "conf/web.yml", "--check", check]);
+    assert_eq!((code, &*seen), (0, "port 80\ntypes\nkey\nport 80\n"), "{err}");
+    assert!(!site.path("conf/.spinney-web.yml~/check").exists());
+    assert_eq!(site.read("conf/mime.types"), "types\n");
+}
+
+#[test]
+fn several_files_are_replaced_together_or_not_at_all_and_reloaded_once() {
+    let (store, _server, site) = start(PORT);
+    site.write("in2", "host {{ get('/app/host') }}\n");
+    let check = r#"! grep -q bad "$SPINNEY_FILE""#;
+    let flags = ["in2", "out2", "--check", check, "--reload", "cat out out2 >> reloads"];
+    site.refuses(&flags, 1, "in2:1: key not found");
+
+    store.set("/app/host", "bad").unwrap();
+    site.refuses(&flags, 1, "the command of --check for out2 failed");
+
+    for host in ["a", "a", "b"] {
+        store.set("/app/host", host).unwrap();
+        assert_eq!(site.render(&flags).0, 0);
+    }
+    assert_eq!(site.read("reloads"), "port 80\nhost a\nport 80\nhost b\n");
+}
+
+#[test]
+fn files_that_were_replaced_only_in_part_are_not_reloaded_until_they_are_complete() {
+    let (store, _server, site) = start(PORT);
+    let flags = ["in", "out2", "--reload", "cat out out2 >> reloads"];
+
+    // A directory in the way stops `render` between the two renames, and leaves the same state as a crash.
+    assert_eq!(site.render(&[&flags[..], &["--check", "mkdir -p out2"]].concat()).0, 1);
+    assert_eq!(site.read("out"), "port 80\n");
+    fs::remove_dir(site.path("out2")).unwrap();
+
+    store.delete("/app/port").unwrap();
+    site.refuses(&flags, 1, "key not found");
+    assert!(!site.path("reloads").exists());
+
+    store.set("/app/port", 80).unwrap();
+    assert_eq!(site.render(&flags).0, 0);
+    assert_eq!(site.read("reloads"), "port 80\nport 80\n");
+}
+
+#[test]
+fn a_watch_renders_several_files_from_one_view() {
+    let (store, _server, site) = start(PORT);
+    site.write("in2", "port {{ get('/copy', 80) }}\n");
+    let reload = "cmp out out2 >> differences; cat out >> reloads";
+    let _watching = site.watch(&["in2", "out2", "--quiet-for", "0s", "--reload", reload]);
+    site.wait_for("reloads", "port 80");
+
+    for port in 81..=999 {
+        store.txn().set("/app/port", port).set("/copy", port).commit().unwrap();
+    }
+    site.wait_for("reloads", "port 999");
+    assert_eq!(site.read("differences"), "");
+}
+
+#[test]
+fn wrong_arguments_are_refused() {
+    let (_store, _server, site) = start(PORT);
+    site.refuses(&["in"], 1, "the last template has no file");
+    site.refuses(&["in", "./out", "--watch"], 1, "./out: the file is given twice");
+    site.refuses(&["in", "in"], 1, "the file would replace its template");
+    site.refuses(&["in", "-"], 1, "- prints a single template");
+    site.refuses(&["in"; 200], 1, "at most 100 files");
+    site.refuses(&["--relaod", "true"], 1, "--relaod");
+    site.refuses(&["--command-timeout", "0"], 1, "--command-timeout must be longer");
+    site.refuses(&["--state-dir", "in"], 1, "cannot use --state-dir in");
+}
