@@ -37,7 +37,7 @@ use crate::consensus::wal::{Disk, Identity};
 use crate::engine::mirror::protocol::Ask;
 use crate::error::Error;
 use crate::state::replica::StateMachine;
-use crate::state::tree::{self, Command, OperationRef, Transaction, Tree};
+use crate::state::tree::{self, Command, OperationRef, Transaction, Tree, VERSION_WITH_GRACE};
 use crate::state::watch::{Watch, WatchRequest};
 
 /// While a store closes, it waits this long for the cluster to answer each queued write to a directory whose
@@ -275,7 +275,26 @@ impl Engine {
         let guards = self.guards.concerned(command, state);
         let growth =
             if guards.is_empty() { admission.reserve_growth(command)? } else { Reservation::default() };
+
+        if command.needs_grace() {
+            self.enable_grace();
+        }
         Ok((guards, WriteReservations::new(queued, growth)))
+    }
+
+    /// Queues the command that lets registrations and v3 leases outlast an outage, unless it has run already or a
+    /// member does not know it. Call this before queuing such a write, so that even the first one is covered.
+    ///
+    /// A store does not do this when it opens, because earlier versions cannot read the log afterwards.
+    fn enable_grace(&self) {
+        // A mirror leaves this to the member that receives its write.
+        if self.is_mirror() || self.tree().is_grace_enabled() {
+            return;
+        }
+        if self.knows_version(VERSION_WITH_GRACE) {
+            // Nobody waits for the result. If the command fails, the next renewal queues it again.
+            drop(self.post::<()>(Command::EnableGrace));
+        }
     }
 
     /// Writes and waits for the result.

@@ -9,6 +9,7 @@ mod client;
 mod jobs;
 mod locks;
 mod member;
+mod outages;
 mod store_url;
 #[path = "../support/mod.rs"]
 mod support;

@@ -13,6 +13,7 @@ mod log_time;
 #[allow(dead_code, reason = "tests/api plays the model against the tree")]
 mod model;
 mod operators;
+mod outages;
 mod partial_graphs;
 mod random;
 mod replica;

@@ -86,6 +86,7 @@ fn commands() {
         "0304022f6300022f6301022f63020178022f6303070300022f6100017600000001042f612f6201000002022f71000000",
     );
     assert_golden(&Command::Expire, "04");
+    assert_golden(&Command::EnableGrace, "09");
     let operations = vec![Operation::CreateInOrder(create)];
     let transaction = Transaction { checks: Vec::new(), operations };
     assert_golden(

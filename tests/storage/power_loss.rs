@@ -138,7 +138,8 @@ impl Mark {
             | Command::AdvanceIndex(_)
             | Command::Signed(_)
             | Command::V3(_)
-            | Command::BeginLineage(_) => return None,
+            | Command::BeginLineage(_)
+            | Command::EnableGrace => return None,
         })
     }
 }

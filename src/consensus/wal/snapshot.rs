@@ -38,13 +38,13 @@ pub enum SnapshotFormat {
     Plain = 3,
     /// Keys also store their revisions for etcd's v3 API. Spinney 0.2 would mistake this data for corruption.
     WithV3 = 4,
-    /// Also stores the cluster's stamp, a random number that tells apart clusters with the same id. Spinney
-    /// 0.3 would drop the stamp. Keys may store v3 revisions, too.
-    WithStamp = 5,
+    /// Also stores data that Spinney 0.3 would drop, although members must agree on it: the stamp that tells
+    /// apart clusters with the same id, or the state of grace periods. Keys may store v3 revisions, too.
+    WithRequiredBlocks = 5,
 }
 
 impl SnapshotFormat {
-    const ALL: [Self; 3] = [Self::Plain, Self::WithV3, Self::WithStamp];
+    const ALL: [Self; 3] = [Self::Plain, Self::WithV3, Self::WithRequiredBlocks];
 }
 
 /// Size of the fields before the encoded header.
@@ -365,7 +365,8 @@ impl<R: Read> SnapshotInput<'_, R> {
         }
         let version = u32::from_le_bytes(field(&prefix, 8));
         let Some(format) = SnapshotFormat::ALL.into_iter().find(|format| *format as u32 == version) else {
-            let known = version.clamp(SnapshotFormat::Plain as u32, SnapshotFormat::WithStamp as u32);
+            let known =
+                version.clamp(SnapshotFormat::Plain as u32, SnapshotFormat::WithRequiredBlocks as u32);
             return Err(WalError::UnknownVersion { path: self.path.clone(), found: version, known });
         };
 

@@ -105,7 +105,7 @@ use crate::consensus::raft::{LeaderError, LeaderResponse, Request};
 use crate::consensus::voters::Intent;
 use crate::consensus::wal::Identity;
 use crate::error::Error;
-use crate::state::tree::{Command, VERSION_WITH_SIGNATURES, VERSION_WITH_V3};
+use crate::state::tree::{Command, VERSION_WITH_SIGNATURES};
 use crate::state::watch::{Watch, WatchRequest};
 pub(crate) use config::ClusterConfig;
 use driver::events::{DriverEvent, HandleRequest};
@@ -212,10 +212,9 @@ impl ClusterEngine {
         let Some(member) = older.map(|peer| status.name_of(peer.member)) else { return Ok(()) };
         drop(status);
 
-        // One member is not known to support `version`. etcd's v3 API can only be enabled when all members
-        // support it, and older members are refused from then on. So if it is enabled (the revision is not
-        // 0), that member supports it too.
-        let is_settled = version <= VERSION_WITH_V3 && self.shared.state.tree().revision() != 0;
+        // One member is not known to support `version`. But if the log already requires that version, older
+        // members are refused, so that member can only take part if it supports it too.
+        let is_settled = version <= self.shared.state.tree().required_version();
         if is_settled { Ok(()) } else { Err(Error::NotUpgraded { member }) }
     }
 

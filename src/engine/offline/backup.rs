@@ -114,6 +114,8 @@ pub(super) fn restore_as(
         revisions: Vec::new(),
         edits: Some(edits),
         lineage: tree.lineage().descendant(identity.cluster, time),
+        // Members of earlier versions may join the new cluster. The first renewal enables grace periods again.
+        grace: None,
         terms: TermHistory::default(),
         applied_proposals: AppliedProposals::default(),
     };

@@ -133,6 +133,7 @@ impl RecoverableDirectory {
             revisions: Vec::new(),
             edits: Some(edits),
             lineage: tree.lineage().descendant(identity.cluster, now),
+            grace: tree.grace_image(),
             terms: TermHistory::default(),
             applied_proposals,
         };

@@ -42,6 +42,9 @@ pub(super) fn check_request(rights: &Rights, ask: &Ask) -> Result<(), Error> {
 fn check_command(rights: &Rights, command: &Command) -> Result<(), Error> {
     match command {
         Command::Expire => return Err(Error::InvalidRequest { reason: "only members expire keys" }),
+        Command::EnableGrace => {
+            return Err(Error::InvalidRequest { reason: "only members enable grace periods" });
+        }
         Command::BeginLineage(_) => {
             return Err(Error::InvalidRequest { reason: "only members begin a cluster" });
         }

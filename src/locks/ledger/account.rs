@@ -362,6 +362,9 @@ impl Account {
             let others = self.keys.values().filter(|node| replaced.map(Node::key) != Some(node.key()));
             transaction.operations.extend(others.map(|node| operations::renew(node, ttl)));
         }
+        if self.kind == LeaseKind::Registration {
+            operations::mark_as_registration(&mut transaction);
+        }
 
         let last_waiting = self.waiting.back().and_then(|put| put.call);
         self.write =

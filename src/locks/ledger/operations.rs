@@ -57,6 +57,16 @@ fn refresh(key: &Key, mode: PutMode, ttl: Duration) -> Operation {
     Operation::Put(Put { key, mode, value, ttl_ms: Some(ttl_millis(ttl)), dir: false, refresh: true })
 }
 
+/// Marks the renewals in `transaction`, so that the store gives their keys extra time after an outage. Other kinds
+/// of leases have no use for that time, because their holders give them up when the TTL has passed.
+pub(super) fn mark_as_registration(transaction: &mut Transaction) {
+    for operation in &mut transaction.operations {
+        if let Operation::Put(put) = operation {
+            put.mark_as_registration();
+        }
+    }
+}
+
 /// Returns a check that fails if the stored key was modified after `node` was read.
 pub(super) fn unchanged(node: &Node) -> Check {
     Check { key: node.key().clone(), expect: Expect::Index(node.modified()) }

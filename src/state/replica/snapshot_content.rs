@@ -3,7 +3,7 @@
 //! ```text
 //!   header   identity, last entry, membership │ meta: index, time
 //!   part     length u32 │ 3 │ applied proposals           left out if there are none
-//!   part     length u32 │ 1 │ block                       the next 64 KiB of the edit log, lineage or term history
+//!   part     length u32 │ 1 │ block                       the next 64 KiB of the edit log, or of other added data
 //!   part     length u32 │ 1 │ change │ change │ …         history, oldest first
 //!   part     length u32 │ 4 │ event │ … │ revision │ …    history of v3, oldest first; only if v3 is enabled
 //!   part     length u32 │ 2 │ nodes                       the tree's image
@@ -36,7 +36,7 @@ use crate::consensus::wal::{
 };
 use crate::state::revisions::{RevisionEvents, decode_revisions, revision_items};
 use crate::state::tree::{
-    EditLimits, EditLog, ImageError, Loader, NodeImages, Tree, decode_changes, encode_change, v3,
+    EditLimits, EditLog, GraceImage, ImageError, Loader, NodeImages, Tree, decode_changes, encode_change, v3,
 };
 
 // The first byte of each part of a snapshot says what the part contains.
@@ -50,6 +50,7 @@ const BLOCK_INDEX: Index = Index::new(u64::MAX);
 
 // A block's key says which data it contains, and ends with the version of that data's format.
 const EDITS_KEY: &str = "/_spinney/edits/1";
+const GRACE_KEY: &str = "/_spinney/grace/1";
 const LINEAGE_KEY: &str = "/_spinney/lineage/1";
 const TERMS_KEY: &str = "/_spinney/terms/1";
 
@@ -75,6 +76,8 @@ pub(crate) struct SnapshotContent {
     pub(crate) revisions: Vec<RevisionEvents>,
     pub(crate) edits: Option<EditLog>,
     pub(crate) lineage: Lineage,
+    /// The files that get a grace period after an outage, or `None` if grace periods are not enabled.
+    pub(crate) grace: Option<GraceImage>,
     pub(crate) terms: TermHistory,
     pub(crate) applied_proposals: AppliedProposals,
 }
@@ -92,6 +95,12 @@ pub(crate) struct LoadedSnapshot {
     pub(crate) applied_proposals: AppliedProposals,
 }
 
+/// The state of a tree that a snapshot stores apart from the nodes.
+struct TreeBlocks {
+    lineage: Lineage,
+    grace: Option<GraceImage>,
+}
+
 impl SnapshotContent {
     /// Returns the header of a snapshot with this content.
     pub(crate) fn header(
@@ -101,11 +110,12 @@ impl SnapshotContent {
         last: EntryId,
         membership: Membership,
     ) -> SnapshotHeader {
-        // Versions before 0.4 would lose the stamp that identifies the cluster's history, so a stamped
-        // snapshot uses a format that they refuse. A backup does not need this, because every restore begins
-        // a new history.
-        let format = if self.lineage.is_stamped() && kind == SnapshotKind::Snapshot {
-            SnapshotFormat::WithStamp
+        // Versions before 0.4 would lose the stamp that identifies the cluster's history, and the state of
+        // grace periods. A snapshot with either uses a format that they refuse. A backup does not need this,
+        // because a restore keeps neither.
+        let has_required_blocks = self.lineage.is_stamped() || self.grace.is_some();
+        let format = if has_required_blocks && kind == SnapshotKind::Snapshot {
+            SnapshotFormat::WithRequiredBlocks
         } else if v3::revision(&self.root) != 0 {
             SnapshotFormat::WithV3
         } else {
@@ -131,6 +141,9 @@ impl SnapshotContent {
         // cluster id in the header.
         if self.lineage.is_stamped() || self.lineage.has_ancestors() {
             write_blocks(writer, LINEAGE_KEY, &codec::encode(&self.lineage))?;
+        }
+        if let Some(grace) = &self.grace {
+            write_blocks(writer, GRACE_KEY, &codec::encode(&grace.sorted()))?;
         }
         if !self.terms.is_empty() {
             write_blocks(writer, TERMS_KEY, &codec::encode(&self.terms))?;
@@ -237,10 +250,13 @@ fn load<R: Read>(
     mut loader: Loader,
     meta: SnapshotMeta,
 ) -> io::Result<LoadedSnapshot> {
-    let (loaded, lineage) = read(reader, &mut loader, meta.index)?;
+    let (loaded, TreeBlocks { lineage, grace }) = read(reader, &mut loader, meta.index)?;
     let mut tree = loader.finish(meta.index, meta.time);
     tree.set_lineage(lineage);
     tree.set_default_lineage(reader.header().identity.cluster);
+    if let Some(grace) = grace {
+        tree.load_grace_image(grace);
+    }
     Ok(LoadedSnapshot { tree, ..loaded })
 }
 
@@ -278,7 +294,11 @@ fn open_with<R: Read, T>(
 /// the returned snapshot contains everything except the tree.
 ///
 /// Fails if `reader` fails. Invalid content gives [`io::ErrorKind::InvalidData`] with an [`ImageError`].
-fn read(reader: &mut impl Read, loader: &mut Loader, index: Index) -> io::Result<(LoadedSnapshot, Lineage)> {
+fn read(
+    reader: &mut impl Read,
+    loader: &mut Loader,
+    index: Index,
+) -> io::Result<(LoadedSnapshot, TreeBlocks)> {
     let invalid = |error: ImageError| io::Error::new(io::ErrorKind::InvalidData, error);
     let mut loaded = LoadedSnapshot::default();
     let mut part = Vec::new();
@@ -300,8 +320,8 @@ fn read(reader: &mut impl Read, loader: &mut Loader, index: Index) -> io::Result
         taken.map_err(invalid)?;
     }
 
-    // The edit log, the terms and the lineage are stored as blocks among the history. Separate them from the
-    // real changes.
+    // The edit log, the terms, the lineage and the grace periods are stored as blocks among the history.
+    // Separate them from the real changes.
     let blocks: Vec<_> = loaded.history.extract_if(.., |change| change.index() == BLOCK_INDEX).collect();
     loaded.edits = match join_blocks(&blocks, EDITS_KEY) {
         Some(bytes) => EditLog::decode(&bytes, index).map_err(invalid)?,
@@ -315,5 +335,9 @@ fn read(reader: &mut impl Read, loader: &mut Loader, index: Index) -> io::Result
         Some(bytes) => codec::decode(&bytes).map_err(ImageError::Decode).map_err(invalid)?,
         None => Lineage::default(),
     };
-    Ok((loaded, lineage))
+    let grace = match join_blocks(&blocks, GRACE_KEY) {
+        Some(bytes) => Some(codec::decode(&bytes).map_err(ImageError::Decode).map_err(invalid)?),
+        None => None,
+    };
+    Ok((loaded, TreeBlocks { lineage, grace }))
 }

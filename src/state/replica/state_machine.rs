@@ -179,13 +179,25 @@ impl StateMachine {
         let root = tree.root().clone();
         let files = tree.file_count();
         let lineage = tree.lineage();
+        let grace = tree.grace_image();
         drop(tree);
 
         let edits = Some(self.edits().clone());
         let history = self.hub.history();
         let revisions = self.revisions.to_vec();
         let terms = TermHistory::default();
-        SnapshotContent { meta, root, files, history, revisions, edits, lineage, terms, applied_proposals }
+        SnapshotContent {
+            meta,
+            root,
+            files,
+            history,
+            revisions,
+            edits,
+            lineage,
+            grace,
+            terms,
+            applied_proposals,
+        }
     }
 
     /// Returns the node at `key`, and the index of the tree.

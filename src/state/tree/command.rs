@@ -30,6 +30,13 @@ pub const VERSION_WITH_LINEAGE: u16 = 6;
 /// The first version of the protocol between members that supports [`PutMode::KeepLease`].
 pub const VERSION_WITH_KEPT_LEASES: u16 = 6;
 
+/// The first version of the protocol between members that supports [`Command::EnableGrace`].
+pub const VERSION_WITH_GRACE: u16 = 6;
+
+/// The value of a refresh that renews a registration. Every version ignores the value when it refreshes a file,
+/// so a mirror can send this mark to any member. It is not valid UTF-8, so that no text is mistaken for it.
+const REGISTRATION_MARK: [u8; 1] = [0xff];
+
 /// A request to change the tree. It is applied either completely or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
@@ -56,6 +63,9 @@ pub enum Command {
     /// the store's data. If the store has already been changed, the command does nothing, so that existing
     /// data keeps its lineage.
     BeginLineage(Lineage),
+    /// From this command on, registrations and v3 leases that are written or renewed get extra time after an
+    /// outage. The log before it runs as in earlier versions. Repeating the command has no effect.
+    EnableGrace,
 }
 
 /// Writes the node at `key`. When it creates the node, it also creates missing directories above it.
@@ -73,6 +83,21 @@ pub struct Put {
     pub dir: bool,
     /// Whether to keep the value and change only the TTL. Watchers get no event.
     pub refresh: bool,
+}
+
+impl Put {
+    /// Marks this refresh of a file as the renewal of a registration, which gets extra time after an outage.
+    /// Does nothing if the put is not a refresh.
+    pub fn mark_as_registration(&mut self) {
+        if self.refresh {
+            self.value = Value::new(REGISTRATION_MARK);
+        }
+    }
+
+    /// Whether [`Put::mark_as_registration`] has marked this put.
+    pub(super) fn renews_registration(&self) -> bool {
+        self.refresh && *self.value.0 == REGISTRATION_MARK
+    }
 }
 
 /// The condition that a [`Put`] places on the node that is currently at its key.
@@ -150,8 +175,8 @@ pub struct AdvanceIndex {
 /// The most general form of a transaction, which can also raise the index and carry an author and a note.
 ///
 /// Any [`Command`] can be converted to this form. Converting back chooses the kind of transaction that has
-/// the same effect and requires the oldest protocol version. [`Command::V3`] and [`Command::BeginLineage`]
-/// cannot be expressed in this form, and become empty transactions.
+/// the same effect and requires the oldest protocol version. [`Command::V3`], [`Command::BeginLineage`]
+/// and [`Command::EnableGrace`] cannot be expressed in this form, and become empty transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signed {
     /// Conditions and operations.
@@ -170,7 +195,9 @@ impl From<Command> for Signed {
             Command::Delete(delete) => (one(Operation::Delete(delete)), None),
             Command::CreateInOrder(create) => (one(Operation::CreateInOrder(create)), None),
             Command::Transaction(transaction) => (transaction, None),
-            Command::Expire | Command::V3(_) | Command::BeginLineage(_) => (Transaction::default(), None),
+            Command::Expire | Command::V3(_) | Command::BeginLineage(_) | Command::EnableGrace => {
+                (Transaction::default(), None)
+            }
             Command::AdvanceIndex(AdvanceIndex { transaction, to }) => (transaction, Some(to)),
             Command::Signed(signed) => return *signed,
         };
@@ -354,7 +381,8 @@ impl Command {
             | Self::CreateInOrder(_)
             | Self::Expire
             | Self::V3(_)
-            | Self::BeginLineage(_) => None,
+            | Self::BeginLineage(_)
+            | Self::EnableGrace => None,
         }
     }
 
@@ -376,6 +404,19 @@ impl Command {
     #[must_use]
     pub fn v3_action(&self) -> Option<&v3::Action> {
         if let Self::V3(command) = self { Some(&command.action) } else { None }
+    }
+
+    /// Whether the command writes or renews a registration or a v3 lease, which get extra time after an outage.
+    pub(crate) fn needs_grace(&self) -> bool {
+        match self {
+            Self::Put(put) => put.renews_registration(),
+            Self::V3(command) => {
+                matches!(command.action, v3::Action::Grant { .. } | v3::Action::Renew { .. })
+            }
+            _ => self
+                .operations()
+                .any(|operation| matches!(operation, OperationRef::Put(put) if put.renews_registration())),
+        }
     }
 
     /// Whether the command can make the index jump ahead. After such a jump, the history of changes that is
@@ -432,7 +473,8 @@ impl Command {
             | Self::Signed(_)
             | Self::Expire
             | Self::V3(_)
-            | Self::BeginLineage(_) => None,
+            | Self::BeginLineage(_)
+            | Self::EnableGrace => None,
         };
         let several = self.transaction().map_or(&[][..], |transaction| &transaction.operations);
         only.into_iter().chain(several.iter().map(OperationRef::of))
@@ -444,6 +486,7 @@ impl Command {
         let checks = self.transaction().map_or(&[][..], |transaction| &transaction.checks);
         match self {
             Self::BeginLineage(_) => VERSION_WITH_LINEAGE,
+            Self::EnableGrace => VERSION_WITH_GRACE,
             Self::V3(_) => VERSION_WITH_V3,
             _ if self.operations().any(OperationRef::keeps_lease) => VERSION_WITH_KEPT_LEASES,
             Self::Signed(_) => VERSION_WITH_SIGNATURES,

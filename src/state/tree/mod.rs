@@ -7,12 +7,13 @@
 //!
 //! Start reading at [`Tree::apply`]. The commands are defined in `command.rs`, and implemented in `put.rs`,
 //! `delete.rs` and `transaction.rs`. `image.rs` serialises the tree, and `edit_log/` and `undo.rs`
-//! reconstruct earlier states.
+//! reconstruct earlier states. `grace.rs` extends registrations and v3 leases after an outage.
 //!
 //! ```text
 //!   apply(time, command) ──► expire nodes ──► run the command ──► changes, in order of their indexes
 //!
-//!   nodes        root ─► directories ─► files         the only state; views share it
+//!   nodes        root ─► directories ─► files         the keys; views share them
+//!   protected    registrations and v3 leases          their grace periods after an outage
 //!   path index   full path ─► the same file nodes     derived: for point reads
 //!   timers       timer wheel with all deadlines       derived: for expiry
 //!   attachments  lease of the v3 API ─► its files     derived: for the end of a lease
@@ -21,8 +22,8 @@
 //! that apply the same commands at the same times are equal, and so are their results and events.
 //!
 //! Invariants:
-//! - The *index* counts changes. Each write, each operation of a transaction and each expiry increments it by
-//!   one. Only [`AdvanceIndex`] skips indexes.
+//! - The *index* counts changes. Each write, each operation of a transaction, each expiry and each grace
+//!   period increments it by one. Only [`AdvanceIndex`] skips indexes.
 //! - A refused command changes nothing, not even the index. Nodes that expired before it stay expired.
 //! - `time` never goes back. A log entry with an earlier time is applied at the latest time seen so far.
 //! - Once [`Tree::process_edits`] has caught up, `path_index` contains exactly the tree's files, and `timers`
@@ -36,6 +37,7 @@ mod command;
 mod delete;
 mod edit_log;
 mod error;
+mod grace;
 mod growth;
 mod image;
 #[cfg(any(feature = "connect", feature = "http"))]
@@ -59,6 +61,7 @@ use crate::base::model::ids::{ClusterId, Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::base::node::Node;
+use grace::ProtectedFiles;
 use nodes::{LookupError, NodeEdit, Nodes};
 use path_index::PathIndex;
 use timers::Timers;
@@ -69,12 +72,13 @@ pub(crate) use change_image::{NodeImage, decode_changes, encode_change};
 pub(crate) use command::OperationRef;
 pub use command::{
     ADVANCED_INDEX_MAX, AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Operation,
-    Put, PutMode, Signed, Transaction, VERSION_WITH_KEPT_LEASES, VERSION_WITH_LINEAGE,
+    Put, PutMode, Signed, Transaction, VERSION_WITH_GRACE, VERSION_WITH_KEPT_LEASES, VERSION_WITH_LINEAGE,
     VERSION_WITH_SIGNATURES, VERSION_WITH_V3, Value,
 };
 pub(crate) use edit_log::is_permanent;
 pub use edit_log::{EditLimits, EditLog, is_edit};
 pub use error::{Mismatch, TreeError};
+pub(crate) use grace::GraceImage;
 pub(crate) use growth::{growth, growth_bound, v3_growth, v3_growth_bound};
 pub use image::{ImageError, Loader, NodeImages};
 #[cfg(any(feature = "connect", feature = "http"))]
@@ -94,6 +98,7 @@ pub struct Tree {
     path_index: PathIndex,
     nodes: Nodes,
     timers: Timers,
+    protected: ProtectedFiles,
     attachments: v3::Attachments,
     /// While a transaction with several operations runs, the root from before it began. It is used to roll
     /// back, and to work out which v3 keys the transaction has changed.
@@ -108,9 +113,10 @@ pub struct Tree {
     lineage: Lineage,
 }
 
-/// A node that has reached its deadline. Such nodes expire in ascending order of these fields.
+/// A node whose timer has fired. Such nodes are handled in ascending order of these fields.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct DueNode {
+    /// The time of the timer. For a registration or v3 lease, it may be a check before the node's deadline.
     deadline: Timestamp,
     created: Index,
     key: Key,
@@ -136,6 +142,7 @@ impl Tree {
             nodes: Nodes::new(root),
             path_index: PathIndex::default(),
             timers: Timers::unused(),
+            protected: ProtectedFiles::default(),
             attachments: v3::Attachments::default(),
             root_before: None,
             due: BinaryHeap::new(),
@@ -196,6 +203,10 @@ impl Tree {
             Command::Delete(delete) => self.delete(delete).map(|effect| effects.push(effect)),
             Command::CreateInOrder(create) => self.create_in_order(create).map(|effect| effects.push(effect)),
             Command::Expire => Ok(()),
+            Command::EnableGrace => {
+                self.protected.is_enabled = true;
+                Ok(())
+            }
             Command::BeginLineage(lineage) => {
                 if self.index != Index::default() {
                     return Ok(command_start);
@@ -230,6 +241,8 @@ impl Tree {
     /// key. Stops after `budget` steps, each of which handles about one node or timer. Returns true if the
     /// caller must call again, and false once no more nodes are due.
     ///
+    /// If `time` shows that there was an outage, registrations and v3 leases get a later deadline instead.
+    ///
     /// A small budget lets the caller release the tree's lock between calls. Readers then see that only the
     /// first nodes have expired. The next command removes the remaining ones before it runs, even if its own
     /// time is earlier.
@@ -245,7 +258,7 @@ impl Tree {
             if let Some(due) = self.next_due() {
                 // The node is already gone if a directory above it expired first. It then gets no event of
                 // its own.
-                if self.get(&due.key).is_ok() {
+                if self.get(&due.key).is_ok() && !self.postpone_expiry(&due, effects) {
                     effects.push(self.expire(&due.key));
                     if self.revision() != 0 {
                         self.assign_revision(None, effects, effects.len() - 1);
@@ -300,6 +313,20 @@ impl Tree {
     pub(crate) fn set_default_lineage(&mut self, cluster: ClusterId) {
         if !self.lineage.is_known() {
             self.lineage = Lineage::of_cluster(cluster);
+        }
+    }
+
+    /// Returns the oldest version of the protocol between members that supports all features that this tree has
+    /// enabled for good.
+    pub fn required_version(&self) -> u16 {
+        if self.is_grace_enabled() {
+            VERSION_WITH_GRACE
+        } else if self.lineage().is_stamped() {
+            VERSION_WITH_LINEAGE
+        } else if self.revision() != 0 {
+            VERSION_WITH_V3
+        } else {
+            1
         }
     }
 
@@ -393,7 +420,9 @@ impl Tree {
                 }
                 NodeEdit::Inserted(node) => self.track(&node),
                 NodeEdit::Replaced { old, new } => {
-                    if new.deadline() != old.deadline() {
+                    // The timer of a protected file may be earlier than its deadline, so it is always reset.
+                    let was_protected = self.protected.remove(&old);
+                    if was_protected || new.deadline() != old.deadline() {
                         self.timers.set(new.key(), new.deadline());
                     }
                     self.bytes = self.bytes + new.value().len() - old.value().len();
@@ -402,6 +431,7 @@ impl Tree {
                     self.path_index.insert(new);
                 }
                 NodeEdit::DeadlineChanged(key, deadline) => self.timers.set(&key, deadline),
+                NodeEdit::Protected(file, protection) => self.track_protection(&file, protection),
             }
             budget -= steps;
         }
@@ -454,6 +484,7 @@ impl Tree {
         self.bytes -= node.bytes();
         if node.deadline().is_some() {
             self.timers.cancel(node.key());
+            self.protected.remove(node);
         }
         if !node.is_dir() {
             self.attachments.remove(node);

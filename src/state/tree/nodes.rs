@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use super::grace::Protection;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::{self, Key};
 use crate::base::model::stamp::Stamp;
@@ -30,6 +31,8 @@ pub(super) enum NodeEdit {
     Replaced { old: Node, new: Node },
     /// The deadline of a directory changed. Its children are unchanged.
     DeadlineChanged(Key, Option<Timestamp>),
+    /// The file, which was just written, is to get a grace period after an outage.
+    Protected(Node, Protection),
 }
 
 /// The reason why no node was found at a path.
@@ -138,6 +141,12 @@ impl Nodes {
         let deadline = directory.metadata.deadline();
         let key = directory.key.clone();
         self.edits.push_back(NodeEdit::DeadlineChanged(key, deadline));
+    }
+
+    /// Records that `file` is to get a grace period after an outage. This is queued like any other edit, so that
+    /// a rollback discards it.
+    pub(super) fn protect(&mut self, file: Node, protection: Protection) {
+        self.edits.push_back(NodeEdit::Protected(file, protection));
     }
 
     /// Sets the root's stamp, which stores the v3 revision.

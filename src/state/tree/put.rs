@@ -118,6 +118,7 @@ impl Tree {
 
     /// Writes a new value and deadline to the file `existing`, which keeps its `created` index.
     fn update_file(&mut self, put: Put, existing: &Node, action: Action) -> Effect {
+        let is_registration = put.renews_registration();
         let value = if put.refresh { Box::from(existing.value()) } else { put.value.0 };
         let deadline = self.deadline(put.ttl_ms);
         let index = self.take_index();
@@ -129,6 +130,9 @@ impl Tree {
         let node =
             Node::stamped_file(existing.key().clone(), existing.created(), index, deadline, value, stamp);
         self.nodes.replace(node.clone());
+        if is_registration && let Some(ttl_ms) = put.ttl_ms {
+            self.protect(&node, ttl_ms);
+        }
         self.effect(action, node, Some(existing.clone()), put.refresh)
     }
 

@@ -563,7 +563,8 @@ fn is_unique(command: &Command) -> bool {
         | Command::Expire
         | Command::AdvanceIndex(_)
         | Command::Signed(_)
-        | Command::BeginLineage(_) => false,
+        | Command::BeginLineage(_)
+        | Command::EnableGrace => false,
     }
 }
 

@@ -27,6 +27,7 @@ const OFTEN: &[&str] = &[
     "a call had an unknown outcome",
     "a proposal was committed twice and applied once",
     "a key expired",
+    "a key got a grace period",
     "a command of v3 has run",
     "a watcher got a resync",
     "a damaged frame was refused",

@@ -20,8 +20,8 @@ const REFUSED_MAX: Time = 5 * SECOND;
 /// key expires just then.
 const LATE_MS_MAX: u64 = 150;
 
-/// Time after which all keys with a TTL must have expired.
-const LIVES_MAX: Time = 10 * SECOND;
+/// Time after which all keys with a TTL must have expired, even if they have just received a grace period.
+const LIVES_MAX: Time = 20 * SECOND;
 
 /// Number of messages by kind.
 #[derive(Debug, Default)]

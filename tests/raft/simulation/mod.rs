@@ -9,7 +9,8 @@
 //!
 //!   faults ─► heal ─► recovery within a limit ─► final checks
 //! ```
-//! Every fourth seed enables etcd's v3 API, and mixes its commands with the others.
+//! Every fourth seed enables etcd's v3 API, and mixes its commands with the others. These seeds also register
+//! services, and `grace_laws` checks what outages do to registrations and leases.
 //!
 //! There is one thread, and one clock that jumps from event to event. All random numbers come from the seed,
 //! so a seed that fails does so every time. [`run`] runs one seed, and [`shrink`] finds the faults that it
@@ -24,6 +25,7 @@ mod dedup_model;
 mod false_alarms;
 mod final_checks;
 mod full_leader;
+mod grace_laws;
 mod invariants;
 mod leader_faults;
 #[path = "../../support/linear.rs"]

@@ -100,6 +100,9 @@ impl World {
         if self.reference_log.repeats() > 0 {
             self.coverage.reach("a proposal was committed twice and applied once");
         }
+        if self.reference_log.grace_laws.granted > 0 {
+            self.coverage.reach("a key got a grace period");
+        }
         let trace = self.trace();
         self.report.coverage = self.coverage;
         Outcome { report: self.report, trace }

@@ -12,6 +12,7 @@ use spinney::internals::entry::{Entry, EntryId, Payload};
 use spinney::internals::tree::{Command, EditLog, v3};
 use spinney::{Edit, Index, LogIndex, Node, Term};
 
+use super::grace_laws::GraceLaws;
 use super::v3::ReferenceTree;
 use crate::model::{self, Model, No};
 
@@ -50,6 +51,8 @@ pub struct ReferenceLog {
     applied_proposals: super::dedup_model::DedupModel,
     /// All edits that any member has shown, by index.
     edits: BTreeMap<Index, Edit>,
+    /// Checks the extra time that registrations and leases get after outages.
+    pub(super) grace_laws: GraceLaws,
 }
 
 impl ReferenceLog {
@@ -136,10 +139,14 @@ impl ReferenceLog {
         let Some(bytes) = self.applied_proposals.admit(entry) else { return Ok(None) };
         let command: Command =
             codec::decode(bytes).map_err(|error| format!("{:?} has no valid command: {error}", entry.id))?;
+        self.grace_laws.is_enabled |= command == Command::EnableGrace;
         let (events, outcome) = match &mut self.tree {
             Some(tree) => tree.apply(&mut self.model, entry.id.index, entry.time, command),
             None => self.model.apply(entry.time.get(), command),
         };
+        let (timed, own) = events.split_at(*outcome.as_ref().unwrap_or(&events.len()));
+        self.grace_laws.check(&self.model, timed, own)?;
+
         let first = self.events.len() as u64 + 1;
         for event in events {
             self.note(&event);

@@ -6,6 +6,7 @@ use spinney::internals::tree::{
     Check, Command, Condition, CreateInOrder, Delete, Expect, Operation, Put, PutMode, Transaction, Value,
 };
 
+use super::grace_laws::SERVICES;
 use super::linear::Call;
 use super::random::Random;
 use super::v3;
@@ -136,6 +137,9 @@ impl Workload {
 
     /// Returns any command of the tree, on few keys so that they affect each other.
     fn command(&mut self) -> Command {
+        if self.has_v3 && self.random.one_in(4) {
+            return self.registry_command();
+        }
         if self.uses_v3() {
             // Some commands come before v3 is enabled, but not many.
             if self.next_value < 100 && self.random.one_in(2) {
@@ -166,6 +170,22 @@ impl Workload {
                 Command::Put(Put { value: Value::new(bytes), ..self.put() })
             }
             _ => Command::Put(self.put()),
+        }
+    }
+
+    /// Returns a command that registers a service, replaces it with a plain key, or enables grace periods.
+    fn registry_command(&mut self) -> Command {
+        let key = Key::parse(&format!("{SERVICES}/{}", self.random.below(8))).expect("a key");
+        let put = Put { ttl_ms: Some(self.random.between(1, 3_000)), ..set(key, self.value()) };
+        match self.random.below(6) {
+            0 => Command::EnableGrace,
+            1 => Command::Put(put),
+            _ => {
+                let mut renewal = Put { mode: PutMode::Update, refresh: true, ..put.clone() };
+                renewal.mark_as_registration();
+                let operations = vec![Operation::Put(put), Operation::Put(renewal)];
+                Command::Transaction(Transaction { checks: Vec::new(), operations })
+            }
         }
     }
 

@@ -42,7 +42,7 @@ use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::net::JoinRequest;
 use crate::consensus::raft::{Change, LeaderError, LeaderResponse, Request};
 use crate::state::replica::Input;
-use crate::state::tree::VERSION_WITH_V3;
+use crate::state::tree::{VERSION_WITH_GRACE, VERSION_WITH_V3};
 use newcomers::Newcomers;
 use own_entry::{OwnEntry, REQUEST_TICKS_MAX, propose_first_entry};
 pub(super) use rejoin::Rejoin;
@@ -60,6 +60,9 @@ const TOO_OLD_FOR_V3: &str = "the cluster has enabled etcd's v3 API, which the v
 /// The message that refuses a joining server that is older than 0.4, if the cluster was created by 0.4 or
 /// later.
 const TOO_OLD_FOR_LINEAGE: &str = "the cluster was created by version 0.4 or later, and needs members of such a version: upgrade the new member";
+
+/// The message that refuses a joining server that is older than 0.4, if the cluster has enabled grace periods.
+const TOO_OLD_FOR_GRACE: &str = "the cluster keeps registrations and leases through outages, which the version of the new member cannot do: upgrade it to 0.4 or later";
 
 /// A request to join that is waiting for its membership change to be requested from the leader.
 pub(super) struct PendingJoin {
@@ -179,6 +182,9 @@ impl JoinState {
         // The server must be recent enough to apply everything in the log.
         if joiner.version() < VERSION_WITH_V3 && local.is_v3_enabled() {
             return refuse(joiner, TOO_OLD_FOR_V3.to_owned());
+        }
+        if joiner.version() < VERSION_WITH_GRACE && local.replica.state().tree().is_grace_enabled() {
+            return refuse(joiner, TOO_OLD_FOR_GRACE.to_owned());
         }
         if joiner.version() < local.required_version() {
             return refuse(joiner, TOO_OLD_FOR_LINEAGE.to_owned());

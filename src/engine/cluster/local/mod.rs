@@ -17,7 +17,6 @@ use super::status::health::Health;
 use super::status::replication_stats::StatsRecorder;
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::MemberId;
-use crate::consensus::net::wire::VERSION_MIN;
 use crate::consensus::net::{Endpoint, SessionId};
 use crate::consensus::raft::{Envelope, InitialMemberReply, Message};
 use crate::engine::clock::Clock;
@@ -25,7 +24,6 @@ use crate::error::{Error, explain};
 use crate::lineage::{DataSummary, Gate, OwnState, Profile, StopKind, StopReason};
 use crate::state::replica::wire::{Extras, VERSION_WITH_EXTRAS, VERSION_WITH_SPACE_REPORT};
 use crate::state::replica::{ClockReading, Input, Output, Replica};
-use crate::state::tree::{VERSION_WITH_LINEAGE, VERSION_WITH_V3};
 use pending_requests::{PendingRequest, PendingRequests};
 use votes::Votes;
 
@@ -183,14 +181,7 @@ impl LocalMember {
 
     /// Returns the oldest version of the protocol whose members can apply this cluster's log.
     pub(crate) fn required_version(&self) -> u16 {
-        let is_stamped = self.replica.state().tree().lineage().is_stamped();
-        if is_stamped {
-            VERSION_WITH_LINEAGE
-        } else if self.is_v3_enabled() {
-            VERSION_WITH_V3
-        } else {
-            VERSION_MIN
-        }
+        self.replica.state().tree().required_version()
     }
 
     /// Adds a request whose timeout begins now.

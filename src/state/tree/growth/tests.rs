@@ -68,7 +68,7 @@ fn measured_growth(mut tree: Tree, transaction: Transaction) -> usize {
     let bytes_of = |edit| match edit {
         NodeEdit::Inserted(new) => new.bytes(),
         NodeEdit::Replaced { old, new } => new.bytes().saturating_sub(replaced_bytes(&old)),
-        NodeEdit::Removed { .. } | NodeEdit::DeadlineChanged(..) => 0,
+        NodeEdit::Removed { .. } | NodeEdit::DeadlineChanged(..) | NodeEdit::Protected(..) => 0,
     };
     edits.map(bytes_of).sum()
 }

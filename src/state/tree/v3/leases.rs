@@ -126,9 +126,12 @@ impl Tree {
 
     fn put_lease(&mut self, id: LeaseId, ttl_s: u64, mode: PutMode) -> Result<Effect, TreeError> {
         let value = Value::new(ttl_s.to_string().into_bytes());
-        let ttl_ms = Some(ttl_s.saturating_mul(1000));
+        let ttl_ms = ttl_s.saturating_mul(1000);
         let refresh = mode == PutMode::Update;
-        self.put(Put { key: path_of(id), mode, value, ttl_ms, dir: false, refresh })
+        let effect =
+            self.put(Put { key: path_of(id), mode, value, ttl_ms: Some(ttl_ms), dir: false, refresh })?;
+        self.protect(&effect.change.node, ttl_ms);
+        Ok(effect)
     }
 
     /// Deletes a lease and all keys that are attached to it. If `writable` is set, fails unless all these

@@ -1,0 +1,183 @@
+//! Registrations and v3 leases get time to be renewed after each kind of outage, and other keys do not.
+
+use spinney::internals::codec;
+use spinney::internals::raft::Role;
+use spinney::internals::replica::{Input, ReplicaConfig};
+use spinney::internals::tree::v3::Action;
+use spinney::internals::tree::{Command, Operation, Put, PutMode, Transaction, Value};
+use spinney::{Key, MemberId};
+
+use crate::replicas::Replicas;
+use crate::support::v3;
+
+const FIRST: MemberId = MemberId::new(1);
+const TTL_MS: u64 = 4_000;
+const GRACE_MS: u64 = TTL_MS + 10_000;
+const LONG_OUTAGE_MS: u64 = 60_000;
+
+/// The keys that [`write_keys`] writes, and those among them that outlast an outage.
+const ALL: [&str; 3] = ["/leased", "/plain", "/registered"];
+const PROTECTED: [&str; 2] = ["/leased", "/registered"];
+
+/// Creates a cluster in which grace periods are enabled, and writes [`ALL`] keys.
+fn start(members: usize) -> Replicas {
+    let mut replicas = Replicas::alone(ReplicaConfig::default());
+    for _ in 1..members {
+        replicas.add_voter(FIRST);
+    }
+    run(&mut replicas, &Command::EnableGrace);
+    write_keys(&mut replicas);
+    replicas
+}
+
+fn write_keys(replicas: &mut Replicas) {
+    let grant = Action::Grant { id: 1, ttl_s: TTL_MS / 1_000 };
+    for action in [Action::Enable, grant, v3::all([v3::leased("/leased", "", 1)])] {
+        run(replicas, &Command::V3(Box::new(action.into())));
+    }
+    for put in [set("/plain"), refresh("/plain"), set("/registered"), keep_alive("/registered")] {
+        run(replicas, &Command::Put(put));
+    }
+}
+
+fn set(key: &str) -> Put {
+    let key = Key::parse(key).unwrap();
+    Put { key, mode: PutMode::Set, value: Value::default(), ttl_ms: Some(TTL_MS), dir: false, refresh: false }
+}
+
+fn refresh(key: &str) -> Put {
+    Put { mode: PutMode::Update, refresh: true, ..set(key) }
+}
+
+fn keep_alive(key: &str) -> Put {
+    let mut put = refresh(key);
+    put.mark_as_registration();
+    put
+}
+
+fn run(replicas: &mut Replicas, command: &Command) {
+    let token = replicas.token();
+    replicas.step(FIRST, Input::Propose { token, command: codec::encode(command).into() });
+    replicas.deliver(|_| false);
+}
+
+fn work_for(replicas: &mut Replicas, ms: u64) {
+    replicas.pass(ms as usize / 10);
+}
+
+/// Runs the cluster until it has a leader, and for a tenth of a second more.
+fn recover(replicas: &mut Replicas) {
+    for _ in 0..1_000 {
+        if replicas.members.values().any(|member| member.replica.raft().role() == Role::Leader) {
+            return work_for(replicas, 100);
+        }
+        replicas.pass(1);
+    }
+    panic!("no leader is elected");
+}
+
+fn freeze_all(replicas: &mut Replicas, ms: u64) {
+    replicas.skip(ms);
+    recover(replicas);
+}
+
+fn lose_majority(replicas: &mut Replicas, ms: u64) {
+    replicas.pass_without_network(ms as usize / 10);
+    recover(replicas);
+}
+
+/// Restarts the first member from a snapshot, and the others from their logs.
+fn restart_all(replicas: &mut Replicas, ms: u64) {
+    replicas.save(FIRST);
+    replicas.skip(ms);
+    let members: Vec<MemberId> = replicas.members.keys().copied().collect();
+    for member in members {
+        replicas.reopen(member);
+    }
+    recover(replicas);
+}
+
+/// Checks that all members have the same tree, and that it contains exactly the `expected` keys.
+#[track_caller]
+fn assert_keys(replicas: &Replicas, expected: &[&str]) {
+    let root = replicas.members[&FIRST].replica.state().tree().root().clone();
+    let keys: Vec<&str> = root.children().map(|node| node.key().as_str()).collect();
+    assert_eq!(keys, expected);
+    for member in replicas.members.values() {
+        assert_eq!(*member.replica.state().tree().root(), root);
+    }
+}
+
+#[test]
+fn each_kind_of_outage_is_followed_by_one_grace_period() {
+    for outage in [freeze_all, lose_majority, restart_all] {
+        // The shorter outage ends before the deadline, but too late for a holder that has to reconnect.
+        for outage_ms in [TTL_MS - 1_000, 2 * TTL_MS] {
+            let replicas = &mut start(3);
+            outage(replicas, outage_ms);
+            work_for(replicas, GRACE_MS - 200);
+            assert_keys(replicas, &PROTECTED);
+            work_for(replicas, 200);
+            assert_keys(replicas, &[]);
+        }
+    }
+}
+
+#[test]
+fn without_an_outage_all_keys_expire_at_their_deadline() {
+    let replicas = &mut start(3);
+    work_for(replicas, TTL_MS - 10);
+    assert_keys(replicas, &ALL);
+    work_for(replicas, 10);
+    assert_keys(replicas, &[]);
+}
+
+#[test]
+fn a_write_that_a_waking_leader_handles_before_its_tick_expires_no_registration() {
+    let replicas = &mut start(3);
+    replicas.skip(LONG_OUTAGE_MS);
+    run(replicas, &Command::Put(refresh("/plain")));
+    assert_keys(replicas, &PROTECTED);
+}
+
+#[test]
+fn only_a_renewal_lets_a_key_outlast_more_than_three_outages() {
+    for members in [1, 3] {
+        let replicas = &mut start(members);
+        for _ in 0..3 {
+            restart_all(replicas, LONG_OUTAGE_MS);
+            assert_keys(replicas, &PROTECTED);
+        }
+        run(replicas, &Command::Put(keep_alive("/registered")));
+        restart_all(replicas, LONG_OUTAGE_MS);
+        assert_keys(replicas, &["/registered"]);
+    }
+}
+
+#[test]
+fn a_log_without_the_enabling_command_runs_as_in_earlier_versions() {
+    let replicas = &mut Replicas::alone(ReplicaConfig::default());
+    write_keys(replicas);
+    restart_all(replicas, LONG_OUTAGE_MS);
+    assert_keys(replicas, &[]);
+}
+
+#[test]
+fn a_key_that_replaces_a_registration_has_a_plain_ttl() {
+    let replicas = &mut start(1);
+    run(replicas, &Command::Put(set("/registered")));
+    work_for(replicas, TTL_MS * 3 / 5);
+    assert_keys(replicas, &ALL);
+    freeze_all(replicas, LONG_OUTAGE_MS);
+    assert_keys(replicas, &["/leased"]);
+}
+
+#[test]
+fn a_refused_transaction_neither_begins_nor_ends_a_protection() {
+    let replicas = &mut start(1);
+    let operations =
+        [keep_alive("/plain"), set("/registered"), refresh("/missing")].map(Operation::Put).into();
+    run(replicas, &Command::Transaction(Transaction { checks: Vec::new(), operations }));
+    freeze_all(replicas, LONG_OUTAGE_MS);
+    assert_keys(replicas, &PROTECTED);
+}
