@@ -234,6 +234,8 @@ pub struct SnapshotReader<R: Read> {
     bytes: u64,
     crc: crc32fast::Hasher,
     ended: bool,
+    /// The first error. All later reads repeat it, so that a caller who reads on cannot miss the damage.
+    failure: Option<WalError>,
 }
 
 impl<R: Read> SnapshotReader<R> {
@@ -257,6 +259,7 @@ impl<R: Read> SnapshotReader<R> {
             bytes: 0,
             crc: crc32fast::Hasher::new(),
             ended: false,
+            failure: None,
         })
     }
 
@@ -281,8 +284,24 @@ impl<R: Read> SnapshotReader<R> {
         }
     }
 
-    /// Reads and verifies the next chunk. Returns false if the snapshot has no more chunks.
+    /// Reads and verifies the next chunk. Returns false if the snapshot has no more chunks. Once this has
+    /// failed, it keeps failing.
     fn next_chunk(&mut self) -> Result<bool, WalError> {
+        if let Some(failure) = &self.failure {
+            return Err(failure.copy());
+        }
+
+        let result = self.read_chunk();
+        if let Err(error) = &result {
+            // The buffer may contain bytes that were never verified.
+            self.chunk.clear();
+            self.taken = 0;
+            self.failure = Some(error.copy());
+        }
+        result
+    }
+
+    fn read_chunk(&mut self) -> Result<bool, WalError> {
         if self.ended {
             return Ok(false);
         }
@@ -309,7 +328,6 @@ impl<R: Read> SnapshotReader<R> {
         input.fill(&mut self.chunk)?;
         self.offset = input.offset;
         if crc != crc_of(&[&self.chunks.to_le_bytes(), &length.to_le_bytes(), &self.chunk]) {
-            self.chunk.clear();
             return Err(WalError::damaged(self.path.clone(), start, "wrong checksum of a chunk"));
         }
 
