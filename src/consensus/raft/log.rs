@@ -28,7 +28,7 @@ pub(super) struct Log {
     terms: Terms,
     last: EntryId,
     memory: VecDeque<Slot>,
-    /// Total size of all entries that were ever in memory.
+    /// A running total of the entries' sizes, up to the last entry. Only differences of such totals have a meaning.
     bytes: u64,
 }
 
@@ -132,6 +132,8 @@ impl Log {
         debug_assert!(from > self.before.index && from <= self.last.index);
         let kept = from.get().saturating_sub(self.first_in_memory().get());
         self.memory.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
+        // Otherwise the dropped entries would still count towards the limit for uncommitted entries.
+        self.bytes = self.memory.back().map_or(0, |slot| slot.end);
         self.last = self.id_at(from.previous()).unwrap_or(self.before);
         self.terms.truncate(from);
     }
@@ -222,4 +224,31 @@ pub(super) fn size_in_bytes(payload: &Payload) -> u64 {
             Payload::Membership(membership) => 64 * membership.contacts.len() as u64,
             Payload::Command(command) => command.len() as u64,
         }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(index: u64) -> Entry {
+        let id = EntryId { term: Term::new(1), index: LogIndex::new(index) };
+        Entry { id, time: Timestamp::default(), proposal_id: None, payload: Payload::Noop }
+    }
+
+    #[test]
+    fn truncated_entries_no_longer_count_towards_the_size() {
+        for kept in 0..4 {
+            let mut log =
+                Log::new(EntryId::default(), Terms::after(Timestamp::default()), EntryId::default());
+            for index in 1..=4 {
+                log.push(entry(index));
+            }
+
+            log.truncate(LogIndex::new(kept + 1));
+            assert_eq!(log.bytes_after(LogIndex::new(kept)), 0);
+
+            log.push(entry(kept + 1));
+            assert_eq!(log.bytes_after(LogIndex::new(0)), (kept + 1) * ENTRY_BYTES);
+        }
+    }
 }
