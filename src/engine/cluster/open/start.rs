@@ -230,7 +230,7 @@ fn step_durably(replica: &mut Replica, clock: &Clock, input: Input) -> Result<Ve
                 replica.step(clock.read(), Input::Synced(synced), &mut outputs);
             }
             Output::Failed(error) => {
-                let cause = Arc::new(Error::NoSpace { what: error.to_string() });
+                let cause = Arc::new(Error::from(error.copy()));
                 return Err(Error::Unavailable { may_have_applied: false, cause });
             }
             other => others.push(other),
@@ -272,5 +272,27 @@ fn initial_status(replica: &Replica, stays_learner: bool) -> ClusterStatus {
         why_full: None,
         refusal: None,
         snapshot_error: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::model::ids::{ClusterId, Timestamp};
+    use crate::consensus::wal::{Identity, SimulatedDisk, WalError};
+    use crate::state::replica::{ReplicaConfig, StartMode};
+
+    #[test]
+    fn a_failed_sync_at_the_start_is_not_reported_as_a_full_disk() {
+        let disk = SimulatedDisk::new();
+        let identity = Identity { cluster: ClusterId::new(1), member: MemberId::new(1) };
+        let wal = WalConfig { segment_bytes: 16 << 10, salt_seed: 1 };
+        let config = ReplicaConfig { wal, ..ReplicaConfig::default() };
+        let mut replica =
+            Replica::open(Arc::new(disk.clone()), config, identity, StartMode::Join, 1).unwrap();
+
+        disk.fail_sync(0);
+        let error = persist_boot(&mut replica, &Clock::start(Timestamp::default())).err().unwrap();
+        assert!(matches!(error.root_cause(), Error::Log(WalError::Io { .. })), "{error:?}");
     }
 }
