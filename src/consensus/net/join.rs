@@ -3,6 +3,7 @@
 //! Both are opaque bytes here. The endpoint delivers a request as an [`Event::Join`], and whoever receives
 //! that event chooses the response.
 
+use std::cell::Cell;
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 
@@ -71,11 +72,19 @@ pub fn ask(
     config: &NetConfig,
 ) -> Result<(Responder, Vec<u8>), NetError> {
     config.check()?;
+
+    // The request is built only after a handshake. A server that falls silent before that has not received it.
+    let may_be_sent = Cell::new(false);
+    let build_request = |responder| {
+        may_be_sent.set(true);
+        request_for(responder)
+    };
+
     let mut failed = None;
     for candidate in config.resolver.resolve(address, config.connect_timeout, config.clock)? {
-        let error = match ask_at(address, candidate, request_for, secret, config) {
+        let error = match ask_at(address, candidate, &build_request, secret, config) {
             // The member may have received the request, so do not send it to another address.
-            Err(error @ (NetError::TimedOut | NetError::Unanswered)) => return Err(error),
+            Err(error) if may_be_sent.get() => return Err(error),
             Err(error) => error,
             response => return response,
         };
@@ -117,6 +126,7 @@ fn error_rank(error: &NetError) -> u8 {
     };
     match error {
         NetError::Refused(_) | NetError::Tls { .. } => 3,
+        NetError::TimedOut => 2,
         NetError::Io { source, .. } => match source.kind() {
             AddrNotAvailable | NetworkUnreachable => 0,
             _ if is_family_unsupported(source) => 0,
@@ -225,6 +235,31 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg(feature = "testing")]
+    #[allow(clippy::disallowed_methods, reason = "the config needs a clock")]
+    fn the_next_address_is_tried_after_a_handshake_has_timed_out() {
+        use std::net::TcpListener;
+        use std::time::{Duration, Instant};
+
+        let silent = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let addresses: Vec<_> = silent.iter().map(|listener| listener.local_addr().unwrap()).collect();
+        let resolver = crate::consensus::net::Resolver::fixed(move |_| addresses.clone());
+        let config = NetConfig {
+            resolver,
+            connect_timeout: Duration::from_secs(30),
+            handshake_timeout: Duration::from_millis(50),
+            ..NetConfig::new(Instant::now)
+        };
+
+        let result = join("both:1", b"request", None, &config);
+        assert!(matches!(result, Err(NetError::TimedOut)), "{result:?}");
+        for listener in silent {
+            listener.set_nonblocking(true).unwrap();
+            listener.accept().expect("each address was dialled");
+        }
+    }
+
+    #[test]
     fn the_most_important_error_of_several_addresses_is_returned() {
         let io = |kind: io::ErrorKind| NetError::Io { action: "test", source: kind.into() };
         let unsupported_family =
@@ -232,7 +267,7 @@ mod tests {
         let no_route =
             [io(io::ErrorKind::AddrNotAvailable), io(io::ErrorKind::NetworkUnreachable), unsupported_family];
         let not_running = [io(io::ErrorKind::ConnectionRefused), NetError::Broken { problem: "test" }];
-        let unknown = [io(io::ErrorKind::TimedOut), io(io::ErrorKind::Other)];
+        let unknown = [NetError::TimedOut, io(io::ErrorKind::TimedOut), io(io::ErrorKind::Other)];
         let ordered = [&no_route[..], &not_running, &unknown, &[NetError::Refused(Refusal::Busy)]];
         for (expected, errors) in ordered.iter().enumerate() {
             for error in *errors {
