@@ -12,7 +12,7 @@ use crate::store::{IntoValue, Store, Waiter};
 /// Key that exists as long as this process keeps it alive, such as the address of a service. From
 /// [`Store::announce`] or [`Store::register`].
 ///
-/// If the key expires while the store has no leader, or if it is deleted, it is written again. Dropping the
+/// If the key expires while this process is cut off, or if it is deleted, it is written again. Dropping the
 /// registration deletes the key without waiting.
 ///
 /// ```
