@@ -104,6 +104,16 @@ fn v3_stays_on_during_the_upgrade_and_the_way_back(mut cluster: Cluster, old: &O
             cluster.wait_until_well();
             cluster.wait_until_whole(member);
             wait_until("all members serve v3", || (0..3).all(|member| has_key(&cluster, member)));
+
+            // Beside an earlier member, a lease must not enable grace periods. That member would stop at the
+            // command, and the way back would be closed.
+            if program.is_none() && member < 2 {
+                wait_until("a lease is granted", || {
+                    let reply =
+                        call(cluster.members[0].clients, "POST", "/v3/lease/grant", Some(r#"{"TTL": 600}"#));
+                    reply.is_ok_and(|reply| reply.head.status == 200)
+                });
+            }
         }
     }
 }
