@@ -82,7 +82,7 @@ impl CommandContext {
     pub(crate) fn connector(&self) -> Result<Connector, CommandFailure> {
         let Global { ca_file, cert_file, key_file, total_timeout, .. } = &self.global;
         let urls = self.urls()?;
-        let mut connector = Store::connector(&urls).request_timeout(*total_timeout);
+        let mut connector = Store::connector(&urls).name(process_name()).request_timeout(*total_timeout);
         if urls.iter().any(|url| url.starts_with("https:")) {
             // Build a transport only for its checks, so that missing or mismatched certificate files give the
             // same errors as in other commands.
@@ -300,6 +300,11 @@ impl CommandContext {
         }
         Ok(())
     }
+}
+
+/// Returns `HOST:PID`, which identifies this process in the history of edits and in the queue of a lock.
+pub(crate) fn process_name() -> String {
+    format!("{}:{}", rustix::system::uname().nodename().to_string_lossy(), std::process::id())
 }
 
 /// Splits `USER:PASSWORD`. Prompts for the password if there is no colon.

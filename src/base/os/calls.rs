@@ -5,6 +5,7 @@
 //! - [`Folder`]: an open directory whose files stay reachable if its path changes
 //! - [`Process`]: distinguishes a process from its forks
 //! - `unix`: signals and file descriptors, for the CLI commands that run a child process
+//! - `macos`: the list of processes, for the same commands
 
 #![allow(unsafe_code)]
 
@@ -638,6 +639,26 @@ pub(crate) mod unix {
         }
     }
 
+    /// Sends a signal to one process. Unlike the call of `rustix`, this also accepts real-time signals.
+    pub(crate) fn send_signal(process: rustix::process::Pid, signal: i32) {
+        // SAFETY: The call takes no pointers.
+        unsafe { libc::kill(process.as_raw_pid(), signal) };
+    }
+
+    /// Suspends this process as Ctrl-Z would, even though it handles SIGTSTP. Returns when the process is
+    /// resumed, or at once if no shell exists that could resume it.
+    pub(crate) fn suspend() {
+        // SAFETY: Zeros are a valid `sigaction`, which selects the default action. The previous action is put
+        // back as the system has returned it.
+        unsafe {
+            let default: libc::sigaction = std::mem::zeroed();
+            let mut previous: libc::sigaction = std::mem::zeroed();
+            libc::sigaction(libc::SIGTSTP, &raw const default, &raw mut previous);
+            libc::raise(libc::SIGTSTP);
+            libc::sigaction(libc::SIGTSTP, &raw const previous, std::ptr::null_mut());
+        }
+    }
+
     /// Makes Linux kill the process of `command` when the thread that starts it ends.
     #[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the call"))]
     pub(crate) fn die_with_parent(command: &mut Command) {
@@ -647,6 +668,37 @@ pub(crate) mod unix {
             use rustix::process::{Signal, set_parent_process_death_signal};
             let set = || Ok(set_parent_process_death_signal(Some(Signal::KILL))?);
             std::os::unix::process::CommandExt::pre_exec(command, set);
+        }
+    }
+}
+
+#[cfg(all(target_os = "macos", feature = "client"))]
+pub(crate) mod macos {
+    use libc::{c_int, proc_bsdinfo};
+
+    /// The process IDs of macOS have five digits, so there cannot be more processes than this.
+    const PROCESSES_MAX: usize = 100_000;
+
+    /// Returns the IDs of all processes.
+    pub(crate) fn process_ids() -> Vec<i32> {
+        let mut ids = vec![0_i32; PROCESSES_MAX];
+        let bytes = size_of_val(ids.as_slice()) as c_int;
+        // SAFETY: The call writes at most `bytes` bytes, which is the size of the buffer.
+        let count = unsafe { libc::proc_listallpids(ids.as_mut_ptr().cast(), bytes) };
+        ids.truncate(count.try_into().unwrap_or(0));
+        ids
+    }
+
+    /// Returns the description of a process and the ID of its session. Returns `None` if the process is gone,
+    /// or if this user may not inspect it.
+    pub(crate) fn process_info_and_session(id: i32) -> Option<(proc_bsdinfo, i32)> {
+        let bytes = size_of::<proc_bsdinfo>() as c_int;
+        // SAFETY: Zeros are a valid `proc_bsdinfo`, and the call writes at most its size.
+        unsafe {
+            let mut info: proc_bsdinfo = std::mem::zeroed();
+            let written = libc::proc_pidinfo(id, libc::PROC_PIDTBSDINFO, 0, (&raw mut info).cast(), bytes);
+            let session = libc::getsid(id);
+            if written == bytes && session >= 0 { Some((info, session)) } else { None }
         }
     }
 }

@@ -1,16 +1,15 @@
 //! `lock` runs a command while holding a lock, and `locks` lists the holders and waiters of locks.
 
 use std::io::{self, Write as _};
-use std::process;
 use std::task::Poll;
 
 use crate::cli::args;
-use crate::cli::context::CommandContext;
+use crate::cli::context::{CommandContext, process_name};
 use crate::cli::failure::{CommandFailure, exit, explain};
 use crate::cli::output::{self, Format};
 use crate::cli::terminal;
 use crate::cli::wrap::{CommandExit, Order, RETRY_PAUSE, TimeLimits, Wrapper, note, now};
-use crate::error::ErrorKind;
+use crate::error::{Error, ErrorKind};
 use crate::locks::Lock;
 use crate::locks::listing::{self, LockRole};
 use crate::store::{Store, Waiter};
@@ -41,20 +40,24 @@ fn acquire(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock) -> Result<O
         None if flags.shared => store.lock(&flags.key).shared(),
         None => store.lock(&flags.key),
     };
-    let holder = format!("{}:{}", rustix::system::uname().nodename().to_string_lossy(), process::id());
-    let lock = lock.ttl(flags.ttl).value(holder);
+    let lock = lock.ttl(flags.ttl).value(process_name());
     let enter = || match (lock.clone(), flags.only_if_free) {
         (lock, true) => lock.try_acquire(),
         (lock, false) => Waiter::new(async { lock.acquire().await.map(Some) }),
     };
-    let is_temporary = |kind| matches!(kind, ErrorKind::LeaseLost | ErrorKind::Unavailable);
 
     let mut waiter = enter();
+    let mut reported = String::new();
     while wrapper.stopped_by.is_none() {
         match wrapper.poll(&mut waiter) {
             Poll::Pending => wrapper.wait(None, None),
-            Poll::Ready(Err(error)) if is_temporary(error.kind()) && !flags.only_if_free => {
-                note(format_args!("{}; still waiting for the lock", explain(&error)));
+            Poll::Ready(Err(error)) if is_transient(&error) && !flags.only_if_free => {
+                let problem = explain(&error);
+                if problem != reported {
+                    note(format_args!("{problem}; still waiting for the lock"));
+                    reported = problem;
+                }
+
                 wrapper.wait(None, Some(now() + RETRY_PAUSE));
                 waiter = enter();
             }
@@ -62,6 +65,16 @@ fn acquire(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock) -> Result<O
         }
     }
     Ok(None)
+}
+
+/// Returns true if a later attempt to acquire the lock can succeed.
+///
+/// That includes a cluster that has lost its data, because the mirror continues once the data is restored.
+/// Taking the lock in the emptied cluster would be unsafe: it does not know the previous holder, and its
+/// fencing tokens start again from the beginning.
+fn is_transient(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::LeaseLost | ErrorKind::Unavailable)
+        || matches!(error, Error::Stopped { .. })
 }
 
 /// Runs the command while `lock` is held, and returns how it ended. The supervisor process that runs the
@@ -100,6 +113,11 @@ fn hold(
         let Some(ending) = job.ending()? else { continue };
         if ending == CommandExit::Expired {
             note(format_args!("stopped the command: the lock {} has expired or was deleted", flags.key));
+        }
+        if let Some(daemons) = job.daemons() {
+            note(format_args!(
+                "these daemons keep running without the lock: {daemons}; to wait for them, use --wait-for-all"
+            ));
         }
         return Ok(ending);
     }

@@ -8,13 +8,13 @@ use std::time::Duration;
 use crate::cli::args::Register;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, explain};
-use crate::cli::wrap::{CommandExit, Job, RETRY_PAUSE, TimeLimits, Wrapper, note, now};
+use crate::cli::wrap::{self, CommandExit, Job, RETRY_PAUSE, TimeLimits, Wrapper, note, now};
 use crate::error::ErrorKind::Unavailable;
 use crate::locks::{Loss, Registration};
 use crate::store::{Store, Waiter};
 
 pub(crate) fn run(context: &CommandContext, flags: &Register) -> Result<CommandExit, CommandFailure> {
-    let mut store = context.mirror(&[&flags.key])?;
+    let mut store = wrap::connect(context, &[&flags.key], flags.cache.as_deref())?;
     // Take a lease and drop it at once, so that a TTL that is too short is rejected before the command
     // starts.
     drop(store.lease(flags.ttl).wait()?);
@@ -32,6 +32,8 @@ fn keep_registered(
     flags: &Register,
 ) -> Result<CommandExit, CommandFailure> {
     let mut wrapper = Wrapper::new(context, &flags.supervision)?;
+    // The key has to be deleted as soon as the user presses Ctrl-C.
+    wrapper.keeps_terminal = true;
     let job = if flags.supervision.command.is_empty() {
         None
     } else {
@@ -40,18 +42,19 @@ fn keep_registered(
 
     let mut check = HealthCheck { running: None, next_at: now(), has_passed: None };
     let mut claim = Claim::Absent(now());
-    // True until the key has been registered once.
-    let mut is_first = true;
+    // A refusal of the first write stops the command, so that a mistake is noticed at once. After a start
+    // during an outage, that write can come hours later, and must not stop a working service.
+    let mut is_first = !wrap::awaits_cluster(store);
     loop {
         // If the cluster has lost its data or was set up anew, reconnect and register again. This is safe
         // because `register` does not depend on anything that it has read from the store.
-        if wrapper.reconnect(store, &flags.key) {
+        if wrapper.reconnect(store, &flags.key, flags.cache.as_deref()) {
             claim = Claim::Absent(now());
         }
 
         let next_check = check.advance(&wrapper, flags)?;
-        // Remove the key as soon as SIGTERM arrives, so that clients go elsewhere while the command finishes
-        // its requests.
+        // Remove the key as soon as a shutdown begins, so that clients go elsewhere while the command
+        // finishes its requests.
         let is_wanted = check.has_passed.unwrap_or(flags.check.is_none()) && wrapper.stopped_by.is_none();
         claim =
             if is_wanted { claim.advance(&wrapper, store, flags, is_first)? } else { Claim::Absent(now()) };

@@ -42,6 +42,12 @@ impl Events {
             handled.push(SIGHUP);
         }
         let mut signals = Signals::new(handled)?;
+        for signal in other_forwarded_signals() {
+            if !is_ignored(signal) {
+                // An error is harmless: emulators reserve some real-time signals, which then never arrive.
+                let _ = signals.add_signal(signal);
+            }
+        }
 
         let (sender, receiver) = unbounded();
         let queue = sender.clone();
@@ -66,4 +72,15 @@ impl Wake for Events {
     fn wake(self: Arc<Self>) {
         let _ = self.sender.send(WrapEvent::Wake);
     }
+}
+
+/// Returns the less common signals that a wrapper forwards to its command. Those that are missing here either
+/// cannot be handled, or concern this process itself, as SIGSEGV, SIGPIPE and SIGTTIN do.
+fn other_forwarded_signals() -> Vec<i32> {
+    use libc::{SIGABRT, SIGALRM, SIGIO, SIGPROF, SIGTSTP, SIGURG, SIGVTALRM, SIGXCPU};
+
+    let signals = [SIGABRT, SIGALRM, SIGIO, SIGPROF, SIGTSTP, SIGURG, SIGVTALRM, SIGXCPU].into_iter();
+    #[cfg(target_os = "linux")]
+    let signals = signals.chain([libc::SIGPWR]).chain(libc::SIGRTMIN()..=libc::SIGRTMAX());
+    signals.collect()
 }

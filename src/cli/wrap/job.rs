@@ -7,15 +7,16 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
-use std::time::Duration;
 use std::{env, thread};
 
 use rustix::io::{FdFlags, fcntl_setfd};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, WaitOptions, waitpid};
 use serde::Deserialize as _;
+use signal_hook::consts::SIGCONT;
 
-use super::family::{self, Family};
-use super::{CommandExit, Order, TimeLimits, supervisor};
+use super::family::{self, Family, ProcessIdentity, ProcessTable as _, SystemProcesses};
+use super::supervisor::SupervisorSetup;
+use super::{CommandExit, Order, TimeLimits, note, supervisor};
 use crate::base::os::calls::unix::group_and_session;
 use crate::cli::failure::CommandFailure;
 use crate::cli::output;
@@ -23,7 +24,8 @@ use crate::cli::output;
 /// A command that runs under a supervisor process. Dropping the job stops the command, and blocks until it
 /// has exited.
 pub(crate) struct Job {
-    supervisor: Pid,
+    /// `None` on a system where processes cannot be listed.
+    supervisor: Option<ProcessIdentity>,
     socket: UnixStream,
 }
 
@@ -38,28 +40,37 @@ impl Job {
 
     /// Spawns a supervisor that runs `words`, a program and its arguments, within the time limits of `plan`.
     /// `command` must come from [`Job::command`].
-    pub(crate) fn start(mut command: Command, words: &[OsString], plan: TimeLimits) -> io::Result<Self> {
+    pub(crate) fn start(command: Command, words: &[OsString], plan: TimeLimits) -> io::Result<Self> {
+        Self::start_with(command, words, SupervisorSetup::new(plan))
+    }
+
+    /// Like [`Job::start`], but with all options of the supervisor.
+    pub(super) fn start_with(
+        mut command: Command,
+        words: &[OsString],
+        setup: SupervisorSetup,
+    ) -> io::Result<Self> {
         let (mut socket, other_end) = UnixStream::pair()?;
         // Clear close-on-exec, so that the supervisor inherits its end of the socket. No other child can
         // inherit it by accident, because only this thread spawns processes.
         fcntl_setfd(&other_end, FdFlags::empty())?;
-        let (own_group, _) = group_and_session();
-        socket.write_all(output::json(&(plan, own_group)).as_bytes())?;
+        socket.write_all(output::json(&setup).as_bytes())?;
         socket.set_nonblocking(true)?;
 
         command.arg0("spinney").args([supervisor::FLAG, &other_end.as_raw_fd().to_string()]).args(words);
         let supervisor = command.process_group(0).spawn()?;
-        Ok(Self { supervisor: Pid::from_child(&supervisor), socket })
+        let supervisor = SystemProcesses.find(supervisor.id().cast_signed()).map(|process| process.identity);
+        Ok(Self { supervisor, socket })
     }
 
     /// Sends an order to the supervisor.
-    ///
-    /// After waiting for events, first check with [`Job::ending`] that the job is still running. The wait may
-    /// have reaped the supervisor, and this method would then signal a process ID that may have been reused.
     pub(crate) fn send(&self, order: Order) {
         // Resume the supervisor in case it was suspended, because it could not enforce the deadline
         // otherwise.
-        let _ = kill_process(self.supervisor, Signal::CONT);
+        if let Some(supervisor) = self.supervisor {
+            SystemProcesses.signal_process(supervisor, SIGCONT);
+        }
+
         // A write error is ignored, because it means that the supervisor has already exited.
         let _ = (&self.socket).write_all(output::json(&order).as_bytes());
     }
@@ -75,13 +86,45 @@ impl Job {
         }
 
         // The supervisor died without sending a result, so this process has to kill the command.
-        let (own_group, _) = group_and_session();
-        let mut family = Family::new(None, own_group);
-        while family.signal_remaining(Some(Signal::KILL)) {
-            thread::sleep(Duration::from_millis(10));
+        self.kill_orphans();
+        Err(CommandFailure::plain("the supervisor of the command was killed, so the command was killed, too"))
+    }
+
+    /// Names the daemons that the command has left running, if there are any. Call this after it has ended.
+    pub(crate) fn daemons(self) -> Option<String> {
+        let supervisor = self.supervisor?;
+        let mut family = self.family()?;
+
+        // Reap the supervisor first, so that the daemons do not change their parent during the search.
+        drop(self);
+        if SystemProcesses.exists(supervisor) {
+            let _ = waitpid(Pid::from_raw(supervisor.id), WaitOptions::empty());
+        }
+
+        family.search();
+        let daemons = family.running();
+        if daemons.is_empty() { None } else { Some(family::describe(&daemons)) }
+    }
+
+    /// Kills the processes that this process has adopted from the supervisor, and waits until they are gone.
+    fn kill_orphans(&self) {
+        let Some(mut family) = self.family() else { return };
+        let mut has_reported = false;
+        while family.search() {
+            let refused = family.kill();
+            if !refused.is_empty() && !has_reported {
+                note(family::describe_refusal(&refused));
+                has_reported = true;
+            }
+
+            thread::sleep(supervisor::SEARCH_INTERVAL);
             while family::reap().is_some() {}
         }
-        Err(CommandFailure::plain("the supervisor of the command was killed, so the command was killed, too"))
+    }
+
+    fn family(&self) -> Option<Family> {
+        let (own_group, _) = group_and_session();
+        Some(Family::new(SystemProcesses, own_group).starting_with(self.supervisor?))
     }
 }
 

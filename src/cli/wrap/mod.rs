@@ -28,6 +28,7 @@ pub(super) mod variables;
 use std::ffi::OsStr;
 use std::fmt::Display;
 use std::io::{self, Write as _};
+use std::path::Path;
 use std::pin::Pin;
 use std::process::{self, Command};
 use std::sync::Arc;
@@ -35,17 +36,20 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
-use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+use signal_hook::consts::{SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGTERM, SIGTSTP};
 
 use super::args::Supervision;
 use super::context::CommandContext;
 use super::failure::{CommandFailure, exit, with_flags};
 use super::signals::{self, Signal};
+use crate::base::os::calls::unix::suspend;
 use crate::base::problem::ProblemKind;
 use crate::store::Store;
 use events::{Events, WrapEvent};
 pub(super) use family::reap;
 pub(super) use job::Job;
+use supervisor::SupervisorSetup;
+use supervisor::machine::is_shutdown_signal;
 pub(super) use supervisor::machine::{CommandExit, Order, TimeLimits};
 use variables::Variables;
 
@@ -63,6 +67,9 @@ pub(super) struct Wrapper<'a> {
     problem: Option<(ProblemKind, String)>,
     /// The number of the first signal that asked this process to stop, if any.
     pub(super) stopped_by: Option<i32>,
+    /// If true, the command gets the terminal only when it uses it. Set this if the wrapper has to react to
+    /// Ctrl-C, because the terminal signals only the process group in its foreground.
+    pub(super) keeps_terminal: bool,
 }
 
 impl<'a> Wrapper<'a> {
@@ -73,7 +80,14 @@ impl<'a> Wrapper<'a> {
         // Disable that handler, because the wrapper forwards these signals.
         signals::handle(|_| {})?;
         family::adopt_orphans();
-        Ok(Self { context, flags, events: Events::new()?, problem: None, stopped_by: None })
+        Ok(Self {
+            context,
+            flags,
+            events: Events::new()?,
+            problem: None,
+            stopped_by: None,
+            keeps_terminal: false,
+        })
     }
 
     /// Prepares the `Command` for a [`Job`] that will run `program`. Its environment contains the settings
@@ -85,35 +99,50 @@ impl<'a> Wrapper<'a> {
     }
 
     /// Starts the command that the user gave on the command line, with `variables` added to its environment.
-    /// `--kill-after` overrides the grace period in `plan`.
+    /// `--kill-after` and `--wait-for-all` override their limits in `plan`.
     pub(super) fn start(&self, variables: &Variables, plan: TimeLimits) -> Result<Job, CommandFailure> {
         let mut command = self.command(&self.flags.command[0])?;
         command.envs(variables);
-        Ok(Job::start(command, &self.flags.command, TimeLimits { grace: self.flags.kill_after, ..plan })?)
+
+        let limits =
+            TimeLimits { grace: self.flags.kill_after, wait_for_all: self.flags.wait_for_all, ..plan };
+        let setup = SupervisorSetup {
+            stop_signal: self.flags.stop_signal.unwrap_or(SIGTERM),
+            wrapper_keeps_terminal: self.keeps_terminal,
+            ..SupervisorSetup::new(limits)
+        };
+        Ok(Job::start_with(command, &self.flags.command, setup)?)
     }
 
     /// Prints a line to stderr when `store` reports a new problem, such as a lost connection, and when it has
     /// recovered. Call this about once per second.
     pub(super) fn report(&mut self, store: &Store) {
-        let (_, mut problems) = store.engine().log_status();
-        let problem = problems.pop().map(|problem| (problem.kind, problem.text));
-        if problem != self.problem {
-            note(with_flags(problem.as_ref().map_or("connected again", |(_, text)| text)));
-            self.problem = problem;
+        // A problem with the connection comes first in the list, and matters most.
+        let (_, problems) = store.engine().log_status();
+        let problem = problems.into_iter().next().map(|problem| (problem.kind, problem.text));
+        if problem == self.problem {
+            return;
         }
+
+        match (&problem, &self.problem) {
+            (Some((_, text)), _) => note(with_flags(text)),
+            (None, Some((ProblemKind::CacheFailed, _))) => note("the cache is up to date again"),
+            (None, _) => note("connected again"),
+        }
+        self.problem = problem;
     }
 
     /// Prints new problems as [`Wrapper::report`] does. If the mirror `store` has stopped for good because
     /// the cluster lost data, tries to replace it with a new mirror of `key`. Returns true if `store` was
     /// replaced.
-    pub(super) fn reconnect(&mut self, store: &mut Store, key: &str) -> bool {
+    pub(super) fn reconnect(&mut self, store: &mut Store, key: &str, cache: Option<&Path>) -> bool {
         self.report(store);
         let has_stopped = matches!(self.problem, Some((ProblemKind::Stopped, _)));
         if !has_stopped {
             return false;
         }
 
-        let Ok(new) = self.context.mirror(&[key]) else { return false };
+        let Ok(new) = connect(self.context, &[key], cache) else { return false };
         *store = new;
         true
     }
@@ -130,18 +159,53 @@ impl<'a> Wrapper<'a> {
     pub(super) fn wait(&mut self, job: Option<&Job>, until: Option<Duration>) {
         match (self.events.next(until), job) {
             (WrapEvent::Signal(SIGCHLD), _) => while family::reap().is_some() {},
+            (WrapEvent::Signal(SIGTSTP), None) => suspend(),
+            (WrapEvent::Signal(SIGTSTP), Some(job)) => {
+                job.send(Order::Signal(SIGTSTP));
+                suspend();
+                // Without a shell, this process is not suspended, so no SIGCONT arrives to be forwarded.
+                job.send(Order::Signal(SIGCONT));
+            }
             (WrapEvent::Signal(signal), Some(job)) => {
-                if matches!(signal, SIGINT | SIGTERM) {
+                if is_shutdown_signal(signal) {
                     self.stopped_by.get_or_insert(signal);
                 }
                 job.send(Order::Signal(signal));
             }
-            (WrapEvent::Signal(signal @ (SIGHUP | SIGINT | SIGQUIT | SIGTERM)), None) => {
+            (WrapEvent::Signal(signal), None) if signal == SIGHUP || is_shutdown_signal(signal) => {
                 self.stopped_by.get_or_insert(signal);
             }
             (WrapEvent::Signal(_) | WrapEvent::Order(_) | WrapEvent::Wake, _) => {}
         }
     }
+}
+
+/// Opens a mirror of `keys`. With a `cache` file from an earlier run, this succeeds while the cluster is down.
+pub(super) fn connect(
+    context: &CommandContext,
+    keys: &[&str],
+    cache: Option<&Path>,
+) -> Result<Store, CommandFailure> {
+    let Some(cache) = cache else { return context.mirror(keys) };
+    if cache.is_dir() || cache.file_name().is_none() {
+        return Err(CommandFailure::plain("--cache names a directory; give the path of a file in it"));
+    }
+
+    let mut connector = context.connector()?.cache(cache);
+    for key in keys {
+        connector = connector.mirror(key);
+    }
+    let store = connector.connect()?;
+
+    for warning in store.status().warnings {
+        note(warning);
+    }
+    Ok(store)
+}
+
+/// Returns true if the mirror `store` has started during an outage, and has not heard from a leader since.
+pub(super) fn awaits_cluster(store: &Store) -> bool {
+    store.engine().mirror().is_some_and(|mirror| mirror.awaits_first_leader())
 }
 
 /// Returns the time of the monotonic clock, which is the same for all processes of a machine.
@@ -152,7 +216,8 @@ pub(super) fn now() -> Duration {
 /// Prints a line to stderr. The prefix `spinney:` distinguishes it from the output of the user's command.
 pub(super) fn note(what: impl Display) {
     // `eprintln!` would panic if stderr is closed, and the command would lose its supervision.
-    let _ = writeln!(io::stderr(), "spinney: {what}");
+    // A single write keeps the line in one piece while the command prints too.
+    let _ = io::stderr().write_all(format!("spinney: {what}\n").as_bytes());
 }
 
 /// Prints that `program` could not be started, and returns the exit code that a shell would use: 127 if it

@@ -4,14 +4,13 @@
 
 use std::time::Duration;
 
-use rustix::process::Signal;
-use signal_hook::consts::{SIGKILL, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGKILL, SIGTERM};
 
 use super::debounce::Debounce;
 use super::supervisor::machine::{
-    CommandExit, DETACH_TIME, Order, SupervisorMachine, SupervisorStep, TimeLimits,
+    CommandExit, DETACH_TIME, EndPhase, Forwarding, Order, SupervisorMachine, SupervisorStep, TimeLimits,
 };
-use super::variables;
+use super::variables::{self, VariableLayer};
 use crate::store::Store;
 
 /// The smallest step of simulated time.
@@ -57,11 +56,12 @@ impl Process {
 fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
     let mut random = Random(seed);
     let deadline = if random.below(4) > 0 { Some(random.time(40)) } else { None };
-    let plan = TimeLimits { grace: random.time(15), deadline, margin: random.time(8) };
+    let wait_for_all = if random.below(3) == 0 { Some(random.time(30)) } else { None };
+    let plan = TimeLimits { grace: random.time(15), deadline, margin: random.time(8), wait_for_all };
     let mut processes: Vec<_> = (0..=random.below(3))
-        .map(|code| Process {
+        .map(|_| Process {
             ends_at: random.time(90),
-            ending: CommandExit::Code(code as u8),
+            ending: CommandExit::Code([0, 0, 1, 137][random.below(4) as usize]),
             cleanup: random.time(20),
         })
         .collect();
@@ -74,8 +74,9 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
         let order = match random.below(12) {
             0 => Order::Stop,
             1 | 2 if deadline.is_some() => Order::Deadline(at),
-            3.. if deadline.is_some() => Order::Deadline(at + random.time(40)),
-            _ => Order::Signal(1),
+            3 => Order::Signal(SIGTERM),
+            4.. if deadline.is_some() => Order::Deadline(at + random.time(40)),
+            _ => Order::Signal(SIGHUP),
         };
         orders.insert(0, (at, order));
     }
@@ -87,20 +88,36 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
     let mut signal = None;
     let mut stopped_at = NEVER;
     let mut expected = None;
+    let mut sigterms = 0;
+    let mut has_finished_by_itself = false;
+    let mut reports = 0;
     for _ in 0..200 {
         // Report the events that are due to the state machine, and work out independently what it should do.
         if let Some((_, order)) = orders.pop_if(|(at, _)| *at <= now) {
-            machine.order(now, order);
+            let forwarding = machine.order(now, order);
             match order {
                 Order::Deadline(new) => deadline = Some(new),
                 Order::Stop => stopped_at = stopped_at.min(now),
-                Order::Signal(_) => {}
+                Order::Signal(SIGTERM) => {
+                    sigterms += 1;
+                    let wanted = if sigterms == 1 { Forwarding::Stop } else { Forwarding::StopAgain };
+                    assert_eq!(forwarding, Some(wanted), "seed {seed}");
+                    if expected.is_some() {
+                        stopped_at = stopped_at.min(now);
+                    }
+                }
+                Order::Signal(other) => assert_eq!(forwarding, Some(Forwarding::ToMainProcess(other))),
             }
         }
         if has_started && processes[0].ends_at <= now {
             machine.record_ending(now, processes[0].ending);
-            expected.get_or_insert(processes[0].ending);
-            stopped_at = stopped_at.min(now + DETACH_TIME);
+            if expected.is_none() {
+                expected = Some(processes[0].ending);
+                has_finished_by_itself =
+                    stopped_at == NEVER && sigterms == 0 && processes[0].ending != CommandExit::Code(137);
+                let delay = if has_finished_by_itself { wait_for_all } else { None };
+                stopped_at = stopped_at.min(now + delay.unwrap_or(DETACH_TIME));
+            }
         }
         if deadline.is_some_and(|deadline| deadline <= now + plan.margin) {
             expected.get_or_insert(CommandExit::Expired);
@@ -109,7 +126,14 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
         let kill_at = deadline.unwrap_or(NEVER).min(stopped_at + plan.grace);
         let is_alive = has_started && processes.iter().any(|process| process.ends_at > now);
 
-        let until = match machine.next(now) {
+        let step = machine.next(now);
+        assert_eq!(machine.spares_daemons(), has_finished_by_itself && wait_for_all.is_none(), "seed {seed}");
+        let sends_signal = matches!(step, SupervisorStep::End { phase: EndPhase::Ask | EndPhase::Kill, .. });
+        if sends_signal && is_alive && machine.record_stopping() {
+            reports += 1;
+        }
+
+        let until = match step {
             SupervisorStep::Start => {
                 assert!(
                     !has_started && expected.is_none(),
@@ -120,6 +144,11 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
             }
             SupervisorStep::Finish(ending) => {
                 assert!(!is_alive, "seed {seed}: a process is left");
+                let has_lost_work = has_finished_by_itself && signal.is_some();
+                assert_eq!(reports, u32::from(has_lost_work), "seed {seed}: lost work is reported once");
+                if has_lost_work && wait_for_all.is_some() && expected == Some(CommandExit::Code(0)) {
+                    expected = Some(CommandExit::Code(125));
+                }
                 assert_eq!(Some(ending), expected, "seed {seed}");
                 return (ending, signal);
             }
@@ -127,12 +156,12 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
                 machine.mark_all_gone();
                 continue;
             }
-            SupervisorStep::End { signal: None, until } => {
+            SupervisorStep::End { phase: EndPhase::Linger, until } => {
                 let stop_at = deadline.map_or(NEVER, |deadline| deadline - plan.margin).min(stopped_at);
                 assert!(now < until && until <= stop_at, "seed {seed}: SIGTERM is late");
                 Some(until)
             }
-            SupervisorStep::End { signal: Some(Signal::KILL), .. } => {
+            SupervisorStep::End { phase: EndPhase::Kill, .. } => {
                 assert!(kill_at <= now, "seed {seed}: SIGKILL is early");
                 for process in &mut processes {
                     process.signal(now, SIGKILL);
@@ -140,7 +169,7 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
                 signal = Some(SIGKILL);
                 continue;
             }
-            SupervisorStep::End { signal: Some(_), until } => {
+            SupervisorStep::End { phase: EndPhase::Ask, until } => {
                 assert!(stopped_at <= now, "seed {seed}: SIGTERM without a reason");
                 assert!(now < until && until <= kill_at, "seed {seed}: SIGKILL is late");
                 for process in &mut processes {
@@ -212,7 +241,11 @@ fn variables_of(prefix: &str, files: &[(&str, &str)]) -> Result<String, String> 
     for (name, value) in files {
         store.set(format!("/a/app/{name}"), *value).unwrap();
     }
-    let variables = variables::read(&store.get("/a/app").unwrap(), prefix, &["PYTHONPATH".to_owned()])?;
+
+    let directory = store.get("/a/app").unwrap();
+    let files = directory.descendants().filter(|node| !node.is_dir()).cloned().collect();
+    let layer = VariableLayer { directory: directory.key(), prefix, files };
+    let variables = variables::read(&[layer], &["PYTHONPATH".to_owned()])?;
     Ok(variables.iter().map(|(name, value)| format!("{name}={};", value.display())).collect())
 }
 

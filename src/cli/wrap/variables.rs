@@ -1,4 +1,4 @@
-//! Converts the keys below a directory to environment variables, for `spinney run`.
+//! Converts the keys below directories to environment variables, for `spinney run`.
 //!
 //! With the prefix `APP`, the key `db/url` becomes `APP__DB__URL`. `SettingsBuilder::environment` uses the
 //! same naming scheme when it reads variables.
@@ -30,20 +30,53 @@ const DANGEROUS: &str = "*PATH LD_* DYLD_* GLIBC_* MALLOC_* HOME TMPDIR XDG_* HO
 /// Environment variables, as a map from name to value.
 pub(crate) type Variables = BTreeMap<String, OsString>;
 
-/// Returns one environment variable for each file below `directory`, except for hidden files.
+/// The files below one `--env` directory that are to become variables.
+pub(crate) struct VariableLayer<'a> {
+    pub(crate) directory: &'a Key,
+    pub(crate) prefix: &'a str,
+    pub(crate) files: Vec<Node>,
+}
+
+/// Returns one environment variable for each file. If several layers give the same variable, the last wins.
 ///
-/// If `prefix` is empty, a key could set a dangerous variable such as `PATH`. That is an error unless
+/// If a prefix is empty, a key could set a dangerous variable such as `PATH`. That is an error unless
 /// `allowed` lists the variable. Error messages name the key, but never contain its value, which may be a
 /// secret.
-pub(crate) fn read(directory: &Node, prefix: &str, allowed: &[String]) -> Result<Variables, String> {
+pub(crate) fn read(layers: &[VariableLayer], allowed: &[String]) -> Result<Variables, String> {
     let mut files = BTreeMap::new();
+    for layer in layers {
+        files.extend(name_files(layer, allowed)?);
+    }
+
+    let mut variables = Variables::new();
     let mut total = 0;
-    for file in directory.descendants().filter(|node| !node.is_dir()) {
-        let path: Vec<_> = file.key().parts().skip(directory.key().parts().count()).collect();
-        let name = path.join("__").to_ascii_uppercase().replace('-', "_");
-        let name = if prefix.is_empty() { name } else { format!("{prefix}__{name}") };
+    for (name, file) in files {
+        if file.value().contains(&0) {
+            return Err(refusal(file, &name, "its value has a NUL byte; encode the value"));
+        }
+
         let bytes = name.len() + 1 + file.value().len();
         total += bytes;
+        if bytes > VARIABLE_BYTES_MAX || total > TOTAL_BYTES_MAX {
+            let problem = "the limit is 128 KiB for one variable, and 1 MiB for all; use `spinney render`";
+            return Err(refusal(file, &name, problem));
+        }
+        variables.insert(name, OsStr::from_bytes(file.value()).to_owned());
+    }
+    Ok(variables)
+}
+
+/// Returns the files of `layer` by the names of their variables, or an error if a name is refused.
+fn name_files<'a>(
+    layer: &'a VariableLayer,
+    allowed: &[String],
+) -> Result<BTreeMap<String, &'a Node>, String> {
+    let prefix = layer.prefix;
+    let mut files = BTreeMap::new();
+    for file in &layer.files {
+        let path: Vec<_> = file.key().parts().skip(layer.directory.parts().count()).collect();
+        let name = path.join("__").to_ascii_uppercase().replace('-', "_");
+        let name = if prefix.is_empty() { name } else { format!("{prefix}__{name}") };
 
         let problem = if let Some(other) = files.insert(name.clone(), file) {
             format!("so does {}; rename one of them", terminal::name(other.key()))
@@ -51,16 +84,16 @@ pub(crate) fn read(directory: &Node, prefix: &str, allowed: &[String]) -> Result
             "programs cannot read that name as this key; rename the key".to_owned()
         } else if prefix.is_empty() && is_dangerous(&name) && !allowed.contains(&name) {
             format!("that variable changes how programs run; use a prefix, or --allow {name}")
-        } else if file.value().contains(&0) {
-            "its value has a NUL byte; encode the value".to_owned()
-        } else if bytes > VARIABLE_BYTES_MAX || total > TOTAL_BYTES_MAX {
-            "the limit is 128 KiB for one variable, and 1 MiB for all; use `spinney render`".to_owned()
         } else {
             continue;
         };
-        return Err(format!("{} gives {}, but {problem}", terminal::name(file.key()), terminal::name(&name)));
+        return Err(refusal(file, &name, &problem));
     }
-    Ok(files.into_iter().map(|(name, file)| (name, OsStr::from_bytes(file.value()).to_owned())).collect())
+    Ok(files)
+}
+
+fn refusal(file: &Node, variable: &str, problem: &str) -> String {
+    format!("{} gives {}, but {problem}", terminal::name(file.key()), terminal::name(variable))
 }
 
 /// Returns true if `name` is a valid name for an environment variable. With a `prefix`, the name must also

@@ -206,7 +206,14 @@ fn the_transcript_of_a_template_is_correct() {
 #[ignore = "long"]
 fn the_transcripts_of_a_service_with_nginx_are_correct() {
     let Some((_cluster, mut host)) = build() else { return };
+    let written_at =
+        |host: &Host, name| fs::metadata(host.directory.path().join(name)).unwrap().modified().unwrap();
+    fs::write(host.directory.path().join("before"), "").unwrap();
     host.follow(PAGE, "Change the password");
+
+    // The second backend waits for all of its seven seconds. A busy machine can only lengthen that time.
+    let delay = written_at(&host, "web2/users").duration_since(written_at(&host, "before")).unwrap();
+    assert!(delay > Duration::from_millis(6_900), "{delay:?}");
 }
 
 /// Requests to the proxy, one after the other.

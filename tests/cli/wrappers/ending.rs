@@ -43,6 +43,104 @@ fn a_daemon_stays() {
     let daemon = site.pid("pid");
     assert!(is_alive(daemon));
     kill_process(daemon, Signal::KILL).unwrap();
+    site.wait_for("stderr", "these daemons keep running without the lock: sh (");
+}
+
+/// Starts a job with two workers in other sessions. Like `su`, the job waits for the first. The second has
+/// detached by a double fork. Both ignore SIGTERM.
+fn start_in_other_sessions(site: &Site, inner: &str) -> (Running, [Pid; 2]) {
+    site.script("worker", "trap '' TERM; echo $$ > $1; idle");
+    let job = "echo $PPID > supervisor; echo $$ > main
+               setsid sh -c 'sh worker detached &'; setsid sh worker awaited; true";
+    site.script("job", job);
+    let wrapper = site.start(&format!("spinney lock /job --ttl 600 --kill-after 200ms -- {inner} sh job"));
+    (wrapper, ["awaited", "detached"].map(|name| site.pid(name)))
+}
+
+#[test]
+fn workers_in_other_sessions_end_before_the_release_of_an_interrupted_job() {
+    for victim in ["wrapper", "supervisor", "main"] {
+        let site = Site::new();
+        let (job, workers) = start_in_other_sessions(&site, "");
+        if victim == "wrapper" {
+            job.signal(Signal::TERM);
+        } else {
+            kill_process(site.pid(victim), Signal::KILL).unwrap();
+        }
+
+        take_the_lock(&site);
+        assert_eq!(workers.map(is_alive), [false; 2], "{victim}");
+        site.wait_for("stderr", "killed");
+    }
+}
+
+#[test]
+fn workers_in_other_sessions_end_after_a_kill_of_the_wrapper() {
+    for inner in ["", INNER] {
+        let site = Site::new();
+        let (job, workers) = start_in_other_sessions(&site, inner);
+        job.signal(Signal::KILL);
+        wait_until("the workers end", || workers.map(is_alive) == [false; 2]);
+    }
+}
+
+#[test]
+fn a_child_that_the_wrapper_has_inherited_from_a_shell_is_left_alone() {
+    let site = Site::new();
+    site.script("neighbour", "echo $$ > pid; await done; echo alive > log");
+    site.script("start", "setsid sh neighbour & await pid; exec \"$@\"");
+    site.script("job", "echo $PPID > supervisor; idle");
+    let mut job = site.start("sh start spinney lock /job --ttl 600 -- sh job");
+
+    kill_process(site.pid("supervisor"), Signal::KILL).unwrap();
+    assert_eq!(job.code(), Some(125));
+    site.touch("done");
+    site.wait_for("log", "alive");
+}
+
+#[test]
+fn stopping_leftover_work_is_reported_without_its_arguments() {
+    let site = Site::new();
+    site.script("worker", "touch $1; idle");
+    site.script("job", "sh worker hunter2 & await hunter2");
+    for (flags, expected) in [("", 0), ("--wait-for-all 10ms", 125)] {
+        let (code, said) = site.run(&format!("spinney lock /job --ttl 600 {flags} -- sh job"));
+        assert_eq!(code, expected, "{said}");
+        assert!(said.contains("the command has left behind: sh (") && !said.contains("hunter2"), "{said}");
+    }
+}
+
+#[test]
+fn wait_for_all_lets_background_work_and_daemons_finish() {
+    let site = Site::new();
+    site.script("worker", "sleep $1; echo done >> log");
+    site.script("job", "sh worker 0.3 & setsid sh worker 0.5 &");
+    let mut job = site.start("spinney lock /job --ttl 600 --wait-for-all 10m -- sh job");
+    assert_eq!((job.code(), site.read("log").as_str()), (Some(0), "done\ndone\n"));
+}
+
+/// Only root can start a process of another user. The simulated machine of the unit tests needs no rights.
+#[test]
+fn the_lock_is_kept_for_a_process_that_may_not_be_signalled() {
+    let site = Site::new();
+    let without_right_to_kill = "setpriv --bounding-set -kill --inh-caps -kill";
+    let as_nobody = "setpriv --reuid 65534";
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root || site.run(&format!("{without_right_to_kill} {as_nobody} true")).0 != 0 {
+        return crate::skipped("setpriv with the rights of root");
+    }
+
+    site.script("job", &format!("setsid {as_nobody} sh -c 'echo up; read line' > log; true"));
+    let mut job =
+        site.start(&format!("{without_right_to_kill} spinney lock /job --ttl 600 --kill-after 0 -- sh job"));
+    site.wait_for("log", "up");
+    job.signal(Signal::TERM);
+    site.wait_for("stderr", "not permitted to stop sh (");
+    assert_eq!(site.contenders(), 1);
+
+    // The worker exits at the end of its input.
+    job.0.stdin = None;
+    assert_eq!(job.code(), Some(143));
 }
 
 #[test]

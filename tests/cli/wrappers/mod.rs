@@ -6,8 +6,11 @@
 mod connecting;
 mod ending;
 mod lock;
+mod outages;
 mod register;
 mod run;
+mod signals;
+mod systemd;
 mod terminal;
 
 use std::fs::{self, File};
@@ -159,6 +162,7 @@ fn the_status_of_the_command_is_passed_on_and_those_of_the_wrapper_differ() {
             ("-- ./missing", 127, "spinney: cannot run ./missing: "),
             ("-- ./data", 126, "spinney: cannot run ./data: "),
             ("--kill-after soon -- true", 125, "spinney: invalid value"),
+            ("--stop-signal STOP -- true", 125, "--stop-signal"),
             ("--endpoints ftp://x -- true", 125, "spinney: "),
         ] {
             let (actual, output) = site.run(&format!("spinney {wrapper} {command}"));
@@ -170,7 +174,7 @@ fn the_status_of_the_command_is_passed_on_and_those_of_the_wrapper_differ() {
         "lock /job",
         "lock -- true true",
         "register /key -- true",
-        "run --env /app --env /app -- true",
+        "run --env /app --env /none -- true",
         "lock --ttl 1 /job -- true",
         "register --ttl 1 /key 1 -- true",
         "lock /app/a -- true",

@@ -70,3 +70,32 @@ fn a_check_that_hangs_is_killed() {
     let _job = site.start("spinney register /web/1 h:80 --ttl 5 --check 'sleep 300'");
     site.wait_for("stderr", "the check has failed");
 }
+
+#[test]
+fn sigint_and_sigquit_delete_the_key_while_the_command_drains() {
+    for signal in [Signal::INT, Signal::QUIT] {
+        let site = Site::new();
+        site.script("job", "trap 'await done; exit 6' INT QUIT; echo up > log; idle");
+        let mut job = site.start("spinney register /web/1 h:80 --ttl 600 -- sh job");
+        wait_for_value(&site, Some("h:80"));
+        site.wait_for("log", "up");
+
+        job.signal(signal);
+        wait_for_value(&site, None);
+        site.touch("done");
+        assert_eq!(job.code(), Some(6));
+    }
+}
+
+#[test]
+fn the_history_names_the_host_of_the_wrapper() {
+    let site = Site::new();
+    // Replacing a permanent key is an edit that the history keeps.
+    site.store.set("/web/1", "old").unwrap();
+    let job = site.start("spinney register /web/1 h:80 --ttl 600");
+    wait_for_value(&site, Some("h:80"));
+
+    let name = format!("{}:{}", rustix::system::uname().nodename().to_string_lossy(), job.0.id());
+    let (_, history) = site.run("spinney history /web/1");
+    assert!(history.contains(&name), "{history}");
+}

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use super::Site;
+use super::{LONG, Site};
 use crate::support::wait_until;
 
 #[test]
@@ -22,6 +22,9 @@ fn a_command_does_not_start_with_missing_or_refused_keys() {
     for (flags, said) in [
         ("--env /none", "/none"),
         ("--env /app/ld_preload", "is a file"),
+        ("--env /app --splay 1s", "--on-change"),
+        ("--env /app --on-change restart --splay soon", "-splay"),
+        ("--env /app --cache .", "--cache names a directory"),
         ("--env /", "set --prefix"),
         ("--env /app --prefix ''", "/app/ld_preload gives LD_PRELOAD"),
         ("--env /app --on-change reload", "should be restart"),
@@ -64,18 +67,23 @@ fn a_restart_waits_for_the_old_command_and_takes_the_newest_values() {
 }
 
 #[test]
-fn sigterm_during_a_restart_prevents_the_next_start() {
+fn sigterm_during_a_restart_prevents_the_next_start_and_is_not_repeated() {
     let site = Site::new();
     site.store.set("/app/a", 1).unwrap();
-    site.script("job", "trap 'echo stop >> log' TERM; echo start >> log; await go");
+    site.script(
+        "job",
+        "trap 'echo stop >> log' TERM; trap 'echo mark >> log' WINCH; echo start >> log; await go",
+    );
     let mut job = site.start("spinney run --env /app --on-change restart --kill-after 10m -- sh job");
     site.wait_for("log", "start");
     site.store.set("/app/a", 2).unwrap();
     site.wait_for("log", "stop");
     job.signal(Signal::TERM);
-    site.wait_for("log", "stop\nstop");
+    // The second signal shows that the wrapper has handled the first.
+    job.signal(Signal::WINCH);
+    site.wait_for("log", "mark");
     site.touch("go");
-    assert_eq!((job.code(), site.read("log").as_str()), (Some(0), "start\nstop\nstop\n"));
+    assert_eq!((job.code(), site.read("log").as_str()), (Some(0), "start\nstop\nmark\n"));
 }
 
 #[test]
@@ -88,4 +96,54 @@ fn changes_that_never_pause_cause_a_signal_after_the_maximum_wait() {
     site.wait_for("log", "start");
     site.store.set("/app/a", 1).unwrap();
     assert_eq!((job.code(), site.read("log").as_str()), (Some(4), "start\nsignal\n"));
+    site.wait_for("stderr", "--quiet-for has no effect, because --max-wait is shorter");
+}
+
+#[test]
+fn several_directories_are_followed_and_the_later_one_wins() {
+    let site = Site::new();
+    site.store.txn().set("/common/a", 1).set("/common/b", 2).set("/app/b", 3).commit().unwrap();
+    let run = "spinney run --env /common --env /app";
+    assert_eq!(site.run(&format!("{run} -- printenv COMMON__B APP__B")), (0, "2\n3\n".to_owned()));
+
+    site.script("job", "echo $A $B >> log; idle");
+    let _job =
+        site.start(&format!("{run} --prefix '' --on-change restart --quiet-for 10ms --splay 20ms -- sh job"));
+    site.wait_for("log", "1 3");
+    site.store.set("/common/a", 4).unwrap();
+    site.wait_for("log", "4 3");
+    site.store.delete("/app/b").unwrap();
+    site.wait_for("log", "4 2");
+}
+
+#[test]
+fn locks_and_registrations_are_no_variables_but_a_setting_with_a_ttl_is() {
+    let site = Site::new();
+    site.store.set("/app/a", 1).unwrap();
+    let _early = site.store.register("/app/early", "h:80", LONG).wait().unwrap();
+    site.script("job", "echo $(env | grep ^APP__ | sort) >> log; idle");
+    let _job = site.start(
+        "spinney run --env /app --on-change restart --quiet-for 0 -- spinney lock --ttl 600 /app/lock -- sh job",
+    );
+    site.wait_for("log", "APP__A=1");
+
+    let _late = site.store.register("/app/late", "h:81", LONG).wait().unwrap();
+    assert_eq!(site.run("spinney set --ttl 600 /app/token t").0, 0);
+    site.wait_for("log", "APP__TOKEN=t");
+    assert_eq!(site.read("log"), "APP__A=1\nAPP__A=1 APP__TOKEN=t\n");
+}
+
+#[test]
+fn the_command_keeps_running_during_the_random_delay() {
+    let site = Site::new();
+    site.store.set("/app/a", 1).unwrap();
+    site.script("job", "echo start >> log; await done");
+    let mut job =
+        site.start("spinney run --env /app --on-change restart --quiet-for 0 --splay 999999h -- sh job");
+    site.wait_for("log", "start");
+
+    site.store.set("/app/a", 2).unwrap();
+    site.wait_for("stderr", "because of --splay");
+    site.touch("done");
+    assert_eq!((job.code(), site.read("log").as_str()), (Some(0), "start\n"));
 }

@@ -4,6 +4,7 @@ use std::io::Write as _;
 
 use super::{Running, Site};
 use crate::servers::installed;
+use crate::support::wait_until;
 
 const WRAPPERS: &str = "spinney lock --ttl 600 /job -- spinney register /key 1 --";
 
@@ -64,4 +65,40 @@ fn ctrl_z_returns_to_the_shell_and_fg_to_the_command() {
         site.wait_for("log", logged);
     }
     assert_eq!(terminal.code(), Some(0));
+}
+
+#[test]
+fn ctrl_c_deletes_the_registration_while_the_command_drains() {
+    for wrappers in [WRAPPERS, "spinney register /key 1 --ttl 600 -- spinney lock --ttl 600 /job --"] {
+        let site = Site::new();
+        site.script("job", "trap 'echo INT >> log' INT; echo up >> log; await done");
+        let Some(mut terminal) = on_terminal(&site, &format!("{wrappers} sh job")) else { return };
+        site.wait_for("log", "up");
+        wait_until("the key is registered", || site.store.get("/key").is_ok());
+
+        press(&mut terminal, "\x03");
+        wait_until("the key is deleted", || site.store.get("/key").is_err());
+        site.wait_for("log", "INT");
+        site.touch("done");
+        assert_eq!((terminal.code(), site.read("log").as_str()), (Some(0), "up\nINT\n"));
+    }
+}
+
+#[test]
+fn ctrl_z_also_suspends_a_command_that_does_not_have_the_terminal() {
+    let site = Site::new();
+    site.script("job", "echo $$ > pid; exec sleep 300");
+    let line = "set -m; spinney register /key 1 -- sh job; echo stopped >> log; read word; fg";
+    let Some(mut terminal) = on_terminal(&site, line) else { return };
+    let stat = format!("/proc/{}/stat", site.pid("pid").as_raw_pid());
+    let is_suspended = || std::fs::read_to_string(&stat).unwrap().contains(") T ");
+
+    press(&mut terminal, "\x1a");
+    site.wait_for("log", "stopped");
+    wait_until("the command is suspended", is_suspended);
+
+    press(&mut terminal, "\n");
+    wait_until("the command is resumed", || !is_suspended());
+    press(&mut terminal, "\x03");
+    assert_eq!(terminal.code(), Some(130));
 }

@@ -2,24 +2,32 @@
 
 use std::ffi::{OsStr, OsString};
 use std::num::NonZeroU32;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use signal_hook::consts::{SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU};
 use signal_hook::low_level::signal_name;
 
 use super::env_prefix;
 use crate::cli::args::values::{duration, number};
 use crate::cli::wrap::debounce::Debounce;
 
+/// By default, `--max-wait` is this many times `--quiet-for`, so that it never cuts the quiet time short.
+const MAX_WAIT_FACTOR: u32 = 4;
+
+/// The lowest default of `--max-wait`. It lets a script finish a series of edits before the first reaction.
+const MAX_WAIT_DEFAULT_MIN: Duration = Duration::from_secs(5);
+
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  spinney run --env /app -- ./server\n  \
     spinney run --env /app --on-change restart -- ./server")]
 pub(crate) struct Run {
-    /// Directory whose keys become variables: /app/db/url is APP__DB__URL
+    /// Directory whose keys become variables: /app/db/url is APP__DB__URL; may be repeated, and a later
+    /// directory wins
     #[arg(long, value_name = "DIR", required = true)]
     pub(crate) env: Vec<String>,
-    /// Prefix of the variable names; '' for none [default: the directory's name]
+    /// Prefix of the variable names; '' for none [default: each directory's name]
     #[arg(long, value_name = "NAME", value_parser = prefix)]
     pub(crate) prefix: Option<String>,
     /// Allow a key to set this variable even though it changes how programs run, as PATH does; may be
@@ -29,6 +37,12 @@ pub(crate) struct Run {
     /// Restart the command when the variables change, or send it a signal such as HUP
     #[arg(long, value_name = "restart|SIGNAL", value_parser = on_change)]
     pub(crate) on_change: Option<OnChange>,
+    /// Delay each restart or signal by a random time up to this, so that hosts do not all react at once
+    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "on_change")]
+    pub(crate) splay: Option<Duration>,
+    /// Save the keys in this file, and start from it while the cluster is down
+    #[arg(long, value_name = "FILE")]
+    pub(crate) cache: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) quiet: DebounceFlags,
     #[command(flatten)]
@@ -82,6 +96,9 @@ pub(crate) struct Register {
     /// Pause between two checks
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration, requires = "check")]
     pub(crate) check_interval: Duration,
+    /// Remember the cluster in this file, so that the command can start while the cluster is down
+    #[arg(long, value_name = "FILE")]
+    pub(crate) cache: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) supervision: Supervision,
 }
@@ -97,9 +114,16 @@ pub(crate) struct Locks {
 /// Flags of all commands that run another one.
 #[derive(Args, Debug)]
 pub(crate) struct Supervision {
-    /// Maximum time between SIGTERM and SIGKILL when spinney stops the command
+    /// Maximum time between the stop signal and SIGKILL when spinney stops the command
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) kill_after: Duration,
+    /// Signal that asks the command to stop, also when spinney receives SIGTERM [default: TERM]
+    #[arg(long, value_name = "SIGNAL", value_parser = stop_signal)]
+    pub(crate) stop_signal: Option<i32>,
+    /// After the command has exited, wait this long for all processes that it started, even daemons; then
+    /// stop them, and fail
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) wait_for_all: Option<Duration>,
     /// Give the store's user and password to the command, in ETCDCTL_USERNAME
     #[arg(long)]
     pass_password: bool,
@@ -122,14 +146,23 @@ pub(crate) struct DebounceFlags {
     /// Wait until nothing has changed for this long before reacting
     #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = duration)]
     quiet_for: Duration,
-    /// React at most this long after a change, even if more changes keep arriving
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
-    max_wait: Duration,
+    /// React at most this long after a change, even if more changes keep arriving [default: four times
+    /// --quiet-for, and at least 5s]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    max_wait: Option<Duration>,
 }
 
 impl DebounceFlags {
     pub(crate) fn debounce(&self) -> Debounce {
-        Debounce::new(self.quiet_for, self.max_wait)
+        let default = self.quiet_for.saturating_mul(MAX_WAIT_FACTOR).max(MAX_WAIT_DEFAULT_MIN);
+        Debounce::new(self.quiet_for, self.max_wait.unwrap_or(default))
+    }
+
+    /// Returns a warning if the flags contradict each other.
+    pub(crate) fn warning(&self) -> Option<&'static str> {
+        let is_cut_short = self.max_wait.is_some_and(|max_wait| max_wait < self.quiet_for);
+        is_cut_short
+            .then_some("--quiet-for has no effect, because --max-wait is shorter; raise or omit --max-wait")
     }
 }
 
@@ -141,11 +174,39 @@ fn seconds(text: &str) -> Result<Duration, &'static str> {
     number::<u32>(text).map(|seconds| Duration::from_secs(seconds.into()))
 }
 
-fn on_change(text: &str) -> Result<OnChange, &'static str> {
+/// Returns the number of the signal with a name such as `HUP` or `sighup`.
+fn signal_number(text: &str) -> Option<i32> {
     let name = format!("SIG{}", text.to_ascii_uppercase().trim_start_matches("SIG"));
-    match (1..32).find(|number| signal_name(*number) == Some(&name)) {
+    (1..32).find(|number| signal_name(*number) == Some(&name))
+}
+
+fn stop_signal(text: &str) -> Result<i32, &'static str> {
+    match signal_number(text) {
+        Some(SIGCHLD | SIGCONT | SIGSTOP | SIGTSTP | SIGTTIN | SIGTTOU) | None => {
+            Err("should be the name of a signal that ends a program, such as TERM, INT or QUIT")
+        }
+        Some(number) => Ok(number),
+    }
+}
+
+fn on_change(text: &str) -> Result<OnChange, &'static str> {
+    match signal_number(text) {
         Some(number) => Ok(OnChange::Signal(number)),
         None if text == "restart" => Ok(OnChange::Restart),
         None => Err("should be restart, or the name of a signal such as HUP"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_of_max_wait_never_shortens_the_quiet_time() {
+        for quiet_for in [1, 6, 600].map(Duration::from_secs) {
+            let mut debounce = DebounceFlags { quiet_for, max_wait: None }.debounce();
+            debounce.change(Duration::ZERO);
+            assert_eq!(debounce.deadline(), Some(quiet_for));
+        }
     }
 }

@@ -4,15 +4,19 @@
 //! [`TimeLimits`], it guarantees the following:
 //!
 //! - The command starts only if more than `margin` is left before the deadline.
-//! - The command's processes receive SIGTERM at the earliest of three moments: `margin` before the deadline,
-//!   when the wrapper orders a stop, or [`DETACH_TIME`] after the main process has exited.
-//! - They receive SIGKILL at the deadline, or `grace` after SIGTERM if that is earlier.
-//! - The supervisor finishes only when all of these processes are gone.
+//! - The command's processes are asked to stop at the earliest of three moments: `margin` before the
+//!   deadline, when the wrapper orders a stop, or [`DETACH_TIME`] after the main process has exited. If that
+//!   process has finished by itself, `wait_for_all` takes the place of [`DETACH_TIME`].
+//! - They receive SIGKILL at the deadline, or `grace` after they were asked if that is earlier.
+//! - The supervisor finishes only when all of these processes are gone. Daemons are exempt only if the main
+//!   process has finished by itself, and `wait_for_all` is not set.
 
 use std::time::Duration;
 
-use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
+use signal_hook::consts::{SIGCONT, SIGINT, SIGQUIT, SIGTERM, SIGTSTP};
+
+use crate::cli::failure::exit;
 
 /// After a command exits, the processes that it leaves behind are terminated with this delay. The delay lets
 /// a daemon that was just forked start its own session, which exempts it from being terminated.
@@ -21,13 +25,16 @@ pub(crate) const DETACH_TIME: Duration = Duration::from_millis(200);
 /// The time limits that a supervisor enforces on its command.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct TimeLimits {
-    /// The longest time between SIGTERM and SIGKILL.
+    /// The longest time between the request to stop and SIGKILL.
     pub(crate) grace: Duration,
     /// When the command is killed at the latest, for example because its lock may expire then. This is an
     /// absolute time on the monotonic clock, so that a message that arrives late cannot extend it.
     pub(crate) deadline: Option<Duration>,
-    /// How long before the deadline the command receives SIGTERM.
+    /// How long before the deadline the command is asked to stop.
     pub(crate) margin: Duration,
+    /// How long all other processes, including daemons, may continue after the main process has finished. If
+    /// they take longer, the command counts as failed.
+    pub(crate) wait_for_all: Option<Duration>,
 }
 
 /// A message from the wrapper process to the supervisor of its command.
@@ -35,7 +42,7 @@ pub(crate) struct TimeLimits {
 pub(crate) enum Order {
     /// Moves the command's deadline to this time on the monotonic clock.
     Deadline(Duration),
-    /// Stops the command with SIGTERM, followed by SIGKILL if it outlasts [`TimeLimits::grace`].
+    /// Asks the command to stop, and kills it if it outlasts [`TimeLimits::grace`].
     Stop,
     /// Forwards the signal with this number to the command.
     Signal(i32),
@@ -52,6 +59,40 @@ pub(crate) enum CommandExit {
     Expired,
 }
 
+impl CommandExit {
+    /// Returns true if the command was probably cut short. A shell reports that a signal has killed its child
+    /// with 128 plus the signal's number, and `timeout` and a nested `spinney lock` exit with 124.
+    fn is_abrupt(self) -> bool {
+        matches!(self, Self::Signal(_) | Self::Expired | Self::Code(exit::LOCK_LOST | 129..=192))
+    }
+}
+
+/// Returns true if `signal` asks a wrapper and its command to shut down.
+pub(crate) fn is_shutdown_signal(signal: i32) -> bool {
+    matches!(signal, SIGINT | SIGQUIT | SIGTERM)
+}
+
+/// How the supervisor passes on a signal that the wrapper has received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Forwarding {
+    /// Send the stop signal to the command's process group, unless the supervisor has already done so.
+    Stop,
+    /// Send the stop signal to the command's process group again, because the user insists.
+    StopAgain,
+    ToGroup(i32),
+    ToMainProcess(i32),
+}
+
+/// What happens to the remaining processes of a command that is shutting down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EndPhase {
+    /// They may still finish or detach.
+    Linger,
+    /// Each receives the stop signal once.
+    Ask,
+    Kill,
+}
+
 /// What the supervisor has to do next. All times are absolute times on the monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SupervisorStep {
@@ -59,9 +100,9 @@ pub(crate) enum SupervisorStep {
     Start,
     /// Let the command run, and wait for an event. If a time is given, wake up then at the latest.
     Wait(Option<Duration>),
-    /// The command is shutting down. Send `signal`, if there is one, to its remaining processes. Then wait
+    /// The command is shutting down. Treat its remaining processes as `phase` says. Then wait
     /// for an event, but wake up at `until` at the latest.
-    End { signal: Option<Signal>, until: Duration },
+    End { phase: EndPhase, until: Duration },
     /// No process of the command is left. Report this result to the wrapper, and exit.
     Finish(CommandExit),
 }
@@ -72,12 +113,19 @@ pub(crate) enum SupervisorStep {
 pub(crate) struct SupervisorMachine {
     plan: TimeLimits,
     has_started: bool,
-    /// When SIGTERM is due. `None` while there is no reason to stop the command.
+    /// When the stop signal is due. `None` while there is no reason to stop the command.
     terminate_at: Option<Duration>,
     /// The result to report: the command's exit status or [`CommandExit::Expired`], whichever occurred first.
     ending: Option<CommandExit>,
     /// True once all processes of the command have exited.
     all_gone: bool,
+    /// True once the wrapper has ordered a stop, or has forwarded a signal that asks for one.
+    is_interrupted: bool,
+    has_forwarded_sigterm: bool,
+    /// True if the main process has exited without being interrupted or killed.
+    has_finished_by_itself: bool,
+    /// True if other processes had to be stopped after the main process had finished by itself.
+    has_stopped_leftovers: bool,
 }
 
 impl SupervisorMachine {
@@ -85,21 +133,81 @@ impl SupervisorMachine {
         Self { plan, ..Self::default() }
     }
 
-    /// Applies an order from the wrapper. Forwarding signals is left to the caller.
-    pub(crate) fn order(&mut self, now: Duration, order: Order) {
+    /// Applies an order from the wrapper. If it is a signal, returns how the caller has to forward it.
+    pub(crate) fn order(&mut self, now: Duration, order: Order) -> Option<Forwarding> {
         match order {
             Order::Deadline(deadline) => self.plan.deadline = Some(deadline),
-            Order::Stop => self.stop(now),
-            Order::Signal(_) => {}
+            Order::Stop => {
+                self.is_interrupted = true;
+                self.stop(now);
+            }
+            Order::Signal(signal) => return Some(self.receive_signal(now, signal)),
+        }
+        None
+    }
+
+    fn receive_signal(&mut self, now: Duration, signal: i32) -> Forwarding {
+        if is_shutdown_signal(signal) {
+            self.is_interrupted = true;
+            // A running main process decides itself how long its shutdown takes.
+            if self.ending.is_some() {
+                self.stop(now);
+            }
+        }
+
+        match signal {
+            SIGTERM if self.has_forwarded_sigterm => Forwarding::StopAgain,
+            SIGTERM => {
+                self.has_forwarded_sigterm = true;
+                Forwarding::Stop
+            }
+            SIGINT | SIGTSTP | SIGCONT => Forwarding::ToGroup(signal),
+            _ => Forwarding::ToMainProcess(signal),
         }
     }
 
     /// Records that the command's main process has exited, could not be started, or has run out of time, and
-    /// schedules SIGTERM for the remaining processes. If this is called again, the first `ending` is kept.
+    /// schedules the stop of the remaining processes. If this is called again, the first `ending` is kept.
     pub(crate) fn record_ending(&mut self, now: Duration, ending: CommandExit) {
-        self.ending.get_or_insert(ending);
-        let terminate_at = if ending == CommandExit::Expired { now } else { now + DETACH_TIME };
-        self.stop(terminate_at);
+        if self.ending.is_none() {
+            self.ending = Some(ending);
+            self.has_finished_by_itself = !self.is_interrupted && !ending.is_abrupt();
+        }
+
+        let delay = match self.plan.wait_for_all {
+            _ if ending == CommandExit::Expired => Duration::ZERO,
+            Some(limit) if self.has_finished_by_itself => limit,
+            _ => DETACH_TIME,
+        };
+        self.stop(now.saturating_add(delay));
+    }
+
+    /// Returns true if daemons may outlive the command. The answer is final once the main process has exited.
+    ///
+    /// After an interruption, a daemon cannot be told from the job itself, because `su` also runs its command
+    /// in a new session.
+    pub(crate) fn spares_daemons(&self) -> bool {
+        self.has_finished_by_itself && self.plan.wait_for_all.is_none()
+    }
+
+    /// Returns true if the main process has died of SIGINT, which Ctrl-C sends to its whole process group.
+    pub(crate) fn has_died_of_sigint(&self) -> bool {
+        self.ending == Some(CommandExit::Signal(SIGINT))
+    }
+
+    /// Records that running processes are being stopped. Returns true if the user has to be told now, because
+    /// they are work that a finished command has left behind.
+    pub(crate) fn record_stopping(&mut self) -> bool {
+        if !self.has_finished_by_itself || self.has_stopped_leftovers {
+            return false;
+        }
+        self.has_stopped_leftovers = true;
+        true
+    }
+
+    /// Returns true if the user has to be told about a SIGKILL, because no other message explains it.
+    pub(crate) fn reports_kill(&self) -> bool {
+        self.ending != Some(CommandExit::Expired) && !self.has_stopped_leftovers
     }
 
     /// Records that all processes of the command have exited.
@@ -118,6 +226,10 @@ impl SupervisorMachine {
         if let Some(ending) = self.ending
             && (self.all_gone || !self.has_started)
         {
+            let is_incomplete = self.has_stopped_leftovers && self.plan.wait_for_all.is_some();
+            if is_incomplete && ending == CommandExit::Code(0) {
+                return SupervisorStep::Finish(CommandExit::Code(exit::WRAPPER_FAILED));
+            }
             return SupervisorStep::Finish(ending);
         }
         if !self.has_started {
@@ -129,16 +241,18 @@ impl SupervisorMachine {
         let deadline = self.plan.deadline.unwrap_or(Duration::MAX);
         let kill_at = terminate_at.saturating_add(self.plan.grace).min(deadline);
         if kill_at <= now {
-            SupervisorStep::End { signal: Some(Signal::KILL), until: Duration::MAX }
+            SupervisorStep::End { phase: EndPhase::Kill, until: Duration::MAX }
         } else if terminate_at <= now {
-            SupervisorStep::End { signal: Some(Signal::TERM), until: kill_at }
+            SupervisorStep::End { phase: EndPhase::Ask, until: kill_at }
         } else {
-            // The main process has just exited, and the daemons that it forked still get time to detach.
-            SupervisorStep::End { signal: None, until: terminate_at.min(expires_at.unwrap_or(Duration::MAX)) }
+            SupervisorStep::End {
+                phase: EndPhase::Linger,
+                until: terminate_at.min(expires_at.unwrap_or(Duration::MAX)),
+            }
         }
     }
 
-    /// Schedules SIGTERM for the time `at`, unless it is already scheduled for an earlier time.
+    /// Schedules the stop signal for the time `at`, unless it is already scheduled for an earlier time.
     fn stop(&mut self, at: Duration) {
         self.terminate_at = Some(self.terminate_at.map_or(at, |earlier| earlier.min(at)));
     }

@@ -3,7 +3,7 @@
 //!
 //! The wrapper starts it as `spinney --supervise SOCKET PROGRAM…`, where `SOCKET` is the number of an
 //! inherited file descriptor. The two processes exchange JSON over that socket. The wrapper sends a
-//! [`TimeLimits`] with the time limits, and then any number of [`Order`]s. The supervisor replies once, with
+//! [`SupervisorSetup`], and then any number of [`Order`]s. The supervisor replies once, with
 //! the command's [`CommandExit`]. If the socket closes, the wrapper is gone, and the supervisor stops the
 //! command.
 //!
@@ -19,20 +19,21 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
-use serde::Deserialize as _;
+use rustix::process::{Pid, Signal};
+use serde::{Deserialize, Serialize};
 use serde_json::Deserializer;
-use signal_hook::consts::{SIGINT, SIGKILL};
+use signal_hook::consts::{SIGCONT, SIGINT, SIGKILL, SIGTERM};
 
 use super::events::{Events, WrapEvent};
-use super::family::{self, Family};
-use super::{cannot_run, now};
-use crate::base::os::calls::unix::{die_with_parent, inherited};
+use super::family::{self, Family, SystemProcesses};
+use super::{cannot_run, note, now};
+use crate::base::os::calls::unix::{die_with_parent, group_and_session, inherited, send_signal};
 use crate::base::os::threads::spawn;
 use crate::cli::output;
-use machine::{CommandExit, Order, SupervisorMachine, SupervisorStep, TimeLimits};
+use machine::{CommandExit, EndPhase, Forwarding, Order, SupervisorMachine, SupervisorStep, TimeLimits};
 use terminal::Terminal;
 
 /// If this is the first argument of `spinney`, the process runs as a supervisor.
@@ -40,7 +41,31 @@ pub(crate) const FLAG: &str = "--supervise";
 
 /// While a command is shutting down, the supervisor looks for its remaining processes at this interval.
 /// Polling is necessary because SIGCHLD only reports the exit of direct children.
-const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
+
+/// On a system where orphans are not adopted, the supervisor looks for new descendants at this interval while
+/// the command runs, so that it still knows them after their parents have exited.
+const TRACKING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The first message from a wrapper to its supervisor.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct SupervisorSetup {
+    pub(super) limits: TimeLimits,
+    /// The ID of the wrapper's process group.
+    pub(super) wrapper_group: i32,
+    /// The signal that asks the command to stop.
+    pub(super) stop_signal: i32,
+    /// If true, the command gets the terminal only when it uses it, so that Ctrl-C reaches the wrapper.
+    pub(super) wrapper_keeps_terminal: bool,
+}
+
+impl SupervisorSetup {
+    /// Returns the default setup for a supervisor that this process starts.
+    pub(super) fn new(limits: TimeLimits) -> Self {
+        let (wrapper_group, _) = group_and_session();
+        Self { limits, wrapper_group, stop_signal: SIGTERM, wrapper_keeps_terminal: false }
+    }
+}
 
 /// Runs this process as a supervisor. `words` are the arguments after [`FLAG`]: the socket's file descriptor,
 /// the program to run, and the program's arguments.
@@ -50,12 +75,13 @@ pub(crate) fn run(words: &[OsString]) -> io::Result<()> {
     let socket = socket.to_str().and_then(|number| inherited(number.parse().ok()?)).ok_or_else(misuse)?;
     let socket = UnixStream::from(socket);
     let mut orders = Deserializer::from_reader(BufReader::new(socket.try_clone()?));
-    let (plan, wrapper_group) = <(TimeLimits, i32)>::deserialize(&mut orders)?;
+    let setup = SupervisorSetup::deserialize(&mut orders)?;
 
     // When the wrapper is gone, the command is normally stopped gracefully. But wrappers can be nested, and
     // on a system where orphans cannot be found, an outer supervisor would not wait for this command. In that
     // case, the command is killed at once, by a deadline in the past.
-    let last_order = if family::adopt_orphans() { Order::Stop } else { Order::Deadline(Duration::ZERO) };
+    let adopts_orphans = family::adopt_orphans();
+    let last_order = if adopts_orphans { Order::Stop } else { Order::Deadline(Duration::ZERO) };
     let events = Events::new()?;
     let queue = events.sender.clone();
     spawn("spinney-orders", move || {
@@ -70,11 +96,15 @@ pub(crate) fn run(words: &[OsString]) -> io::Result<()> {
     let mut command = Command::new(program);
     die_with_parent(command.args(arguments).process_group(0));
     let supervisor = Supervisor {
-        machine: SupervisorMachine::new(plan),
+        setup,
+        machine: SupervisorMachine::new(setup.limits),
+        family: Family::new(SystemProcesses, setup.wrapper_group),
+        adopts_orphans,
         events,
-        wrapper_group,
         child: None,
         terminal: None,
+        has_killed: false,
+        printers: Vec::new(),
     };
     let ending = supervisor.run(command);
 
@@ -86,33 +116,37 @@ pub(crate) fn run(words: &[OsString]) -> io::Result<()> {
 
 /// Starts, signals and reaps the command's processes, as the [`SupervisorMachine`] decides.
 struct Supervisor {
+    setup: SupervisorSetup,
     machine: SupervisorMachine,
+    family: Family,
+    adopts_orphans: bool,
     events: Arc<Events>,
-    /// The ID of the wrapper's process group.
-    wrapper_group: i32,
     /// The ID of the command's main process, which is also the ID of its process group. `None` before the
     /// process is started and after it has been reaped.
     child: Option<Pid>,
     terminal: Option<Terminal>,
+    /// True once SIGKILL was sent. It is repeated until all processes are gone, but reported only once.
+    has_killed: bool,
+    /// The threads that print messages. There are at most two.
+    printers: Vec<JoinHandle<()>>,
 }
 
 impl Supervisor {
     /// Runs `command`, and returns how it ended once all its processes are gone.
     fn run(mut self, mut command: Command) -> CommandExit {
-        let mut family = Family::new(None, self.wrapper_group);
         let ending = loop {
             self.reap();
             match self.machine.next(now()) {
-                SupervisorStep::Start => family = Family::new(self.start(&mut command), self.wrapper_group),
-                SupervisorStep::Wait(until) => self.wait(until),
-                SupervisorStep::End { signal, until } => {
-                    let any_left = family.signal_remaining(signal);
-                    if any_left {
+                SupervisorStep::Start => self.start(&mut command),
+                SupervisorStep::Wait(until) if self.adopts_orphans => self.wait(until),
+                SupervisorStep::Wait(until) => {
+                    self.family.search();
+                    self.wait(Some(until.unwrap_or(Duration::MAX).min(now() + TRACKING_INTERVAL)));
+                }
+                SupervisorStep::End { phase, until } => {
+                    if self.family.search() {
+                        self.stop_remaining(phase);
                         self.wait(Some(until.min(now() + SEARCH_INTERVAL)));
-                    } else if self.child.is_some() {
-                        // The main process has moved into the wrapper's process group. That group is never
-                        // signalled as a whole, so kill the process individually.
-                        self.forward(SIGKILL);
                     } else {
                         self.machine.mark_all_gone();
                     }
@@ -120,6 +154,10 @@ impl Supervisor {
                 SupervisorStep::Finish(ending) => break ending,
             }
         };
+
+        for printer in self.printers {
+            let _ = printer.join();
+        }
 
         if let Some(terminal) = self.terminal {
             let was_in_foreground = terminal.take_back();
@@ -132,24 +170,76 @@ impl Supervisor {
         ending
     }
 
-    /// Spawns the command, and returns its process ID. If that fails, prints the error, records it as the
-    /// command's result, and returns `None`.
-    fn start(&mut self, command: &mut Command) -> Option<Pid> {
+    /// Spawns the command. If that fails, prints the error, and records it as the command's result.
+    fn start(&mut self, command: &mut Command) {
         let child = match command.spawn() {
             Ok(child) => Pid::from_child(&child),
             Err(error) => {
                 let ending = cannot_run(command.get_program(), &error);
                 self.machine.record_ending(now(), ending);
-                return None;
+                return;
             }
         };
 
-        self.terminal = Terminal::open(self.wrapper_group, child);
-        if let Some(terminal) = &self.terminal {
+        self.child = Some(child);
+        self.family.set_main(child.as_raw_pid());
+        self.terminal = Terminal::open(self.setup.wrapper_group, child);
+        self.offer_terminal();
+    }
+
+    fn offer_terminal(&self) {
+        if !self.setup.wrapper_keeps_terminal
+            && let Some(terminal) = &self.terminal
+        {
             terminal.lend_if_interactive();
         }
-        self.child = Some(child);
-        self.child
+    }
+
+    /// Signals the processes that the latest search has found, as `phase` requires.
+    fn stop_remaining(&mut self, phase: EndPhase) {
+        if phase == EndPhase::Linger {
+            return;
+        }
+
+        if !self.family.has_only_zombies() && self.machine.record_stopping() {
+            let names = family::describe(&self.family.running());
+            let advice = match self.setup.limits.wait_for_all {
+                Some(_) => "they have not finished within --wait-for-all, or the wait was cut short",
+                None => "to let them finish, make the command wait for them",
+            };
+            self.print(format!("stopping the processes that the command has left behind: {names}; {advice}"));
+        }
+
+        if phase == EndPhase::Ask {
+            self.family.ask_to_stop(self.setup.stop_signal, self.machine.has_died_of_sigint());
+        } else {
+            self.kill_remaining();
+        }
+    }
+
+    fn kill_remaining(&mut self) {
+        // Where processes cannot be listed, the family misses a main process that has left its group.
+        if let Some(child) = self.child {
+            send_signal(child, SIGKILL);
+        }
+        let refused = self.family.kill();
+        if self.has_killed {
+            return;
+        }
+        self.has_killed = true;
+
+        if !refused.is_empty() {
+            let message = family::describe_refusal(&refused);
+            self.print(message);
+        } else if self.machine.reports_kill() && !self.family.has_only_zombies() {
+            let names = family::describe(&self.family.running());
+            self.print(format!("killed {names}, which did not stop in time"));
+        }
+    }
+
+    /// Prints a message on another thread, because a full pipe on stderr must not delay SIGKILL.
+    fn print(&mut self, message: String) {
+        self.printers.extend(spawn("spinney-note", move || note(message)));
     }
 
     /// Reaps all children that have exited, and reacts if the command's main process has exited or was
@@ -172,32 +262,50 @@ impl Supervisor {
             };
             self.machine.record_ending(now(), ending);
             self.child = None;
+            self.family.mark_main_reaped();
+            if self.machine.spares_daemons() {
+                self.family.spare_daemons();
+            }
         }
     }
 
     /// Waits for one event, or until the time `until`, and handles the event. Signals that are sent to the
     /// supervisor itself are ignored, because the wrapper receives them too and forwards them.
     fn wait(&mut self, until: Option<Duration>) {
-        match self.events.next(until) {
-            WrapEvent::Order(Order::Signal(signal)) => self.forward(signal),
-            WrapEvent::Order(order) => self.machine.order(now(), order),
-            WrapEvent::Signal(_) | WrapEvent::Wake => {}
+        if let WrapEvent::Order(order) = self.events.next(until)
+            && let Some(forwarding) = self.machine.order(now(), order)
+        {
+            self.forward(forwarding);
         }
     }
 
-    /// Forwards a signal to the command. SIGINT, SIGTERM and SIGCONT go to its whole process group, and all
-    /// other signals only to its main process.
-    fn forward(&mut self, signal: i32) {
-        let (Some(child), Some(signal)) = (self.child, Signal::from_named_raw(signal)) else { return };
-        match signal {
-            Signal::INT | Signal::TERM => family::signal_and_continue(child, signal),
-            Signal::CONT => {
-                if let Some(terminal) = &self.terminal {
-                    terminal.lend_if_interactive();
-                }
-                kill_process_group(child, signal).unwrap_or_default();
-            }
-            _ => kill_process(child, signal).unwrap_or_default(),
+    fn forward(&mut self, forwarding: Forwarding) {
+        // The signal may orphan processes, which could then no longer be found.
+        if !self.adopts_orphans {
+            self.family.search();
         }
+
+        match forwarding {
+            Forwarding::Stop => self.family.ask_main_group(self.setup.stop_signal),
+            Forwarding::StopAgain => self.signal_and_continue(self.setup.stop_signal),
+            Forwarding::ToGroup(SIGINT) => self.signal_and_continue(SIGINT),
+            Forwarding::ToGroup(SIGCONT) => {
+                self.offer_terminal();
+                self.family.signal_main_group(SIGCONT);
+            }
+            Forwarding::ToGroup(signal) => self.family.signal_main_group(signal),
+            Forwarding::ToMainProcess(signal) => {
+                if let Some(child) = self.child {
+                    send_signal(child, signal);
+                }
+            }
+        }
+    }
+
+    /// Sends `signal` to the command's process group, followed by SIGCONT, because a suspended process would
+    /// not run its signal handler.
+    fn signal_and_continue(&mut self, signal: i32) {
+        self.family.signal_main_group(signal);
+        self.family.signal_main_group(SIGCONT);
     }
 }

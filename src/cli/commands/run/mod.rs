@@ -1,0 +1,179 @@
+//! `run`: runs a command with the keys of directories as its environment variables.
+
+mod environment;
+
+use std::future::poll_fn;
+use std::hash::{BuildHasher as _, RandomState};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::task::Poll;
+use std::time::Duration;
+
+use crate::base::problem::ProblemKind;
+use crate::cli::args::{OnChange, Run, Supervision};
+use crate::cli::context::CommandContext;
+use crate::cli::failure::CommandFailure;
+use crate::cli::wrap::variables::Variables;
+use crate::cli::wrap::{self, CommandExit, Order, RETRY_PAUSE, TimeLimits, Wrapper, note, now};
+use crate::state::watch::Watch;
+use crate::store::Store;
+use environment::Environment;
+
+pub(crate) fn run(context: &CommandContext, flags: &Run) -> Result<CommandExit, CommandFailure> {
+    let mut environment = Environment::new(flags)?;
+    if let Some(warning) = flags.quiet.warning() {
+        note(warning);
+    }
+
+    let store = wrap::connect(context, &environment.directories(), flags.cache.as_deref())?;
+    let mut watches = Vec::new();
+    if flags.on_change.is_some() {
+        for directory in environment.directories() {
+            watches.push(store.watch(directory).recursive().start()?);
+        }
+    }
+
+    // A server without a leader may have sent stale keys. Only a user who has asked for a cache accepts them.
+    if flags.cache.is_none() {
+        store.latest().wait()?;
+    } else if wrap::awaits_cluster(&store) {
+        note("the cluster is unavailable, so the command starts with variables that may be old");
+    }
+    let variables = environment.read(&store).map_err(CommandFailure::plain)?;
+
+    let Supervision { stop_signal, wait_for_all, .. } = flags.supervision;
+    if flags.on_change.is_none() && stop_signal.is_none() && wait_for_all.is_none() {
+        save_cache_and_close(&store);
+        return replace_process(context, &flags.supervision, &variables);
+    }
+
+    let source = VariableSource { store, watches, environment, latest: Ok(variables.clone()) };
+    supervise(Wrapper::new(context, &flags.supervision)?, flags, source, variables)
+}
+
+/// Closes the mirror, which writes its cache file if it has one. A failure to write it is only printed.
+fn save_cache_and_close(store: &Store) {
+    store.close();
+
+    let (_, problems) = store.engine().log_status();
+    if let Some(problem) = problems.iter().find(|problem| problem.kind == ProblemKind::CacheFailed) {
+        note(&problem.text);
+    }
+}
+
+/// Replaces this process with the command, for which there is nothing to supervise. Returns only on failure.
+fn replace_process(
+    context: &CommandContext,
+    flags: &Supervision,
+    variables: &Variables,
+) -> Result<CommandExit, CommandFailure> {
+    let program = &flags.command[0];
+    let mut command = Command::new(program);
+    context.share_connection(command.envs(variables), flags.passes_password_to(program))?;
+    Ok(wrap::cannot_run(program, &command.args(&flags.command[1..]).exec()))
+}
+
+/// Follows the keys, and knows which variables they currently give.
+struct VariableSource<'a> {
+    store: Store,
+    watches: Vec<Watch>,
+    environment: Environment<'a>,
+    /// The current variables, or the reason why the keys are refused.
+    latest: Result<Variables, String>,
+}
+
+impl VariableSource<'_> {
+    /// Brings `latest` up to date, and returns true if it has changed. Other events, such as those of a busy
+    /// lock, must not count as changes, because they would shift the time of a restart.
+    fn refresh(&mut self, wrapper: &Wrapper) -> bool {
+        let mut is_stale = self.environment.needs_retry(&self.store);
+        for watch in &self.watches {
+            while let Poll::Ready(Some(_)) = wrapper.poll(poll_fn(|task| watch.poll_recv(task))) {
+                is_stale = true;
+            }
+        }
+        if !is_stale {
+            return false;
+        }
+
+        let previous = std::mem::replace(&mut self.latest, self.environment.read(&self.store));
+        previous != self.latest
+    }
+}
+
+/// Runs the command with `variables`, and reacts to changes as `--on-change` says, until the command ends.
+fn supervise(
+    mut wrapper: Wrapper,
+    flags: &Run,
+    mut source: VariableSource,
+    mut variables: Variables,
+) -> Result<CommandExit, CommandFailure> {
+    let mut debounce = flags.quiet.debounce();
+    // When the random delay of `--splay` ends, if one has begun.
+    let mut react_at = None;
+    let mut job = wrapper.start(&variables, TimeLimits::default())?;
+    let mut is_restarting = false;
+    loop {
+        wrapper.report(&source.store);
+        if source.refresh(&wrapper) {
+            debounce.change(now());
+        }
+
+        match job.ending()? {
+            Some(_) if is_restarting && wrapper.stopped_by.is_none() => {
+                // Take the newest variables, so that changes made while the old command was shutting down do
+                // not cause a second restart.
+                variables = source.latest.clone().unwrap_or(variables);
+                job = wrapper.start(&variables, TimeLimits::default())?;
+                is_restarting = false;
+            }
+            Some(ending) => return Ok(ending),
+            None => {}
+        }
+
+        // Once the changes have settled, schedule one reaction to all of them.
+        if debounce.take(now()) && wrapper.stopped_by.is_none() {
+            match &source.latest {
+                Err(problem) => note(format_args!("the command keeps its variables: {problem}")),
+                Ok(new) if *new == variables || react_at.is_some() => {}
+                Ok(_) => react_at = Some(now().saturating_add(choose_delay(flags.splay))),
+            }
+        }
+
+        // The change may have been undone during the delay, so compare again.
+        if react_at.take_if(|at| *at <= now()).is_some()
+            && wrapper.stopped_by.is_none()
+            && let Ok(new) = &source.latest
+            && *new != variables
+            && let Some(on_change) = flags.on_change
+        {
+            variables = new.clone();
+            match on_change {
+                OnChange::Signal(signal) => job.send(Order::Signal(signal)),
+                OnChange::Restart => {
+                    let directories = source.environment.directories().join(" or ");
+                    note(format_args!("{directories} has changed: restarting the command"));
+                    is_restarting = true;
+                    job.send(Order::Stop);
+                }
+            }
+        }
+
+        // Wake up regularly even if no key changes, because connection problems trigger no watch event but
+        // have to be reported.
+        let wake_at = [debounce.deadline(), react_at, Some(now() + RETRY_PAUSE)].into_iter().flatten().min();
+        wrapper.wait(Some(&job), wake_at);
+    }
+}
+
+/// Draws a random delay of at most `splay`, and prints it, so that the user knows why nothing happens yet.
+fn choose_delay(splay: Option<Duration>) -> Duration {
+    let Some(splay) = splay else { return Duration::ZERO };
+
+    // The operating system seeds `RandomState`, so each process draws other numbers.
+    let random = RandomState::new().hash_one(now());
+    let milliseconds = u128::from(random) % (splay.as_millis() + 1);
+    let delay = Duration::from_millis(milliseconds as u64);
+    note(format_args!("the variables have changed; waiting {delay:.1?} because of --splay"));
+    delay
+}

@@ -1,0 +1,350 @@
+//! Finds and signals a command's *family*: the processes that have to exit together with the command.
+//!
+//! The family consists of all descendants of the command, even if they have left its process group, as under
+//! `timeout`, or its session, as under `su`. On Linux, this process adopts a descendant whose parent exits,
+//! so none can get lost. Elsewhere, an orphan is recognized only if an earlier search has seen it, or if it
+//! is still in the command's process group.
+//!
+//! A *head* is a member of the family whose parent is not a member: the command's main process, or an orphan.
+//! Only the process groups of heads are asked to stop. Programs such as `su`, `timeout` or a nested wrapper
+//! pass the signal on to their children, which would otherwise receive it twice. If such a program exits
+//! instead, its children become heads. SIGKILL goes to all members at once.
+//!
+//! A *daemon* is a head in another session, with its descendants. [`Family::spare_daemons`] excludes them.
+//!
+//! [`Family`] reaches the operating system only through a [`ProcessTable`], so that tests can simulate it.
+
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashSet;
+
+use signal_hook::consts::{SIGCONT, SIGKILL};
+
+use crate::cli::terminal;
+pub(crate) use table::reap;
+pub(super) use table::{
+    ProcessIdentity, ProcessInfo, ProcessTable, SystemProcesses, adopt_orphans, has_proc,
+};
+
+/// A message names at most this many processes, so that it stays readable.
+const NAMES_MAX: usize = 3;
+
+/// The processes that have to be stopped together with a command.
+pub(super) struct Family<T = SystemProcesses> {
+    table: T,
+    /// The wrapper's process group. It is never signalled as a whole, because it can also contain unrelated
+    /// processes, such as the script that called the wrapper.
+    wrapper_group: i32,
+    /// Children of this process that started before this one do not belong to the command.
+    oldest: Option<ProcessIdentity>,
+    /// The command's own process group. Set to `None` once the system may reuse its ID.
+    group: Option<i32>,
+    is_main_reaped: bool,
+    /// True if the latest search could not confirm that `group` is still the command's.
+    is_group_doubtful: bool,
+    daemons: SparedDaemons,
+
+    /// The processes that the latest search has found.
+    members: Vec<ProcessInfo>,
+    /// The process groups in which the latest search has found a process that is not a member.
+    foreign_groups: HashSet<i32>,
+    /// The process groups that were already asked to stop.
+    asked_groups: HashSet<i32>,
+    /// The processes that were asked to stop one by one, because their group contains strangers.
+    asked_processes: HashSet<ProcessIdentity>,
+}
+
+/// Which daemons are excluded from a family.
+enum SparedDaemons {
+    None,
+    /// All daemons are spared. These are the sessions in which the latest search has found them.
+    All(HashSet<i32>),
+    /// Only the daemons in these sessions are spared, because they had detached before the first signal.
+    /// Stopping a program such as `su` orphans its children, which would otherwise pass for daemons too.
+    Only(HashSet<i32>),
+}
+
+impl<T: ProcessTable> Family<T> {
+    /// Creates the family of a supervisor, all of whose descendants belong to the command.
+    pub(super) fn new(table: T, wrapper_group: i32) -> Self {
+        Self {
+            table,
+            wrapper_group,
+            oldest: None,
+            group: None,
+            is_main_reaped: false,
+            is_group_doubtful: false,
+            daemons: SparedDaemons::None,
+            members: Vec::new(),
+            foreign_groups: HashSet::new(),
+            asked_groups: HashSet::new(),
+            asked_processes: HashSet::new(),
+        }
+    }
+
+    /// Leaves out the children of this process that started before `oldest`. A wrapper needs this, because it
+    /// inherits the children of a shell that has started it with `exec`.
+    pub(super) fn starting_with(self, oldest: ProcessIdentity) -> Self {
+        Self { oldest: Some(oldest), ..self }
+    }
+
+    /// Records the ID of the command's main process, which is also the ID of its process group.
+    pub(super) fn set_main(&mut self, id: i32) {
+        self.group = Some(id);
+    }
+
+    /// Records that the main process was reaped. Its ID then stays reserved only while its group exists.
+    pub(super) fn mark_main_reaped(&mut self) {
+        self.is_main_reaped = true;
+    }
+
+    /// Excludes daemons from the following searches.
+    pub(super) fn spare_daemons(&mut self) {
+        self.daemons = SparedDaemons::All(HashSet::new());
+    }
+
+    /// Looks for the members of the family, and returns true if any is left. The methods that send signals
+    /// rely on the result, so call this right before them. Zombies count as members, so call [`reap`] first.
+    pub(super) fn search(&mut self) -> bool {
+        let adopts_orphans = self.table.adopts_orphans();
+        let has_children = self.table.has_children();
+        // Listing all processes is slow on a large machine, and most commands leave nothing behind.
+        let all = if adopts_orphans && !has_children { Vec::new() } else { self.table.list() };
+        self.forget_ended_group();
+
+        let (own_id, _) = self.table.own_id_and_session();
+        let known: HashSet<_> = self.members.iter().map(|member| member.identity).collect();
+        self.members = self.with_descendants(&all, |process| {
+            let is_child =
+                process.parent == own_id && self.oldest.is_none_or(|oldest| oldest <= process.identity);
+            let is_orphan_of_group = !adopts_orphans && Some(process.group) == self.group;
+            is_child || is_orphan_of_group || known.contains(&process.identity)
+        });
+        self.remove_daemons();
+
+        let ids = self.member_ids();
+        let strangers = all.iter().filter(|process| !ids.contains(&process.identity.id));
+        self.foreign_groups = strangers.map(|process| process.group).collect();
+
+        // The command's group may have ended and been replaced between two searches. Where no descendant can
+        // get lost, signal it only while a child keeps its ID from being reused.
+        self.is_group_doubtful = adopts_orphans
+            && self.is_main_reaped
+            && self.group.is_some_and(|group| !self.has_child_in(group));
+        if adopts_orphans && !has_children {
+            self.group = None;
+        }
+
+        // A daemon can leave a child in the command's group, such as its logger. Do not wait for that.
+        let is_group_abandoned =
+            self.is_group_doubtful && self.group.is_some_and(|group| self.foreign_groups.contains(&group));
+
+        // `/proc` may hide the processes of other users, so also ask the kernel whether any is left. If
+        // daemons are spared, a hidden child counts only if the command's group shows that it is no daemon.
+        let owns_all_children = self.oldest.is_none() && matches!(self.daemons, SparedDaemons::None);
+        !self.members.is_empty()
+            || (self.group.is_some() && !is_group_abandoned)
+            || (adopts_orphans && owns_all_children && has_children)
+    }
+
+    /// Returns the members that were running at the latest search, without zombies.
+    pub(super) fn running(&self) -> Vec<&ProcessInfo> {
+        self.members.iter().filter(|member| !member.is_zombie).collect()
+    }
+
+    /// Returns true if the latest search has found members, but all of them had already exited.
+    pub(super) fn has_only_zombies(&self) -> bool {
+        !self.members.is_empty() && self.running().is_empty()
+    }
+
+    /// Sends `signal` to the command's own process group, if that still exists. This needs no search until
+    /// the main process was reaped.
+    pub(super) fn signal_main_group(&mut self, signal: i32) {
+        self.forget_ended_group();
+        if let Some(group) = self.group
+            && !self.is_group_doubtful
+        {
+            self.table.signal_group(group, signal);
+        }
+    }
+
+    /// Asks the command's own process group to stop, unless it was asked before.
+    pub(super) fn ask_main_group(&mut self, signal: i32) {
+        if let Some(group) = self.group
+            && !self.is_group_doubtful
+            && self.asked_groups.insert(group)
+        {
+            // SIGCONT follows, because a suspended process would not run its signal handler.
+            self.signal_main_group(signal);
+            self.signal_main_group(SIGCONT);
+        }
+    }
+
+    /// Asks the process group of each head to stop. No process is asked twice, because many servers take a
+    /// second signal as the order to drop their requests.
+    ///
+    /// If the command's own group `has_had_sigint`, it is left alone while one of its processes handles that
+    /// signal. The others still have to be asked later, because a shell's background jobs ignore SIGINT.
+    pub(super) fn ask_to_stop(&mut self, signal: i32, has_had_sigint: bool) {
+        self.admit_no_more_daemons();
+
+        let is_draining = |member: &&ProcessInfo| Some(member.group) == self.group && member.handles_sigint;
+        if !(has_had_sigint && self.running().iter().any(is_draining)) {
+            self.ask_main_group(signal);
+        }
+
+        let groups: HashSet<_> = self.heads().map(|head| head.group).collect();
+        for group in groups {
+            if Some(group) != self.group && !self.asked_groups.contains(&group) {
+                self.ask_other_group(group, signal);
+            }
+        }
+    }
+
+    /// Sends SIGKILL to all members. Returns those that this process is not permitted to signal.
+    pub(super) fn kill(&mut self) -> Vec<&ProcessInfo> {
+        self.admit_no_more_daemons();
+        self.signal_main_group(SIGKILL);
+
+        // A signal to a group also reaches the processes that were forked since the search.
+        let groups: HashSet<_> = self.heads().map(|head| head.group).collect();
+        for group in groups {
+            if self.owns_group(group) {
+                self.table.signal_group(group, SIGKILL);
+            }
+        }
+
+        let mut refused = Vec::new();
+        for member in &self.members {
+            let is_permitted = self.table.signal_process(member.identity, SIGKILL);
+            if !is_permitted && !member.is_zombie {
+                refused.push(member);
+            }
+        }
+        refused
+    }
+
+    /// Asks the members in `group` to stop: all at once if that is safe, and otherwise one by one.
+    fn ask_other_group(&mut self, group: i32, signal: i32) {
+        let in_group = self.members.iter().filter(|member| member.group == group);
+        let processes: Vec<_> = in_group.map(|member| member.identity).collect();
+
+        if self.owns_group(group) && !processes.iter().any(|process| self.asked_processes.contains(process)) {
+            self.asked_groups.insert(group);
+            self.table.signal_group(group, signal);
+            self.table.signal_group(group, SIGCONT);
+            return;
+        }
+
+        for process in processes {
+            if self.asked_processes.insert(process) {
+                self.table.signal_process(process, signal);
+                self.table.signal_process(process, SIGCONT);
+            }
+        }
+    }
+
+    /// Returns true if a signal to `group` can reach only members. The group must contain a child of this
+    /// process, because a child keeps the group's ID from being reused until this process reaps it.
+    fn owns_group(&self, group: i32) -> bool {
+        self.has_child_in(group) && group != self.wrapper_group && !self.foreign_groups.contains(&group)
+    }
+
+    fn has_child_in(&self, group: i32) -> bool {
+        let (own_id, _) = self.table.own_id_and_session();
+        self.members.iter().any(|member| member.group == group && member.parent == own_id)
+    }
+
+    /// Forgets the command's own process group if it is empty, or if a new process has received its ID.
+    fn forget_ended_group(&mut self) {
+        if let Some(group) = self.group
+            && self.is_main_reaped
+            && (!self.table.has_group(group) || self.table.find(group).is_some())
+        {
+            self.group = None;
+        }
+    }
+
+    /// Returns the processes in `all` that `is_root` accepts, and their descendants.
+    fn with_descendants(
+        &self,
+        all: &[ProcessInfo],
+        is_root: impl Fn(&ProcessInfo) -> bool,
+    ) -> Vec<ProcessInfo> {
+        let (mut found, mut others): (Vec<_>, Vec<_>) = all.iter().partition(|process| is_root(process));
+
+        let mut next = 0;
+        while let Some(parent) = found.get(next).map(|parent| parent.identity) {
+            next += 1;
+
+            // The list is not read in one instant, so a parent's ID may stand for an earlier or a later
+            // process. The link is certain if the parent is the older of the two, and still exists.
+            if self.table.exists(parent) {
+                let is_child = |other: &mut &ProcessInfo| {
+                    other.parent == parent.id && parent.started <= other.identity.started
+                };
+                found.extend(others.extract_if(.., is_child));
+            }
+        }
+        found.into_iter().cloned().collect()
+    }
+
+    /// Removes the spared daemons from `members`.
+    fn remove_daemons(&mut self) {
+        let (_, own_session) = self.table.own_id_and_session();
+        let is_spared = |head: &&ProcessInfo| match &self.daemons {
+            SparedDaemons::None => false,
+            SparedDaemons::All(_) => head.session != own_session,
+            SparedDaemons::Only(sessions) => sessions.contains(&head.session),
+        };
+        let heads: HashSet<_> = self.heads().filter(is_spared).map(|head| head.identity).collect();
+        let daemons = self.with_descendants(&self.members, |member| heads.contains(&member.identity));
+
+        self.members.retain(|member| daemons.iter().all(|daemon| daemon.identity != member.identity));
+        if let SparedDaemons::All(sessions) = &mut self.daemons {
+            *sessions = daemons.iter().map(|daemon| daemon.session).collect();
+            sessions.remove(&own_session);
+        }
+    }
+
+    fn admit_no_more_daemons(&mut self) {
+        if let SparedDaemons::All(sessions) = &mut self.daemons {
+            self.daemons = SparedDaemons::Only(std::mem::take(sessions));
+        }
+    }
+
+    fn heads(&self) -> impl Iterator<Item = &ProcessInfo> {
+        let ids = self.member_ids();
+        self.members.iter().filter(move |member| !ids.contains(&member.parent))
+    }
+
+    fn member_ids(&self) -> HashSet<i32> {
+        self.members.iter().map(|member| member.identity.id).collect()
+    }
+}
+
+/// Names processes for a message, as in `gzip (4711), tee (4712)`. Their arguments are left out, because they
+/// may contain secrets.
+pub(super) fn describe(processes: &[&ProcessInfo]) -> String {
+    if processes.is_empty() {
+        return "processes that cannot be listed".to_owned();
+    }
+
+    let name =
+        |process: &&ProcessInfo| format!("{} ({})", terminal::name(&process.name), process.identity.id);
+    let names: Vec<_> = processes.iter().take(NAMES_MAX).map(name).collect();
+    match processes.len() - names.len() {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
+    }
+}
+
+/// Returns the message for the processes that [`Family::kill`] was not permitted to signal.
+pub(super) fn describe_refusal(refused: &[&ProcessInfo]) -> String {
+    format!(
+        "not permitted to stop {}, so still waiting; run spinney as their user or as root",
+        describe(refused)
+    )
+}
