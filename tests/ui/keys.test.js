@@ -47,7 +47,7 @@ test("a value is shown before it is edited, and JSON is indented without a chang
   await see(page, "This key does not exist");
 });
 
-test("a large directory is paged, and the tree turns to the key of the URL", async (t) => {
+test("a large directory is paged and filtered, and the tree turns to the key of the URL", async (t) => {
   const name = (/** @type {number} */ i) => `/large/k${String(i).padStart(4, "0")}`;
   await store.txn(Array.from({ length: 2000 }, (_, i) => ({ set: name(i), value: `${i}` })));
   const page = await open(t, `keys${name(1500)}`);
@@ -62,6 +62,14 @@ test("a large directory is paged, and the tree turns to the key of the URL", asy
   await page.getByLabel("Jump to a name").fill("k199");
   await see(page, "1,991–2,000 of 2,000");
   assert.ok((await page.locator("[data-key]").count()) < 100);
+
+  // The filter covers the whole directory, and its matches are paged too.
+  await page.getByLabel("Filter by name").fill("K12");
+  await see(page, "100 matches");
+  await button(page, "Next page").click();
+  await row(page, name(1299)).waitFor();
+  await page.getByLabel("Filter by name").fill("nothing");
+  await see(page, "No name in this directory matches.");
 });
 
 test("search finds names and values, and says when it stops", async (t) => {
@@ -84,7 +92,8 @@ test("a directory gets a TTL, and is downloaded", async (t) => {
   await button(page, "Set TTL").click();
   await page.getByLabel("TTL in seconds").fill("5000");
   await page.keyboard.press("Enter");
-  await see(page, "Expires in");
+  await button(page.getByRole("dialog"), "Set TTL").click();
+  await see(page.locator("main"), "Expires in");
   assert.ok((await store.node("/pack")).ttl > 4000);
 
   await button(page, "Download").click();
@@ -240,4 +249,26 @@ test("the first view needs no editor and no other view, and says if they are mis
   await page.reload();
   await row(page, "/early/a").waitFor();
   await see(page, "A part of this page could not be loaded.");
+});
+
+test("a directory is copied and a key is renamed, each after a review", async (t) => {
+  await store.set({ "/move/old/a": "1" });
+  const page = await open(t, "keys/move/old");
+  await button(page, "Copy to…").click();
+  await page.locator("dialog input:focus").waitFor();
+  await page.keyboard.type("new\n");
+  await button(page, "Copy").click();
+  await row(page, "/move/new/a").getByRole("link").click();
+  await expectTexts(page.locator("pre"), ["1"]);
+
+  await button(page, "Rename…").click();
+  await button(page, "Continue").click();
+  await see(page, "This key already exists.");
+  await page.getByLabel("New key").fill("b");
+  await button(page, "Continue").click();
+  await button(page, "Rename").click();
+  await expectTexts(page.locator("h1 > bdi"), ["b"]);
+
+  const values = await Promise.all(["old/a", "new/a", "new/b"].map((name) => store.get(`/move/${name}`)));
+  assert.deepEqual(values, ["1", undefined, "1"]);
 });

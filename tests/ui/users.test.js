@@ -65,7 +65,10 @@ test("a user edits within the roles, and is the author", async (t) => {
   await button(page, "Cancel").click();
 
   await edit(page, "/team/app/port", "81");
-  await save(page, "one more");
+  await save(page, "<b>one more</b>");
+  await see(page.locator(".facts"), /Changed (just now|.* ago) by anna: “<b>one more<\/b>”/);
+  await page.getByRole("link", { name: "Show history" }).click();
+  await see(page.locator(".timeline"), "one more");
   await go(page, "history/team/app");
   await see(page.locator(".timeline li").first(), "anna");
   await button(page, "Revert…").first().click();

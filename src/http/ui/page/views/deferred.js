@@ -4,7 +4,7 @@ export { colouredText } from "../parts/code.js";
 export { recordSample } from "./cluster/charts.js";
 export { clusterView } from "./cluster/members.js";
 export { historyView } from "./history/edits.js";
-export { openDownloadDialog, openNewKeyDialog, openTtlDialog } from "./keys/dialogs.js";
+export { openDownloadDialog, openNewKeyDialog, openTargetDialog, openTtlDialog } from "./keys/dialogs.js";
 export { editor } from "./keys/editor.js";
 export { locksView } from "./locks.js";
 export { openReview, unsavedBar } from "./saving.js";

@@ -1,11 +1,11 @@
-// The dialogs that create a key, set the TTL of a directory, and download a directory.
+// The dialogs that create, copy or rename a key, set the TTL of a directory, and download a directory.
 
 import {
   V3_OWN_VALUE, V3_RELATIVE_DIR, addDraft, apiPath, callApi, drafts, h, joinKey, mayCreateIn, mayWrite,
-  nameOf, pathOfRelativeKey, sendRequest, setState, splitKey, subtreeKey, viewUrl,
+  nameOf, parentOf, pathOfRelativeKey, sendRequest, setState, splitKey, subtreeKey, viewUrl,
 } from "../../lib/index.js";
-import { FormError, field, keyText, openDialog, reportSuccess } from "../../parts/index.js";
-import { writeAndVerify } from "../verdict.js";
+import { FormError, field, keyText, openDialog } from "../../parts/index.js";
+import { openCopyReview, openRenameReview, openTtlReview } from "../saving.js";
 
 /** The page cannot tell when the browser has saved a download, so it frees the data after this time. */
 const DOWNLOAD_LIFETIME_MS = 60_000;
@@ -78,19 +78,50 @@ async function findNode(key) {
 }
 
 /**
- * Asks for a directory's TTL, and writes it immediately. It cannot be saved together with other edits,
- * because a transaction cannot change the TTL of a directory.
+ * Asks for the new path of a key or directory, and continues with the review.
+ * @param {"Copy" | "Rename"} verb
+ * @param {string} source
+ */
+export function openTargetDialog(verb, source) {
+  /** @param {Record<string, string>} fields */
+  async function submit({ path }) {
+    if (path.split("/").includes("..")) throw new FormError("Enter the full path instead of “..”.");
+
+    // The review checks the target too, but here the user can still correct what was typed.
+    const target = joinKey(splitKey(path.startsWith("/") ? path : `${parentOf(source)}/${path}`));
+    if (await findNode(target)) throw new FormError("This key already exists. Choose another name.");
+
+    // The review replaces this dialog, so there is nothing to close.
+    const openReview = verb === "Copy" ? openCopyReview : openRenameReview;
+    openReview(source, target);
+    return false;
+  }
+
+  /** @param {HTMLInputElement} input */
+  const selectName = (input) => input.setSelectionRange(source.lastIndexOf("/") + 1, source.length);
+
+  openDialog(() => ({
+    title: [`${verb} `, keyText(source)],
+    body: [
+      field("New key", {
+        name: "path", value: source, required: true, autocapitalize: "none", mounted: selectName,
+      }),
+      h("p.muted", "It can be in another directory. You will see a review before anything is written."),
+    ],
+    submitLabel: "Continue",
+    submit,
+  }));
+}
+
+/**
+ * Asks for a directory's TTL, and continues with the review.
  * @param {string} dir
  */
 export function openTtlDialog(dir) {
   /** @param {Record<string, string>} fields */
-  async function submit({ ttl }) {
-    // If another client has replaced the directory by a file, the write below would erase that file's value.
-    const { node } = await callApi(apiPath("nodes", dir));
-    if (!node.dir) throw new FormError("This key is no longer a directory.");
-
-    const verdict = await writeAndVerify(apiPath("keys", dir, { dir: true, prevExist: true, ttl }), "PUT");
-    reportSuccess(ttl ? "The TTL was set." : "The directory will not expire.", verdict && ` ${verdict}`);
+  function submit({ ttl }) {
+    openTtlReview(dir, ttl === "" ? undefined : Number(ttl));
+    return false;
   }
 
   openDialog(() => ({
@@ -98,10 +129,10 @@ export function openTtlDialog(dir) {
     body: [
       h("p",
         "When the time to live (TTL) runs out, the directory and everything in it are deleted. ",
-        "The countdown starts as soon as you confirm."),
+        "The countdown starts when you confirm the review."),
       field("TTL in seconds", { name: "ttl", type: "number", min: 1, placeholder: "Never expires" }),
     ],
-    submitLabel: "Set TTL",
+    submitLabel: "Continue",
     submit,
   }));
 }

@@ -1,10 +1,12 @@
 // The Keys view. It shows the selected key as a directory, as a value, or in the editor.
 
-import { ERROR_CODE, addDraft, discardDrafts, drafts, h, mayWrite, viewUrl } from "../../lib/index.js";
+import {
+  ERROR_CODE, addDraft, discardDrafts, drafts, h, mayCreateIn, mayRead, mayWrite, subtreeKey, viewUrl,
+} from "../../lib/index.js";
 import {
   button, copyButton, emptyState, heading, maskedSecret, notice, valueCard, whenLoaded,
 } from "../../parts/index.js";
-import { deferred, preloadDeferred, renderDeferred } from "../loader.js";
+import { deferred, deferredAction, preloadDeferred, renderDeferred } from "../loader.js";
 import { directoryActions, directoryTable } from "./directory.js";
 import { nodeFacts } from "./facts.js";
 import { listingQuery } from "./listing.js";
@@ -71,7 +73,7 @@ function needsMask(node, isRevealRequested) {
  * @param {() => void} toggleReveal
  */
 function nodeActions(key, listing, isMasked, toggleReveal) {
-  const { dir, secret } = listing.node;
+  const { dir, secret, leased } = listing.node;
 
   const actions = [];
   if (dir) {
@@ -82,6 +84,15 @@ function nodeActions(key, listing, isMasked, toggleReveal) {
   }
   if (secret) {
     actions.push(button(isMasked ? "Reveal" : "Hide", toggleReveal));
+  }
+
+  // A leased key belongs to the process that renews it, which would not know about the new name.
+  const canCopy = key !== "/" && !leased && mayRead(dir ? subtreeKey(key) : key, dir) && mayCreateIn("/");
+  if (canCopy) {
+    actions.push(button("Copy to…", deferredAction((views) => views.openTargetDialog("Copy", key))));
+  }
+  if (canCopy && mayWrite(key, dir)) {
+    actions.push(button("Rename…", deferredAction((views) => views.openTargetDialog("Rename", key))));
   }
   if (key !== "/" && mayWrite(key, dir)) {
     actions.push(button("Delete", () => addDraft(key, "remove", listing), { iconName: "remove" }));
