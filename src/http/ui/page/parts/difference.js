@@ -10,7 +10,7 @@ import { maskedSecret } from "./value.js";
 
 /**
  * A key at one point in time: a value, a directory, or `undefined` if the key does not exist.
- * @typedef {Content & {dir?: boolean, count?: number} | undefined} KeyVersion
+ * @typedef {Content & {dir?: boolean} | undefined} KeyVersion
  */
 
 /** @typedef {import("../lib/diff.js").DiffLine} DiffLine */
@@ -68,7 +68,7 @@ function changeBadge(before, after) {
 }
 
 /**
- * Renders the lines that differ between two versions. A secret stays masked until the user reveals it.
+ * Renders the lines that differ between two values. A secret stays masked until the user reveals it.
  * @param {string} id A unique name, under which the current page and other state are remembered.
  * @param {KeyVersion} before
  * @param {KeyVersion} after
@@ -77,14 +77,6 @@ function changeBadge(before, after) {
 export function difference(id, before, after, isSecret) {
   const state = remember(`difference ${id}`, () => ({ isRevealed: false }));
 
-  if (after?.dir) return h("p.muted", "This is a directory.");
-  if (!after && before?.dir) {
-    if (before.count === undefined) return h("p.muted", "The directory and everything in it.");
-
-    // `count` includes only direct children, so the text must not present it as the total.
-    const children = formatCount(before.count, "direct child", "direct children");
-    return h("p.muted", `The directory and everything in it (${children}).`);
-  }
   if (isSecret && !state.isRevealed) {
     const reveal = () => setState(state, { isRevealed: true });
     return h("p.row", maskedSecret(), button("Reveal", reveal, { classes: "quiet" }));
