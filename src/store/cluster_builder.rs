@@ -176,6 +176,12 @@ impl Builder {
         self
     }
 
+    /// Makes a new member try to join at `address` for one request timeout, before it creates a cluster of one.
+    pub(crate) fn join_if_running(mut self, address: &str) -> Self {
+        self.cluster.join_if_running.push(address.to_owned());
+        self
+    }
+
     /// Makes a new member stop waiting for its cluster when `is_cancelled` becomes true. Opening then fails.
     pub(crate) fn cancel_flag(mut self, is_cancelled: Arc<AtomicBool>) -> Self {
         self.cluster.is_open_cancelled = is_cancelled;

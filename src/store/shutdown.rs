@@ -1,5 +1,6 @@
 //! [`Store::shutdown`], and the HTTP server that a store can own.
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread;
@@ -69,11 +70,12 @@ impl Store {
         let store = self.clone();
         Waiter::on_thread("spinney-stop", move || {
             store.engine().check_process()?;
-            run_within(SHUTDOWN_TIMEOUT, move || {
+            let outcome = run_within(SHUTDOWN_TIMEOUT, move || {
                 let mut result = Ok(());
                 store.0.duties.once.get_or_init(|| result = store.take_shutdown_steps());
                 result
-            })
+            })?;
+            outcome.unwrap_or_else(|panic| resume_unwind(panic))
         })
     }
 
@@ -139,25 +141,58 @@ impl Handle {
             return std::mem::forget(server);
         }
 
-        // Dropping the server joins its threads. This can be one of them, if a guard that validates a client's
-        // write closes the store. So join them on another thread, and give up after a while.
-        let _ = run_within(SERVER_STOP_TIMEOUT, move || {
-            drop(server);
-            Ok(())
-        });
+        // Dropping the server joins its threads. The current thread is one of them if a guard closes the store
+        // while it validates a client's write. So join them on another thread, and give up after a while.
+        let _ = run_within(SERVER_STOP_TIMEOUT, move || drop(server));
     }
 }
 
 /// Runs `work` on a new thread, and waits for its result. After `limit`, returns an error and lets it continue.
-fn run_within(
+/// If `work` panics, the inner result contains the panic.
+fn run_within<T: Send + 'static>(
     limit: Duration,
-    work: impl FnOnce() -> Result<(), Error> + Send + 'static,
-) -> Result<(), Error> {
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<thread::Result<T>, Error> {
     let (sender, receiver) = crossbeam_channel::bounded(1);
-    let thread = spawn("spinney-stop", move || drop(sender.send(work())));
+    let thread = spawn("spinney-stop", move || drop(sender.send(catch_unwind(AssertUnwindSafe(work)))));
     let thread = thread.map_err(|source| Error::NoThread { source })?;
 
     let result = receiver.recv_timeout(limit).map_err(|_| Error::TimedOut)?;
     let _ = thread.join();
-    result
+    Ok(result)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A service that calls its function when the store closes.
+    struct OnClose(Box<dyn Fn() + Send + Sync>);
+
+    impl crate::store::Service for OnClose {
+        fn close(&self) {
+            (self.0)();
+        }
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_shutdown_that_hangs_times_out_and_continues_in_the_background() {
+        let store = Store::in_memory();
+        let (proceed, permission) = crossbeam_channel::unbounded();
+        store.service(|| Ok(OnClose(Box::new(move || permission.recv().unwrap())))).unwrap();
+        assert!(matches!(store.shutdown().wait(), Err(Error::TimedOut)));
+
+        proceed.send(()).unwrap();
+        store.shutdown().wait().unwrap();
+        assert!(store.set("/late", 1).is_err());
+    }
+
+    #[test]
+    fn a_panic_during_a_shutdown_is_not_taken_for_a_timeout() {
+        let store = Store::in_memory();
+        store.service(|| Ok(OnClose(Box::new(|| panic!("on purpose"))))).unwrap();
+        let panic = catch_unwind(AssertUnwindSafe(|| store.shutdown().wait())).unwrap_err();
+        assert_eq!(panic.downcast_ref::<&str>(), Some(&"on purpose"));
+    }
 }

@@ -1,8 +1,11 @@
 //! Opens the member of a cluster that a store URL describes.
 
+use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::files;
 use super::options::StoreUrl;
@@ -11,6 +14,7 @@ use crate::base::model::ids::Index;
 use crate::consensus::net::PeerTls;
 use crate::engine::Clock;
 use crate::error::Error;
+use crate::lineage::WaitReason;
 use crate::store::{Builder, Store};
 
 /// Default of the option `wait`. It leaves an operator enough time to start the members by hand.
@@ -19,12 +23,18 @@ const WAIT_DEFAULT: Duration = Duration::from_secs(600);
 /// Interval at which a member of a new cluster checks whether the first leader has begun its work.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Delay before a waiting member first says why. Members that start together always wait a little for each other.
+const FIRST_NOTICE_DELAY: Duration = Duration::from_secs(3);
+
+/// Interval at which a waiting member repeats why it waits.
+const NOTICE_INTERVAL: Duration = Duration::from_secs(30);
+
 /// Opens the member. It stops waiting for its cluster when `is_cancelled` becomes true.
 pub(super) fn open(url: &StoreUrl, is_cancelled: &Arc<AtomicBool>) -> Result<Store, Error> {
     let wait = url.timeout("wait").unwrap_or(WAIT_DEFAULT);
     let deadline = Clock::deadline(wait);
 
-    let builder = with_credentials(builder(url, wait), url)?;
+    let builder = with_credentials(builder(url, wait), url)?.on_wait(wait_printer(url));
     let store = builder.cancel_flag(Arc::clone(is_cancelled)).open()?;
     if url.is_set("leave_on_stop") {
         store.leave_at_shutdown();
@@ -34,6 +44,21 @@ pub(super) fn open(url: &StoreUrl, is_cancelled: &Arc<AtomicBool>) -> Result<Sto
     Ok(store)
 }
 
+/// Returns a function that prints to stderr why the member waits. Otherwise the program would seem to hang, and it
+/// has no store yet that it could ask. The line names the directory, because a typo in its path also leads here.
+fn wait_printer(url: &StoreUrl) -> impl Fn(&WaitReason) + use<> {
+    let directory = url.target.clone();
+    let next_notice = Mutex::new(Clock::deadline(FIRST_NOTICE_DELAY));
+    move |reason| {
+        let mut next_notice = next_notice.lock();
+        if Clock::until(*next_notice).is_zero() {
+            *next_notice = Clock::deadline(NOTICE_INTERVAL);
+            // `eprintln!` would panic if stderr is closed.
+            let _ = writeln!(io::stderr(), "spinney: new member in {directory}: {reason}");
+        }
+    }
+}
+
 fn builder(url: &StoreUrl, wait: Duration) -> Builder {
     let name = url.text("name").unwrap_or_default();
     let mut builder = Store::builder().dir(&url.target).member(name);
@@ -41,7 +66,13 @@ fn builder(url: &StoreUrl, wait: Duration) -> Builder {
     if url.is_set("peers") {
         // Always wait for all peers, because the one that is missing may have run alone and hold the data.
         builder = builder.peers(url.peers()).wait_for_peers(wait);
-    } else if url.text("founder") != Some(name) {
+    } else if url.text("founder") == Some(name) {
+        // The founder's directory is also empty after a lost disk or a typo in its path. It must then return to
+        // its cluster, and not create a second one.
+        for address in url.list("join") {
+            builder = builder.join_if_running(address);
+        }
+    } else {
         builder = builder.retry_join_for(wait);
         for address in url.list("join") {
             builder = builder.join(address);

@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::base::os::calls::host_name;
+use crate::base::os::threads::spawn;
 use crate::error::Error;
 use crate::store::{Builder, Store, Waiter};
 use options::{StoreMode, StoreUrl};
@@ -47,6 +48,8 @@ impl Store {
     /// until it closes. The manual lists [all options][options].
     ///
     /// Members can start in any order, because a new one waits for the others, by default for ten minutes.
+    /// Meanwhile, it prints the reason to stderr.
+    ///
     /// If you drop the waiter, the attempt ends in the background, and frees its directory and its ports.
     ///
     /// [options]: https://docs.rs/crate/spinney/latest/source/docs/reference/store-url.md
@@ -104,6 +107,25 @@ impl Drop for CancelOnDrop {
     }
 }
 
+/// An open store on its way to the caller. If the caller drops its waiter instead, the store is shut down in the
+/// background. Merely dropping it would block an async task, and a member that has just joined would not leave.
+struct UnclaimedStore(Option<Store>);
+
+impl UnclaimedStore {
+    fn claim(mut self) -> Store {
+        self.0.take().expect("a store is claimed only once")
+    }
+}
+
+impl Drop for UnclaimedStore {
+    fn drop(&mut self) {
+        if let Some(store) = self.0.take() {
+            // If no thread can be started, the store is dropped here, which at least closes it.
+            let _ = spawn("spinney-stop", move || drop(store.shutdown().wait()));
+        }
+    }
+}
+
 fn open_on_thread(parsed: Result<StoreUrl, Error>) -> Waiter<Store> {
     Waiter::new(async move {
         let mut url = parsed?;
@@ -114,14 +136,9 @@ fn open_on_thread(parsed: Result<StoreUrl, Error>) -> Waiter<Store> {
         let _cancel = CancelOnDrop(Arc::clone(&is_cancelled));
         let opening = Waiter::on_thread("spinney-open", move || {
             let store = open(&url, &is_cancelled)?;
-            if is_cancelled.load(Ordering::Relaxed) {
-                // Dropping the store would close it, but a member that has just joined may also have to leave.
-                store.shutdown().wait()?;
-                return Err(Error::Closed);
-            }
-            Ok(store)
+            Ok(UnclaimedStore(Some(store)))
         });
-        opening.await
+        Ok(opening.await?.claim())
     })
 }
 

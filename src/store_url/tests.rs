@@ -1,9 +1,12 @@
-//! Tests of parsing and of the rules. They open no store: `tests/mirror/store_url.rs` does that.
+//! Tests of parsing and of the rules. `tests/mirror/store_url.rs` opens stores from URLs.
+
+use std::time::Duration;
 
 use super::options::{OPTIONS, StoreMode, StoreUrl};
-use super::{files, parse, rules};
+use super::{UnclaimedStore, files, parse, rules};
 use crate::base::model::random::Random;
 use crate::error::Error;
+use crate::store::Store;
 
 /// Completes and checks a URL as process 7 on the host `host` would, with all features.
 fn checked(parsed: Result<StoreUrl, Error>) -> Result<StoreUrl, Error> {
@@ -236,4 +239,15 @@ fn the_urls_in_the_deployment_guide_are_valid() {
         }
     }
     assert_eq!(count, 6, "three ways, each with systemd and Kubernetes");
+}
+
+#[test]
+fn a_store_is_shut_down_only_if_nobody_claims_it() {
+    let store = UnclaimedStore(Some(Store::in_memory())).claim();
+    store.set("/a", 1).unwrap();
+
+    // Another handle remains, so only a shutdown can end the watch.
+    let watch = store.watch("/b").start().unwrap();
+    drop(UnclaimedStore(Some(store.clone())));
+    assert!(watch.recv_timeout(Duration::from_secs(60)).unwrap_err().is_disconnected());
 }

@@ -198,6 +198,51 @@ fn a_new_member_waits_for_its_cluster_until_its_time_is_up_or_the_waiter_is_drop
 }
 
 #[test]
+fn a_founder_with_a_misspelt_path_returns_to_its_cluster() {
+    let data = directory();
+    let urls = joining_urls(data.path(), "");
+    let founder = open(&urls[0]);
+    let other = open(&urls[1]);
+    let cluster = other.cluster().unwrap();
+    founder.shutdown().wait().unwrap();
+    wait_until("the founder has left", || cluster.members().len() == 1);
+
+    let misspelt =
+        urls[0].replace("/n0?", "/typo?").replace("join=", &format!("join={},", cluster.address()));
+    assert_eq!(open(&misspelt).cluster().unwrap().id(), cluster.id());
+}
+
+#[test]
+#[ignore = "long"]
+fn a_founder_creates_the_cluster_if_the_others_only_wait() {
+    let data = directory();
+    let addresses = free_addresses(2);
+    let shared = format!("join={},{}&founder=n0", addresses[0], addresses[1]);
+    let stores = all_at_once(&[0, 1], |&n: &usize| {
+        open(&format!("member:{}/n{n}?name=n{n}&listen={}&{shared}", data.path().display(), addresses[n]))
+    });
+    assert_eq!(stores[0].cluster().unwrap().id(), stores[1].cluster().unwrap().id());
+}
+
+/// The test starts itself as a child process, so that it can read the member's stderr.
+#[test]
+#[ignore = "long"]
+fn a_waiting_member_says_why() {
+    if std::env::var_os("SPINNEY_TEST_REPLICA").is_some() {
+        assert!(matches!(Store::from_env().wait(), Err(Error::NotJoined { .. })));
+        return;
+    }
+
+    let data = directory();
+    let [_, url] = joining_urls(data.path(), "request_timeout=20ms&wait=8s");
+    let mut child = Command::new(std::env::current_exe().unwrap());
+    child.args(["--exact", thread::current().name().unwrap(), "--ignored", "--nocapture"]);
+    let output = child.env("SPINNEY_TEST_REPLICA", "1").env("SPINNEY_STORE", url).run();
+    let printed = String::from_utf8(output.stderr).unwrap();
+    assert!(printed.contains("/n1: waiting to be added") && printed.lines().count() == 1, "{printed}");
+}
+
+#[test]
 fn a_wrong_secret_fails_without_waiting() {
     let data = directory();
     let secret = data.path().join("secret");

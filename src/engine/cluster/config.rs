@@ -59,6 +59,8 @@ pub(crate) struct ClusterConfig {
     pub(crate) join: Vec<String>,
     /// How long to keep trying the addresses in `join`. If `None`, opening fails after one request timeout.
     pub(crate) join_timeout: Option<Duration>,
+    /// Addresses at which a new member looks for a running cluster to join, before it creates a cluster of one.
+    pub(crate) join_if_running: Vec<String>,
     /// Becomes true when the caller no longer waits for this member to open. It has no effect afterwards.
     pub(crate) is_open_cancelled: Arc<AtomicBool>,
     /// A string that is hashed into the cluster id, to distinguish clusters with the same initial members.
@@ -120,6 +122,7 @@ impl Default for ClusterConfig {
             known_peers: Vec::new(),
             join: Vec::new(),
             join_timeout: None,
+            join_if_running: Vec::new(),
             is_open_cancelled: Arc::default(),
             token: "spinney-cluster".to_owned(),
             secret: None,

@@ -128,9 +128,11 @@ impl MemberOpener<'_> {
                 self.ask_and_start(configured, configured_mode)
             }
             None => {
-                // A new cluster of one has no peer to ask. Bind first, because the initial membership must
-                // contain the actual port.
+                // Bind first, because the initial membership of a cluster of one must contain the actual port.
                 let net = BoundListeners::bind(cluster)?;
+                if let Some(identity) = self.join_if_running(&net)? {
+                    return self.start_joined(identity, net);
+                }
                 let (identity, mode) = initial_members(cluster, &net.addresses);
                 self.start_new(identity, mode, net)
             }
@@ -196,6 +198,24 @@ impl MemberOpener<'_> {
             }
             Err(failure) => return Err(failure.into()),
         };
+        self.start_joined(identity, net)
+    }
+
+    /// Asks to join at the addresses in [`ClusterConfig::join_if_running`]. Returns `None` if nobody responds.
+    /// A refusal is an error, because it shows that a cluster exists.
+    fn join_if_running(&self, net: &BoundListeners) -> Result<Option<Identity>, Error> {
+        let addresses = &self.cluster.join_if_running;
+        if addresses.iter().all(|address| net.addresses.peer_addresses.contains(address)) {
+            return Ok(None);
+        }
+        match net.applicant(self.cluster).join(addresses) {
+            Ok(identity) => Ok(Some(identity)),
+            Err(JoinFailure { is_final: false, .. }) => Ok(None),
+            Err(refusal) => Err(refusal.into()),
+        }
+    }
+
+    fn start_joined(&self, identity: Identity, net: BoundListeners) -> Result<OpenAttempt, Error> {
         // An earlier attempt to start as an initial member may have left an empty log with the old identity.
         Recovery::scan(Arc::clone(&self.disk))?.discard_replaced()?;
         self.start_new(identity, StartMode::Join, net)
