@@ -60,6 +60,32 @@ fn the_check_sees_the_real_name_the_neighbours_and_the_other_new_files() {
 }
 
 #[test]
+fn relative_paths_of_the_check_reach_any_directory() {
+    let (_store, _server, site) = start(PORT);
+    fs::create_dir_all(site.path("etc/web/sites")).unwrap();
+    fs::create_dir(site.path("var")).unwrap();
+    site.write("var/key.pem", "key\n");
+
+    let check = r#"case "$SPINNEY_FILE" in */web.yml)
+        cd "${SPINNEY_FILE%/*}" && cat ../../../var/key.pem ../../../out; esac"#;
+    let (code, seen, err) =
+        site.render(&["in", "etc/web/sites/web.yml", "--check", check, "--state-dir", "var/state"]);
+    assert_eq!((code, &*seen), (0, "key\nport 80\n"), "{err}");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_deleted_file_comes_back_even_if_it_cannot_be_rendered() {
+    let (store, _server, site) = start(PORT);
+    let _watching = site.watch(&["--reload", "cat out >> reloads"]);
+    site.wait_for("reloads", "port 80\n");
+
+    store.delete("/app/port").unwrap();
+    fs::remove_file(site.path("out")).unwrap();
+    site.wait_for("reloads", "port 80\nport 80\n");
+}
+
+#[test]
 fn several_files_are_replaced_together_or_not_at_all_and_reloaded_once() {
     let (store, _server, site) = start(PORT);
     site.write("in2", "host {{ get('/app/host') }}\n");

@@ -3,13 +3,14 @@
 //! Some checkers choose the format by a file's extension, and others resolve a line such as `include
 //! mime.types` relative to the file. But a file with the same extension in the same directory could be loaded
 //! by the running program before it is checked. So the check gets a *preview*: an imitation of the file's
-//! directory and of that directory's parent. For `/srv/proxy/nginx.conf`, it looks like this:
+//! directory and of all directories above it. For `/srv/proxy/nginx.conf`, it looks like this:
 //!
 //! ```text
-//!   check/certificates        a symbolic link to /srv/certificates
-//!   check/proxy/mime.types    a symbolic link to /srv/proxy/mime.types
-//!   check/proxy/nginx.conf    the new content
-//!   check/proxy/hosts.conf    the new content of another file of the same rendering
+//!   check/etc                     a symbolic link to /etc
+//!   check/srv/certificates        a symbolic link to /srv/certificates
+//!   check/srv/proxy/mime.types    a symbolic link to /srv/proxy/mime.types
+//!   check/srv/proxy/nginx.conf    the new content
+//!   check/srv/proxy/hosts.conf    the new content of another file of the same rendering
 //! ```
 
 use std::collections::BTreeSet;
@@ -20,7 +21,7 @@ use std::{fs, io};
 use super::target::TargetFile;
 
 /// Maximum number of entries of one directory that a preview links to. It bounds the delay if the output file
-/// is near a huge directory, such as `/tmp`.
+/// is below a huge directory, such as `/tmp`.
 const LINKS_PER_DIRECTORY_MAX: usize = 10_000;
 
 /// The preview of one output file. Dropping it removes the preview from the disk.
@@ -33,9 +34,8 @@ pub(super) struct CheckPreview {
 impl CheckPreview {
     /// Builds the preview of `checked`, which must be one of `targets` and must have new content.
     pub(super) fn build(checked: &TargetFile<'_>, targets: &[TargetFile<'_>]) -> io::Result<Self> {
-        let imitated = checked.path.ancestors().nth(2).unwrap_or(Path::new("/"));
         let root = checked.directory.path.join("check");
-        let file = root.join(checked.path.strip_prefix(imitated).map_err(io::Error::other)?);
+        let file = root.join(checked.path.strip_prefix("/").map_err(io::Error::other)?);
         let preview = Self { root, file };
 
         // A process that was killed may have left its preview behind. It must be gone, because the files
@@ -47,7 +47,7 @@ impl CheckPreview {
         let mut directories = BTreeSet::new();
         for target in targets {
             if let Some(staged) = &target.staged
-                && let Ok(relative) = target.path.strip_prefix(imitated)
+                && let Ok(relative) = target.path.strip_prefix("/")
             {
                 let path = preview.root.join(relative);
                 fs::create_dir_all(path.with_file_name(""))?;
@@ -61,8 +61,11 @@ impl CheckPreview {
             }
         }
 
+        // A check may search the file's directory recursively. If an entry of that directory contains the
+        // preview, a link to it would send the search around in a cycle.
+        let excluded = preview.root.ancestors().find(|ancestor| ancestor.parent() == checked.path.parent());
         for relative in directories {
-            link_entries(&imitated.join(relative), &preview.root.join(relative));
+            link_entries(&Path::new("/").join(relative), &preview.root.join(relative), excluded);
         }
         Ok(preview)
     }
@@ -75,15 +78,14 @@ impl Drop for CheckPreview {
     }
 }
 
-/// Adds a symbolic link to `imitation` for each entry of the directory `real` that it lacks.
+/// Adds a symbolic link to `imitation` for each entry of the directory `real` that it lacks, except `excluded`.
 ///
 /// Errors are ignored, because most checks need none of the links, and the user may not be allowed to list the
 /// directory. A check that misses a file says so itself.
-fn link_entries(real: &Path, imitation: &Path) {
+fn link_entries(real: &Path, imitation: &Path, excluded: Option<&Path>) {
     let Ok(entries) = fs::read_dir(real) else { return };
     for entry in entries.take(LINKS_PER_DIRECTORY_MAX).flatten() {
-        // A link to the directory that contains the preview would form a cycle.
-        if !imitation.starts_with(entry.path()) {
+        if excluded != Some(entry.path().as_path()) {
             let _ = symlink(entry.path(), imitation.join(entry.file_name()));
         }
     }

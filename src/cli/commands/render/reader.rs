@@ -35,6 +35,11 @@ impl KeyReader {
         }
     }
 
+    /// Returns true if `key` exists in the mirror. Unlike [`Self::get`], this never asks the server.
+    pub(super) fn exists_locally(&self, key: &str) -> bool {
+        self.view.get(key).is_ok()
+    }
+
     fn fetch(&self, key: Key) -> KeyLookup {
         let mut fetched = self.fetched.lock();
         if let Some((_, answer)) = fetched.iter().find(|(known, _)| *known == key) {

@@ -29,12 +29,19 @@ pub(super) struct Renderer<'a> {
     /// The permissions and owner that each output file had when it was last seen. A deleted file gets them
     /// back, because its program might otherwise be unable to read it.
     last_seen: Vec<Option<Metadata>>,
+    installed: Option<InstalledTexts>,
+}
+
+/// The content of each output file after the last successful update, and the store index that it reflects.
+struct InstalledTexts {
+    texts: Vec<String>,
+    index: u64,
 }
 
 impl<'a> Renderer<'a> {
     pub(super) fn new(context: &'a CommandContext, flags: &'a Render, source: RenderSource) -> Self {
         let last_seen = flags.files().map(|file| fs::metadata(file).ok().filter(Metadata::is_file)).collect();
-        Self { context, flags, source, last_seen }
+        Self { context, flags, source, last_seen, installed: None }
     }
 
     /// Remembers the current permissions and owners of the output files. Returns false if a file is missing.
@@ -62,16 +69,40 @@ impl<'a> Renderer<'a> {
             return Err(refusal);
         }
 
-        for ((target, text), last_seen) in targets.iter_mut().zip(rendering.texts?).zip(&self.last_seen) {
+        let texts = rendering.texts?;
+        for ((target, text), last_seen) in targets.iter_mut().zip(&texts).zip(&self.last_seen) {
             let recorded = target.directory.record_lineage(rendering.lineage.as_ref());
             recorded.map_err(|error| target.failure(&error))?;
-            target.stage(&text, last_seen.as_ref()).map_err(|error| target.failure(&error))?;
+            target.stage(text, last_seen.as_ref()).map_err(|error| target.failure(&error))?;
         }
         self.check(&targets)?;
 
         let has_changes = targets.iter().any(|target| target.staged.is_some());
         target::replace_all(&mut targets, rendering.index, self.flags.reload.is_some())?;
+        self.installed = Some(InstalledTexts { texts, index: rendering.index });
         Ok(has_changes)
+    }
+
+    /// Writes deleted files again with the content of the last successful update. This does not need the store,
+    /// so it also works when [`Self::write_files`] fails. Returns true if a file was restored.
+    pub(super) fn restore_deleted_files(&self) -> Result<bool, CommandFailure> {
+        let Some(installed) = &self.installed else { return Ok(false) };
+        let targets = target::lock_all(self.flags)?;
+
+        let mut deleted = Vec::new();
+        for ((mut target, text), last_seen) in targets.into_iter().zip(&installed.texts).zip(&self.last_seen)
+        {
+            // Our text is stale if another process, or an update that failed halfway, has written the file since.
+            let state = target.directory.state;
+            let is_stale = state.index != installed.index || state.is_incomplete;
+            if !is_stale && !target.path.exists() {
+                target.stage(text, last_seen.as_ref()).map_err(|error| target.failure(&error))?;
+                deleted.push(target);
+            }
+        }
+
+        target::replace_all(&mut deleted, installed.index, self.flags.reload.is_some())?;
+        Ok(!deleted.is_empty())
     }
 
     /// Runs the `--check` command for each file that has new content.

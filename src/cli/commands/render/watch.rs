@@ -86,8 +86,11 @@ impl RenderLoop<'_> {
         }
         self.write_problem = problem.map(str::to_owned);
 
+        // A failure to restore is not logged, because the update is already reported as failed, and is retried.
+        let has_written = written.or_else(|_| self.renderer.restore_deleted_files()).unwrap_or(false);
+
         // New content is reloaded without a pause, because it may be the correction that the program needs.
-        if matches!(written, Ok(true)) || self.backoff.allows_attempt(now()) {
+        if has_written || self.backoff.allows_attempt(now()) {
             match self.renderer.reload() {
                 Ok(()) => self.backoff = ReloadBackoff::default(),
                 Err(failure) => {

@@ -16,6 +16,9 @@ const CREDENTIAL_VARIABLES: [&str; 4] =
 /// Environment variables with URLs, which may contain credentials in the form `user:password@host`.
 const URL_VARIABLES: [&str; 3] = ["ETCDCTL_ENDPOINTS", "ETCDCTL_ENDPOINT", "ETCDCTL_PEERS"];
 
+/// Replaces a name in an error message if the template may have computed it from a secret value.
+const COMPUTED_NAME: &str = "<computed>";
+
 /// Returns a map of all functions by name. Those that read the store do so through `keys`.
 pub(super) fn context(keys: &Arc<KeyReader>) -> Value {
     let reading = |function: fn(&State, &KeyReader, &str) -> Result<Value>| {
@@ -24,7 +27,9 @@ pub(super) fn context(keys: &Arc<KeyReader>) -> Value {
     };
     let keys = Arc::clone(keys);
     context! {
-        get => Value::from_function(move |key: String, default: Rest<Value>| get(&keys, &key, &default)),
+        get => Value::from_function(move |state: &State, key: String, default: Rest<Value>| {
+            get(state, &keys, &key, &default)
+        }),
         exists => reading(exists),
         list => reading(list),
         glob => reading(glob),
@@ -36,10 +41,10 @@ pub(super) fn context(keys: &Arc<KeyReader>) -> Value {
 
 /// The template function `get(key, default)`, which returns the value of a key, or the default if the key is
 /// missing.
-fn get(keys: &KeyReader, key: &str, default: &[Value]) -> Result<Value> {
+fn get(state: &State, keys: &KeyReader, key: &str, default: &[Value]) -> Result<Value> {
     match find(keys, key)? {
         Some(node) => text(&node),
-        None => default_argument(default)?.ok_or_else(|| not_found(key)),
+        None => default_argument(default)?.ok_or_else(|| not_found(state, keys, key)),
     }
 }
 
@@ -89,18 +94,21 @@ fn matches_wildcards(name: &str, pattern: &str) -> bool {
 
 /// The template function `tree(directory)`, which returns everything below a directory as nested maps.
 fn tree(state: &State, keys: &KeyReader, directory: &str) -> Result<Value> {
-    content(state, &find(keys, directory)?.ok_or_else(|| not_found(directory))?)
+    content(state, &find(keys, directory)?.ok_or_else(|| not_found(state, keys, directory))?)
 }
 
 /// The template function `env(name, default)`, which returns the value of an environment variable.
 ///
 /// It is a function and not a map, so that a template cannot dump all variables with the secrets in them.
-fn variable(name: String, default: Rest<Value>) -> Result<Value> {
+fn variable(state: &State, name: String, default: Rest<Value>) -> Result<Value> {
     let value = match env::var(&name) {
         Ok(value) => value,
         Err(VarError::NotUnicode(_)) => return Err(invalid(format!("the variable {name} is not UTF-8"))),
         Err(VarError::NotPresent) => {
-            let unset = || invalid(format!("the variable {name} is not set; set it, or give env a default"));
+            let unset = || {
+                let name = if is_in_template(state, &name) { &name } else { COMPUTED_NAME };
+                invalid(format!("the variable {name} is not set; set it, or give env a default"))
+            };
             return default_argument(&default)?.ok_or_else(unset);
         }
     };
@@ -131,8 +139,22 @@ fn find(keys: &KeyReader, key: &str) -> Result<Option<Node>> {
     keys.get(key).map_err(invalid)
 }
 
-fn not_found(key: &str) -> minijinja::Error {
-    invalid(format!("key not found: {key}"))
+/// Returns the error for a missing key. The key may contain a secret, as in `get("/users/" ~ get("/token"))`, so
+/// each part of it is shown only if it is written in the template or names something that exists.
+fn not_found(state: &State, keys: &KeyReader, key: &str) -> minijinja::Error {
+    let mut path = String::new();
+    let mut shown = String::new();
+    for part in key.split('/').filter(|part| !part.is_empty()) {
+        path.extend(["/", part]);
+        let is_known = is_in_template(state, part) || keys.exists_locally(&path);
+        shown.extend(["/", if is_known { part } else { COMPUTED_NAME }]);
+    }
+    invalid(format!("key not found: {shown}"))
+}
+
+/// Returns true if `name` occurs in the source of the running template.
+fn is_in_template(state: &State, name: &str) -> bool {
+    state.env().templates().any(|(_, template)| template.source().contains(name))
 }
 
 /// Returns a map with the `name`, `key` and `value` of a node. A directory has no `value`.

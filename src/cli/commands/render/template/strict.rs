@@ -109,8 +109,8 @@ fn install_filters(environment: &mut Environment<'static>) {
         ("map", Value::from_function(filters::map)),
         ("select", Value::from_function(filters::select)),
         ("reject", Value::from_function(filters::reject)),
-        ("selectattr", Value::from_function(filters::selectattr)),
-        ("rejectattr", Value::from_function(filters::rejectattr)),
+        ("selectattr", attribute_filter("selectattr", Value::from_function(filters::selectattr))),
+        ("rejectattr", attribute_filter("rejectattr", Value::from_function(filters::rejectattr))),
     ] {
         add_filter(environment, name, FilterInput::Container, filter);
     }
@@ -179,6 +179,30 @@ fn call_builtin<T>(state: &State, call: impl FnOnce(&mut State) -> Result<T>) ->
     let (consumed, _remaining) = builtins.fuel_levels().unwrap_or_default();
     state.consume_fuel(consumed)?;
     Ok(result)
+}
+
+/// Adapts `filter`, which is `selectattr` or `rejectattr`, to lists in which only some items have the attribute.
+/// Such lists are normal input for these filters, so an item without the attribute gets minijinja's unchanged
+/// test instead of our strict one.
+fn attribute_filter(name: &'static str, filter: Value) -> Value {
+    Value::from_function(
+        move |state: &mut State, items: Value, path: String, test: Rest<Value>| -> Result<Value> {
+            let mut kept = Vec::new();
+            for item in items.try_iter()? {
+                let has_attribute = attribute(&item, &path).is_ok();
+                let mut arguments = vec![Value::from(vec![item]), Value::from(path.as_str())];
+                arguments.extend_from_slice(&test);
+
+                let selected = if has_attribute {
+                    filter.call(state, &arguments)?
+                } else {
+                    call_builtin(state, |builtins| builtins.apply_filter(name, &arguments))?
+                };
+                kept.extend(selected.try_iter()?);
+            }
+            Ok(kept.into())
+        },
+    )
 }
 
 /// The filter `join(separator, attribute=…)`, which writes each item as `{{ item }}` would.

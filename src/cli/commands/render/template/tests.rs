@@ -185,8 +185,36 @@ fn a_missing_attribute_or_option_of_a_filter_is_refused() {
         sample.refuses(&format!("rows | {name}(attribute='typo')"));
     }
     sample.refuses("rows | sort(attribute='a, typo')");
-    sample.refuses("rows | selectattr('typo', 'eq', 1)");
     sample.refuses("'text' | indent(width=missing)");
+}
+
+#[test]
+fn items_can_be_selected_by_an_attribute_that_only_some_have() {
+    let sample = Sample::new();
+    let services = "tree('/services') | items";
+    for (filter, names) in [
+        ("selectattr('1.port', 'eq', '81')", "api"),
+        ("selectattr('1.port', 'ne', '81')", "web-a web-b"),
+        ("rejectattr('1.port', 'in', ['81', '82'])", "web-b"),
+        ("selectattr(0, 'eq', 'api')", "api"),
+    ] {
+        sample.gives(&format!("{services} | {filter} | map('first') | join(' ')"), names);
+    }
+    sample.refuses(&format!("{services} | selectattr('1.port', 'gt', 100)"));
+}
+
+#[test]
+fn an_error_shows_no_name_that_was_computed_from_a_value() {
+    let sample = Sample::new();
+    for (expression, expected) in [
+        ("get('/users/' ~ secret ~ '/mail')", "key not found: /users/<computed>/mail"),
+        ("tree(secret | upper)", "key not found: /<computed>"),
+        ("env(secret)", "the variable <computed> is not set"),
+        ("get(list('/services')[2].key ~ '/port')", "key not found: /services/web-b/port"),
+    ] {
+        let message = sample.render(&format!("{{{{ {expression} }}}}")).unwrap_err();
+        assert!(message.contains(expected), "{expression}: {message}");
+    }
 }
 
 #[test]
