@@ -3,11 +3,14 @@
 use std::io::{self, Write as _};
 use std::task::Poll;
 
+use super::lock_once;
+use crate::base::model::ids::Timestamp;
 use crate::cli::args;
 use crate::cli::context::{CommandContext, process_name};
 use crate::cli::failure::{CommandFailure, exit, explain};
 use crate::cli::output::{self, Format};
 use crate::cli::terminal;
+use crate::cli::wrap::variables::Variables;
 use crate::cli::wrap::{CommandExit, Order, RETRY_PAUSE, TimeLimits, Wrapper, note, now};
 use crate::error::{Error, ErrorKind};
 use crate::locks::Lock;
@@ -22,10 +25,18 @@ const MARGIN_DIVISOR: u32 = 5;
 pub(crate) fn run(context: &CommandContext, flags: &args::Lock) -> Result<CommandExit, CommandFailure> {
     let store = context.mirror(&[&flags.key])?;
     let mut wrapper = Wrapper::new(context, &flags.supervision)?;
-    let ending = match acquire(&store, &mut wrapper, flags) {
-        Ok(Some(lock)) => hold(&store, &mut wrapper, flags, &lock),
-        Ok(None) => Ok(wrapper.stopped_by.map_or(CommandExit::Code(exit::LOCK_BUSY), CommandExit::Signal)),
-        Err(failure) => Err(failure),
+    let ending = if let Some(schedule) = flags.once {
+        lock_once::run(&store, &mut wrapper, flags, schedule, |wrapper, run| {
+            hold(&store, wrapper, flags, run.lock(), Some(run.period()))
+        })
+    } else {
+        match acquire(&store, &mut wrapper, flags) {
+            Ok(Some(lock)) => hold(&store, &mut wrapper, flags, &lock, None),
+            Ok(None) => {
+                Ok(wrapper.stopped_by.map_or(CommandExit::Code(exit::LOCK_BUSY), CommandExit::Signal))
+            }
+            Err(failure) => Err(failure),
+        }
     };
     // If the shutdown fails, the key expires by itself, so the outcome of the command stays the same.
     let _ = store.shutdown().wait();
@@ -84,17 +95,23 @@ fn hold(
     wrapper: &mut Wrapper,
     flags: &args::Lock,
     lock: &Lock,
+    job_period: Option<Timestamp>,
 ) -> Result<CommandExit, CommandFailure> {
     // Read the clock first. If the process is paused between the two calls, the deadline then comes out too
     // early, which is safe, rather than too late.
     let deadline = || now() + lock.remaining();
-    let token = [("SPINNEY_LOCK_TOKEN".to_owned(), lock.token().to_string().into())].into();
+    let mut variables = Variables::new();
+    variables.insert("SPINNEY_LOCK_TOKEN".to_owned(), lock.token().to_string().into());
+    if let Some(period) = job_period {
+        variables.insert("SPINNEY_JOB_PERIOD".to_owned(), period.to_string().into());
+    }
+
     let plan = TimeLimits {
         deadline: Some(deadline()),
         margin: flags.ttl / MARGIN_DIVISOR,
         ..TimeLimits::default()
     };
-    let job = wrapper.start(&token, plan)?;
+    let job = wrapper.start(&variables, plan)?;
 
     let mut lost = Some(lock.lost());
     loop {

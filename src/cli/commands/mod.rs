@@ -42,6 +42,7 @@ pub(super) mod health;
 pub(super) mod history;
 pub(super) mod import;
 pub(super) mod lock;
+mod lock_once;
 pub(super) mod member;
 pub(super) mod read;
 pub(super) mod recover;

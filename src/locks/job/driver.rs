@@ -51,8 +51,13 @@ pub(crate) struct JobDriver {
 
 impl JobDriver {
     pub(crate) fn new(job: Job, span: JobSpan) -> Result<Self, Error> {
-        let checked = leases::check_ttl(&job.store, job.ttl, Some(&job.key));
-        checked.inspect_err(|error| job.report(format_args!("cannot start: {error:#}")))?;
+        if let Err(error) = leases::check_ttl(&job.store, job.ttl, Some(&job.key)) {
+            // A service may never look at the result of a spawned task, whereas a command prints it.
+            if span == JobSpan::Forever {
+                job.report(format_args!("cannot start: {error:#}"));
+            }
+            return Err(error);
+        }
 
         Ok(Self {
             span,
@@ -105,7 +110,7 @@ impl JobDriver {
     }
 
     /// Like [`JobDriver::next_run`], but blocks this thread.
-    pub(super) fn wait_for_next_run(&mut self) -> Result<Option<JobRun>, Error> {
+    pub(crate) fn wait_for_next_run(&mut self) -> Result<Option<JobRun>, Error> {
         let mut next = pin!(self.next_run());
         block_on(|context| next.as_mut().poll(context))
     }

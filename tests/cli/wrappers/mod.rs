@@ -6,6 +6,7 @@
 mod connecting;
 mod ending;
 mod lock;
+mod once;
 mod outages;
 mod register;
 mod run;

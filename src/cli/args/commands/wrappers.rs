@@ -12,6 +12,7 @@ use signal_hook::low_level::signal_name;
 use super::env_prefix;
 use crate::cli::args::values::{duration, number};
 use crate::cli::wrap::debounce::Debounce;
+use crate::locks::Schedule;
 
 /// By default, `--max-wait` is this many times `--quiet-for`, so that it never cuts the quiet time short.
 const MAX_WAIT_FACTOR: u32 = 4;
@@ -58,13 +59,17 @@ pub(crate) enum OnChange {
 
 #[derive(Args, Debug)]
 #[command(after_help = "The command finds the fencing token in SPINNEY_LOCK_TOKEN.\n\n\
-    Examples:\n  spinney lock /jobs/backup -- ./backup\n  spinney lock --try /jobs/backup -- ./backup")]
+    Examples:\n  spinney lock /jobs/backup -- ./backup\n  spinney lock --try /jobs/backup -- ./backup\n  \
+    spinney lock --once 'every 1h' /jobs/backup -- ./backup")]
 pub(crate) struct Lock {
     /// Directory of the lock
     pub(crate) key: String,
     /// Exit with status 123 if the lock is not free, instead of waiting
     #[arg(long = "try")]
     pub(crate) only_if_free: bool,
+    /// Skip the command if it has succeeded on any host in this period: 'every 10m' or 'daily at 02:00 UTC'
+    #[arg(long, value_name = "SCHEDULE", conflicts_with_all = ["only_if_free", "shared", "permits"])]
+    pub(crate) once: Option<Schedule>,
     /// Hold the lock together with other shared holders
     #[arg(long, conflicts_with = "permits")]
     pub(crate) shared: bool,
