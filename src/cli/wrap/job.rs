@@ -40,8 +40,11 @@ impl Job {
 
     /// Spawns a supervisor that runs `words`, a program and its arguments, within the time limits of `plan`.
     /// `command` must come from [`Job::command`].
+    ///
+    /// This is meant for checks and reloads. They hold no lock, so their daemons always keep running.
     pub(crate) fn start(command: Command, words: &[OsString], plan: TimeLimits) -> io::Result<Self> {
-        Self::start_with(command, words, SupervisorSetup::new(plan))
+        let setup = SupervisorSetup { always_spares_daemons: true, ..SupervisorSetup::new(plan) };
+        Self::start_with(command, words, setup)
     }
 
     /// Like [`Job::start`], but with all options of the supervisor.

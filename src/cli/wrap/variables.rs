@@ -75,8 +75,7 @@ fn name_files<'a>(
     let mut files = BTreeMap::new();
     for file in &layer.files {
         let path: Vec<_> = file.key().parts().skip(layer.directory.parts().count()).collect();
-        let name = path.join("__").to_ascii_uppercase().replace('-', "_");
-        let name = if prefix.is_empty() { name } else { format!("{prefix}__{name}") };
+        let name = name_of(file.key(), layer.directory, prefix);
 
         let problem = if let Some(other) = files.insert(name.clone(), file) {
             format!("so does {}; rename one of them", terminal::name(other.key()))
@@ -90,6 +89,13 @@ fn name_files<'a>(
         return Err(refusal(file, &name, &problem));
     }
     Ok(files)
+}
+
+/// Returns the name of the variable for `key`, which lies below the `--env` directory `directory`.
+pub(crate) fn name_of(key: &Key, directory: &Key, prefix: &str) -> String {
+    let path: Vec<_> = key.parts().skip(directory.parts().count()).collect();
+    let name = path.join("__").to_ascii_uppercase().replace('-', "_");
+    if prefix.is_empty() { name } else { format!("{prefix}__{name}") }
 }
 
 fn refusal(file: &Node, variable: &str, problem: &str) -> String {

@@ -383,6 +383,7 @@ fn a_watch_follows_new_keys_and_renders_each_text_from_one_view() {
 fn changes_that_come_together_cause_one_reload() {
     let (store, _server, site) = start(PORT);
     let _watching = site.watch(&["--quiet-for", "1h", "--max-wait", "3s", "--reload", "cat out >> reloads"]);
+    site.wait_for("log", "--quiet-for has no effect");
     site.wait_for("reloads", "port 80");
     let began = crate::support::now();
     (81..=99).for_each(|port| drop(store.set("/app/port", port).unwrap()));

@@ -46,6 +46,21 @@ fn a_daemon_stays() {
     site.wait_for("stderr", "these daemons keep running without the lock: sh (");
 }
 
+#[test]
+fn the_daemon_of_a_reload_stays_even_if_the_reload_is_cut_short() {
+    for (last_line, succeeds) in [("true", true), ("kill -9 $$", false)] {
+        let site = Site::new();
+        site.script("daemon", "echo $$ > pid; await done; echo alive > log");
+        site.script("reload", &format!("setsid sh daemon & await pid; {last_line}"));
+        site.touch("in");
+
+        let mut render = site.start("spinney render in out --reload 'exec sh reload'");
+        assert_eq!(render.status().success(), succeeds);
+        site.touch("done");
+        site.wait_for("log", "alive");
+    }
+}
+
 /// Starts a job with two workers in other sessions. Like `su`, the job waits for the first. The second has
 /// detached by a double fork. Both ignore SIGTERM.
 fn start_in_other_sessions(site: &Site, inner: &str) -> (Running, [Pid; 2]) {

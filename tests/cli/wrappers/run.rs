@@ -147,3 +147,43 @@ fn the_command_keeps_running_during_the_random_delay() {
     site.touch("done");
     assert_eq!((job.code(), site.read("log").as_str()), (Some(0), "start\n"));
 }
+
+#[test]
+fn a_setting_whose_ttl_is_renewed_is_not_lost_silently() {
+    let site = Site::new();
+    assert_eq!(site.run("spinney set --ttl 600 /app/token one").0, 0);
+    site.script("job", "echo token $APP__TOKEN >> log; idle");
+    let _job = site.start("spinney run --env /app --on-change restart --quiet-for 0 -- sh job");
+    site.wait_for("log", "token one");
+    assert_eq!(site.run("spinney update --ttl 600 /app/token two").0, 0);
+    site.wait_for("log", "token one\ntoken two\n");
+
+    // A wrapper that starts now cannot tell the key from a registration.
+    let (code, said) = site.run("spinney run --env /app -- printenv APP__TOKEN");
+    assert!(code == 1 && said.contains("left out /app/token,"), "{said}");
+    let allowed = site.run("spinney run --env /app --allow APP__TOKEN -- printenv APP__TOKEN");
+    assert_eq!(allowed, (0, "two\n".to_owned()));
+}
+
+#[test]
+fn signals_are_forwarded_while_a_question_about_a_new_key_is_unanswered() {
+    let site = Site::new();
+    site.store.set("/app/a", 1).unwrap();
+    site.script("job", "trap 'echo signal >> log' USR1; echo start $APP__TOKEN >> log; idle");
+    let job = site.start("spinney run --total-timeout 5m --env /app --on-change restart -- sh job");
+    site.wait_for("log", "start");
+
+    // The wrapper is frozen during the write, so that it sees the key only when the server cannot answer.
+    job.signal(Signal::STOP);
+    assert_eq!(site.run("spinney set --ttl 600 /app/token t").0, 0);
+    wait_until("the key is sent to mirrors", || site.store.get("/app/token").is_ok());
+    site.server.signal("STOP");
+    job.signal(Signal::CONT);
+
+    for count in 1..=3 {
+        job.signal(Signal::USR1);
+        site.wait_for("log", &"signal\n".repeat(count));
+    }
+    site.server.signal("CONT");
+    site.wait_for("log", "start t");
+}

@@ -2,6 +2,8 @@
 
 use std::io::Write as _;
 
+use rustix::process::{Signal, kill_process};
+
 use super::{Running, Site};
 use crate::servers::installed;
 use crate::support::wait_until;
@@ -101,4 +103,18 @@ fn ctrl_z_also_suspends_a_command_that_does_not_have_the_terminal() {
     wait_until("the command is resumed", || !is_suspended());
     press(&mut terminal, "\x03");
     assert_eq!(terminal.code(), Some(130));
+}
+
+#[test]
+fn sigint_to_the_wrapper_does_not_reach_the_script_around_it() {
+    let site = Site::new();
+    site.script("start", "echo $$ > pid; exec \"$@\"");
+    site.script("job", "exec cat > typed");
+    let line = "trap 'echo INT >> log' INT; sh start spinney lock --ttl 600 /job -- sh job; echo $? >> log";
+    let Some(mut terminal) = on_terminal(&site, line) else { return };
+    press(&mut terminal, "one\n");
+    site.wait_for("typed", "one");
+
+    kill_process(site.pid("pid"), Signal::INT).unwrap();
+    assert_eq!((terminal.code(), site.read("log").as_str()), (Some(0), "130\n"));
 }

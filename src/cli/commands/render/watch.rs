@@ -59,6 +59,10 @@ struct RenderLoop<'a> {
 
 /// Keeps the files up to date until a signal ends the process.
 pub(super) fn run(flags: &Render, renderer: Renderer<'_>) -> Result<(), CommandFailure> {
+    if let Some(warning) = flags.quiet.warning() {
+        note(warning);
+    }
+
     let mut watcher = RenderLoop {
         flags,
         renderer,

@@ -1,19 +1,25 @@
 //! [`Environment`] chooses the keys below the `--env` directories that become variables.
 //!
-//! Locks and registrations are left out. They are no settings, and a service that takes a lock below its own
-//! directory would otherwise cause its own restart, again and again.
+//! Locks and registrations are left out, because a service that takes a lock below its own directory would
+//! otherwise cause its own restart, again and again.
+//!
+//! A registration is recognized by its renewed TTL, so a setting whose TTL was refreshed looks the same. To
+//! avoid losing such a setting, a file that was once a variable remains one, `--allow` overrides the
+//! decision, and the first read names what it has left out.
 
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::base::node::leased::is_leased;
+use crate::base::node::leased::{is_contender, is_leased};
 use crate::cli::args::Run;
 use crate::cli::failure::{CommandFailure, explain, with_flags};
+use crate::cli::terminal;
 use crate::cli::transfer::formats::default_prefix;
-use crate::cli::wrap::awaits_cluster;
 use crate::cli::wrap::variables::{self, VariableLayer, Variables};
+use crate::cli::wrap::{awaits_cluster, note};
 use crate::engine::mirror::protocol::PREFIXES_MAX;
 use crate::error::{Error, ErrorKind};
 use crate::store::{Store, parse};
@@ -23,10 +29,11 @@ pub(super) struct Environment<'a> {
     /// Each directory, with the prefix of its variables.
     directories: Vec<(Key, String)>,
     allowed: &'a [String],
-    /// For the current version of each file with a TTL, whether the cluster has said that it is a setting.
-    answers: HashMap<(Key, Index), bool>,
+    /// Whether each file is a setting, by its key and `created` index, which an update in place keeps.
+    decisions: RefCell<HashMap<(Key, Index), bool>>,
     /// True if the latest read needed an answer from the cluster and got none, so that it has to be repeated.
-    lacks_answer: bool,
+    lacks_answer: Cell<bool>,
+    is_first_read: Cell<bool>,
 }
 
 impl<'a> Environment<'a> {
@@ -48,7 +55,13 @@ impl<'a> Environment<'a> {
             };
             directories.push((directory, prefix));
         }
-        Ok(Self { directories, allowed: &flags.allow, answers: HashMap::new(), lacks_answer: false })
+        Ok(Self {
+            directories,
+            allowed: &flags.allow,
+            decisions: RefCell::default(),
+            lacks_answer: Cell::new(false),
+            is_first_read: Cell::new(true),
+        })
     }
 
     pub(super) fn directories(&self) -> Vec<&str> {
@@ -57,18 +70,20 @@ impl<'a> Environment<'a> {
 
     /// Returns true if another read may give other variables, even though no key has changed.
     pub(super) fn needs_retry(&self, store: &Store) -> bool {
-        self.lacks_answer && store.status().mirror.is_some_and(|mirror| mirror.member.is_some())
+        self.lacks_answer.get() && store.status().mirror.is_some_and(|mirror| mirror.member.is_some())
     }
 
     /// Returns the variables of all directories at one index. Each new key with a TTL costs one request.
-    pub(super) fn read(&mut self, store: &Store) -> Result<Variables, String> {
+    pub(super) async fn read(&self, store: &Store) -> Result<Variables, String> {
         let view = store.view();
-        self.answers.retain(|(key, index), _| view.get(key).is_ok_and(|file| file.modified() == *index));
-        self.lacks_answer = false;
+        self.decisions
+            .borrow_mut()
+            .retain(|(key, created), _| view.get(key).is_ok_and(|file| file.created() == *created));
+        self.lacks_answer.set(false);
 
-        let directories = self.directories.clone();
         let mut layers = Vec::new();
-        for (directory, prefix) in &directories {
+        let mut registrations = Vec::new();
+        for (directory, prefix) in &self.directories {
             let failed = |error| format!("--env {directory}: {}", with_flags(&explain(&error)));
             let node = view.get(directory).map_err(failed)?;
             if !node.is_dir() {
@@ -77,45 +92,65 @@ impl<'a> Environment<'a> {
 
             let mut files = Vec::new();
             for file in node.descendants() {
-                if self.is_setting(store, file).map_err(failed)? {
+                if file.is_dir() || is_contender(file.name(), file.value()) {
+                    continue;
+                }
+
+                let is_allowed = self.allowed.contains(&variables::name_of(file.key(), directory, prefix));
+                if is_allowed || self.is_setting(store, file).await.map_err(failed)? {
                     files.push(file.clone());
+                } else {
+                    registrations.push(file.key().clone());
                 }
             }
             layers.push(VariableLayer { directory, prefix, files });
         }
+
+        if self.is_first_read.replace(false) {
+            report_left_out(&registrations);
+        }
         variables::read(&layers, self.allowed)
     }
 
-    /// Returns true if `node` is a file that does not belong to a lock, a registration or a lease.
-    fn is_setting(&mut self, store: &Store, node: &Node) -> Result<bool, Error> {
-        if node.is_dir() || is_leased(node) {
-            return Ok(false);
-        }
-        let Some(deadline) = node.deadline() else { return Ok(true) };
+    /// Returns true if `file` does not belong to a registration or a lease.
+    async fn is_setting(&self, store: &Store, file: &Node) -> Result<bool, Error> {
+        let identity = (file.key().clone(), file.created());
+        let earlier_decision = self.decisions.borrow().get(&identity).copied();
 
-        // A registration differs from a setting with a TTL in that it is renewed. A mirror receives no
-        // renewals, so it has to ask the cluster.
-        let version = (node.key().clone(), node.modified());
-        if let Some(answer) = self.answers.get(&version) {
-            return Ok(*answer);
-        }
-
-        // After a start from the cache, nobody can be asked. The first deadline of a registration has
-        // usually passed by then.
-        if awaits_cluster(store) {
-            self.lacks_answer = true;
-            return Ok(store.now() < deadline);
-        }
-
-        let answer = match store.get_latest(node.key()) {
-            Ok(latest) => !is_leased(&latest),
-            Err(error) if error.kind() == ErrorKind::NotFound => false,
-            Err(error) => {
-                self.lacks_answer = true;
-                return Err(error);
+        let is_setting = match (file.deadline(), earlier_decision) {
+            (None, _) => !is_leased(file),
+            (Some(_), Some(decision)) => decision,
+            (Some(_), None) if is_leased(file) => false,
+            // After a start from the cache, nobody can be asked, so this is only a guess. The first deadline
+            // of a registration has usually passed by then.
+            (Some(deadline), None) if awaits_cluster(store) => {
+                self.lacks_answer.set(true);
+                return Ok(store.now() < deadline);
             }
+            // A mirror receives no renewals, so only the cluster knows whether the file was renewed.
+            (Some(_), None) => match store.get_latest_async(file.key()).await {
+                Ok(latest) => !is_leased(&latest),
+                Err(error) if error.kind() == ErrorKind::NotFound => false,
+                Err(error) => {
+                    self.lacks_answer.set(true);
+                    return Err(error);
+                }
+            },
         };
-        self.answers.insert(version, answer);
-        Ok(answer)
+        self.decisions.borrow_mut().insert(identity, is_setting);
+        Ok(is_setting)
     }
+}
+
+/// Tells the user which keys were taken for registrations, in case one of them is a setting.
+fn report_left_out(registrations: &[Key]) {
+    let keys = match registrations {
+        [] => return,
+        [only] => terminal::name(only).to_string(),
+        [first, others @ ..] => format!("{} and {} more", terminal::name(first), others.len()),
+    };
+    note(format_args!(
+        "left out {keys}, because a key with a lease or a renewed TTL counts as a registration; \
+         if it is a setting, name its variable in --allow"
+    ));
 }

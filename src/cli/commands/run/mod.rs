@@ -5,6 +5,7 @@ mod environment;
 use std::future::poll_fn;
 use std::hash::{BuildHasher as _, RandomState};
 use std::os::unix::process::CommandExt as _;
+use std::pin::{Pin, pin};
 use std::process::Command;
 use std::task::Poll;
 use std::time::Duration;
@@ -16,11 +17,11 @@ use crate::cli::failure::CommandFailure;
 use crate::cli::wrap::variables::Variables;
 use crate::cli::wrap::{self, CommandExit, Order, RETRY_PAUSE, TimeLimits, Wrapper, note, now};
 use crate::state::watch::Watch;
-use crate::store::Store;
+use crate::store::{Store, block_on};
 use environment::Environment;
 
 pub(crate) fn run(context: &CommandContext, flags: &Run) -> Result<CommandExit, CommandFailure> {
-    let mut environment = Environment::new(flags)?;
+    let environment = Environment::new(flags)?;
     if let Some(warning) = flags.quiet.warning() {
         note(warning);
     }
@@ -39,7 +40,8 @@ pub(crate) fn run(context: &CommandContext, flags: &Run) -> Result<CommandExit, 
     } else if wrap::awaits_cluster(&store) {
         note("the cluster is unavailable, so the command starts with variables that may be old");
     }
-    let variables = environment.read(&store).map_err(CommandFailure::plain)?;
+    let mut first_read = pin!(environment.read(&store));
+    let variables = block_on(|task| first_read.as_mut().poll(task)).map_err(CommandFailure::plain)?;
 
     let Supervision { stop_signal, wait_for_all, .. } = flags.supervision;
     if flags.on_change.is_none() && stop_signal.is_none() && wait_for_all.is_none() {
@@ -47,7 +49,14 @@ pub(crate) fn run(context: &CommandContext, flags: &Run) -> Result<CommandExit, 
         return replace_process(context, &flags.supervision, &variables);
     }
 
-    let source = VariableSource { store, watches, environment, latest: Ok(variables.clone()) };
+    let source = VariableSource {
+        store: &store,
+        watches,
+        environment: &environment,
+        is_stale: false,
+        reading: None,
+        latest: Ok(variables.clone()),
+    };
     supervise(Wrapper::new(context, &flags.supervision)?, flags, source, variables)
 }
 
@@ -73,11 +82,18 @@ fn replace_process(
     Ok(wrap::cannot_run(program, &command.args(&flags.command[1..]).exec()))
 }
 
+/// A call of [`Environment::read`] that has not finished yet.
+type VariablesFuture<'a> = Pin<Box<dyn Future<Output = Result<Variables, String>> + 'a>>;
+
 /// Follows the keys, and knows which variables they currently give.
 struct VariableSource<'a> {
-    store: Store,
+    store: &'a Store,
     watches: Vec<Watch>,
-    environment: Environment<'a>,
+    environment: &'a Environment<'a>,
+    /// True if the keys have to be read again, once the current read has finished.
+    is_stale: bool,
+    /// The read that is waiting for the cluster. Blocking on it would delay signals during an outage.
+    reading: Option<VariablesFuture<'a>>,
     /// The current variables, or the reason why the keys are refused.
     latest: Result<Variables, String>,
 }
@@ -86,18 +102,28 @@ impl VariableSource<'_> {
     /// Brings `latest` up to date, and returns true if it has changed. Other events, such as those of a busy
     /// lock, must not count as changes, because they would shift the time of a restart.
     fn refresh(&mut self, wrapper: &Wrapper) -> bool {
-        let mut is_stale = self.environment.needs_retry(&self.store);
+        if self.reading.is_none() && self.environment.needs_retry(self.store) {
+            self.is_stale = true;
+        }
         for watch in &self.watches {
             while let Poll::Ready(Some(_)) = wrapper.poll(poll_fn(|task| watch.poll_recv(task))) {
-                is_stale = true;
+                self.is_stale = true;
             }
         }
-        if !is_stale {
-            return false;
-        }
 
-        let previous = std::mem::replace(&mut self.latest, self.environment.read(&self.store));
-        previous != self.latest
+        let mut has_changed = false;
+        loop {
+            if self.is_stale && self.reading.is_none() {
+                self.is_stale = false;
+                self.reading = Some(Box::pin(self.environment.read(self.store)));
+            }
+            let Some(reading) = &mut self.reading else { return has_changed };
+            let Poll::Ready(variables) = wrapper.poll(reading) else { return has_changed };
+
+            self.reading = None;
+            has_changed |= variables != self.latest;
+            self.latest = variables;
+        }
     }
 }
 
@@ -114,7 +140,7 @@ fn supervise(
     let mut job = wrapper.start(&variables, TimeLimits::default())?;
     let mut is_restarting = false;
     loop {
-        wrapper.report(&source.store);
+        wrapper.report(source.store);
         if source.refresh(&wrapper) {
             debounce.change(now());
         }

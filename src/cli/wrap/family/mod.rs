@@ -128,8 +128,9 @@ impl<T: ProcessTable> Family<T> {
         let strangers = all.iter().filter(|process| !ids.contains(&process.identity.id));
         self.foreign_groups = strangers.map(|process| process.group).collect();
 
-        // The command's group may have ended and been replaced between two searches. Where no descendant can
-        // get lost, signal it only while a child keeps its ID from being reused.
+        // Between two searches, the command's group may have ended, and a stranger may have received its ID.
+        // That cannot happen while the group contains a child of this process. If orphans are adopted, the
+        // group is therefore signalled only while it contains such a child.
         self.is_group_doubtful = adopts_orphans
             && self.is_main_reaped
             && self.group.is_some_and(|group| !self.has_child_in(group));
@@ -185,8 +186,9 @@ impl<T: ProcessTable> Family<T> {
     /// Asks the process group of each head to stop. No process is asked twice, because many servers take a
     /// second signal as the order to drop their requests.
     ///
-    /// If the command's own group `has_had_sigint`, it is left alone while one of its processes handles that
-    /// signal. The others still have to be asked later, because a shell's background jobs ignore SIGINT.
+    /// `has_had_sigint` says that the command's own group has already received SIGINT. That group is then
+    /// left alone while it contains a process with a handler for SIGINT, which is presumably shutting down.
+    /// Afterwards, the group is still asked, because a shell's background jobs ignore SIGINT.
     pub(super) fn ask_to_stop(&mut self, signal: i32, has_had_sigint: bool) {
         self.admit_no_more_daemons();
 
@@ -309,6 +311,7 @@ impl<T: ProcessTable> Family<T> {
         }
     }
 
+    /// Limits the spared daemons to those that are known by now. See [`SparedDaemons::Only`].
     fn admit_no_more_daemons(&mut self) {
         if let SparedDaemons::All(sessions) = &mut self.daemons {
             self.daemons = SparedDaemons::Only(std::mem::take(sessions));

@@ -8,7 +8,7 @@
 //!   deadline, when the wrapper orders a stop, or [`DETACH_TIME`] after the main process has exited. If that
 //!   process has finished by itself, `wait_for_all` takes the place of [`DETACH_TIME`].
 //! - They receive SIGKILL at the deadline, or `grace` after they were asked if that is earlier.
-//! - The supervisor finishes only when all of these processes are gone. Daemons are exempt only if the main
+//! - The supervisor finishes only when all of these processes are gone. Daemons are exempt if the main
 //!   process has finished by itself, and `wait_for_all` is not set.
 
 use std::time::Duration;
@@ -122,6 +122,7 @@ pub(crate) struct SupervisorMachine {
     /// True once the wrapper has ordered a stop, or has forwarded a signal that asks for one.
     is_interrupted: bool,
     has_forwarded_sigterm: bool,
+    has_forwarded_sigint: bool,
     /// True if the main process has exited without being interrupted or killed.
     has_finished_by_itself: bool,
     /// True if other processes had to be stopped after the main process had finished by itself.
@@ -161,7 +162,11 @@ impl SupervisorMachine {
                 self.has_forwarded_sigterm = true;
                 Forwarding::Stop
             }
-            SIGINT | SIGTSTP | SIGCONT => Forwarding::ToGroup(signal),
+            SIGINT => {
+                self.has_forwarded_sigint = true;
+                Forwarding::ToGroup(SIGINT)
+            }
+            SIGTSTP | SIGCONT => Forwarding::ToGroup(signal),
             _ => Forwarding::ToMainProcess(signal),
         }
     }
@@ -193,6 +198,11 @@ impl SupervisorMachine {
     /// Returns true if the main process has died of SIGINT, which Ctrl-C sends to its whole process group.
     pub(crate) fn has_died_of_sigint(&self) -> bool {
         self.ending == Some(CommandExit::Signal(SIGINT))
+    }
+
+    /// Returns true if the main process has died of a SIGINT that did not come from the wrapper.
+    pub(crate) fn may_have_died_of_ctrl_c(&self) -> bool {
+        self.has_died_of_sigint() && !self.has_forwarded_sigint
     }
 
     /// Records that running processes are being stopped. Returns true if the user has to be told now, because

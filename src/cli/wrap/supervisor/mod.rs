@@ -57,13 +57,22 @@ pub(super) struct SupervisorSetup {
     pub(super) stop_signal: i32,
     /// If true, the command gets the terminal only when it uses it, so that Ctrl-C reaches the wrapper.
     pub(super) wrapper_keeps_terminal: bool,
+    /// If true, daemons survive even if the command is cut short. For example, a reload that hangs must not
+    /// take down the server that it has started.
+    pub(super) always_spares_daemons: bool,
 }
 
 impl SupervisorSetup {
     /// Returns the default setup for a supervisor that this process starts.
     pub(super) fn new(limits: TimeLimits) -> Self {
         let (wrapper_group, _) = group_and_session();
-        Self { limits, wrapper_group, stop_signal: SIGTERM, wrapper_keeps_terminal: false }
+        Self {
+            limits,
+            wrapper_group,
+            stop_signal: SIGTERM,
+            wrapper_keeps_terminal: false,
+            always_spares_daemons: false,
+        }
     }
 }
 
@@ -161,7 +170,7 @@ impl Supervisor {
 
         if let Some(terminal) = self.terminal {
             let was_in_foreground = terminal.take_back();
-            if was_in_foreground && ending == CommandExit::Signal(SIGINT) {
+            if was_in_foreground && self.machine.may_have_died_of_ctrl_c() {
                 // The terminal sent Ctrl-C only to the command, but the user also meant to interrupt the
                 // script that called the wrapper.
                 terminal.signal_wrapper(Signal::INT);
@@ -183,6 +192,10 @@ impl Supervisor {
 
         self.child = Some(child);
         self.family.set_main(child.as_raw_pid());
+        if self.setup.always_spares_daemons {
+            self.family.spare_daemons();
+        }
+
         self.terminal = Terminal::open(self.setup.wrapper_group, child);
         self.offer_terminal();
     }
