@@ -35,6 +35,13 @@ pub(super) fn run(
         return Ok(ending);
     }
 
+    // Many programs exit with 0 when they are asked to stop, although their work is incomplete. The command
+    // has to be safe to repeat anyway, whereas a skipped period would go unnoticed.
+    if wrapper.stopped_by.is_some() {
+        note("the command was asked to stop, so its period does not count as done");
+        return Ok(ending);
+    }
+
     // A signal does not interrupt the commit, because the command would then run again elsewhere. The driver
     // gives up by itself when the lock expires.
     driver.end_run(Ok(()));

@@ -42,3 +42,16 @@ fn bad_input_is_reported_once_and_runs_nothing() {
     }
     assert!(!site.path("ran").exists());
 }
+
+#[test]
+fn a_command_that_is_stopped_does_not_complete_its_period_by_exiting_with_0() {
+    let site = Site::new();
+    site.script("job", "trap 'exit 0' TERM; echo up >> log; idle");
+    let mut stopped = site.start(&format!("{LINE} sh job"));
+    site.wait_for("log", "up");
+
+    stopped.signal(Signal::TERM);
+    assert_eq!(stopped.code(), Some(0));
+    site.wait_for("stderr", "does not count as done");
+    assert_eq!(site.run(&format!("{LINE} echo again")), (0, "again\n".to_owned()));
+}
