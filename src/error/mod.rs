@@ -261,7 +261,7 @@ pub enum Error {
     },
     /// The request requires a feature that all members must support, but one member runs an earlier version.
     /// This is also returned if a member's version is unknown, because it has not been reached since this
-    /// member started. Nothing was changed.
+    /// member started, unless the cluster refuses such earlier versions anyway. Nothing was changed.
     NotUpgraded {
         /// Name of the member whose version is too old or unknown.
         member: String,

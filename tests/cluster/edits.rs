@@ -44,7 +44,7 @@ fn all_members_have_the_same_edits_also_from_a_snapshot() {
 /// After a restart, the version of a member that is down is unknown.
 #[test]
 fn notes_work_after_a_restart_without_one_member() {
-    let mut members = Members::start(3);
+    let mut members = Members::grow_from_one(3);
     write(members.store(0), "/app/a", "first");
     members.stores.fill(None);
     std::thread::scope(|scope| {

@@ -59,15 +59,8 @@ fn a_closed_leader_is_replaced_and_no_write_is_lost() {
 
 #[test]
 fn the_index_can_be_raised_once_all_members_support_it() {
-    let mut trio = Members::prepare(3, |builder| builder);
-    // Two of the three are a majority.
-    let opened = std::thread::scope(|scope| {
-        let (first, second) = (scope.spawn(|| trio.open(0)), scope.spawn(|| trio.open(1)));
-        [first.join().unwrap(), second.join().unwrap()]
-    });
-    for (n, store) in opened.into_iter().enumerate() {
-        trio.stores[n] = Some(store);
-    }
+    let mut trio = Members::grow_from_one(3);
+    trio.restart_without_the_last();
     let raise = |store: &Store| store.txn().set("/a", "1").advance_index(5_000).commit();
     wait_until("only the third member is missing", || match raise(trio.store(1)) {
         Err(Error::NotUpgraded { member }) => member == "n3",
@@ -84,6 +77,17 @@ fn the_index_can_be_raised_once_all_members_support_it() {
         let event = watch.recv_timeout(TIMEOUT).unwrap();
         assert_eq!(event.change().expect("no change was missed").index().get(), 5_001);
     }
+}
+
+/// Such a cluster refuses earlier versions, so it need not know the version of a member that is down.
+#[test]
+fn a_cluster_that_was_created_together_uses_new_commands_while_a_member_is_down() {
+    let mut trio = Members::start(3);
+    wait_until("the cluster has begun", || trio.store(0).set("/a", 1).is_ok());
+    trio.restart_without_the_last();
+    wait_until("the index is raised", || {
+        trio.store(0).txn().set("/a", 2).advance_index(5_000).commit().is_ok()
+    });
 }
 
 #[test]

@@ -12,19 +12,8 @@ use crate::support::{Random, quick_and_long, wait_until};
 /// A member that was never reached may run an earlier version, which cannot decode the condition.
 #[test]
 fn a_directory_is_compared_once_all_members_are_known_to_support_it() {
-    let mut trio = Members::prepare(3, |builder| builder);
-    std::thread::scope(|scope| {
-        let starting = [0, 1].map(|n| {
-            scope.spawn({
-                let trio = &trio;
-                move || trio.open(n)
-            })
-        });
-        starting.map(|member| member.join().unwrap())
-    })
-    .into_iter()
-    .enumerate()
-    .for_each(|(n, store)| trio.stores[n] = Some(store));
+    let mut trio = Members::grow_from_one(3);
+    trio.restart_without_the_last();
     trio.store(0).set("/app/a", 1).unwrap();
     let view = trio.store(0).view();
     let early = trio.store(0).txn().check_unchanged("/app", &view).set("/app/a", 2).commit();

@@ -33,15 +33,6 @@ fn insist(store: &Store, action: &Action) {
     wait_until("a write succeeds", || submit_v3(store, action.clone(), None).wait().is_ok());
 }
 
-/// Restarts all members but the last. They do not know its version afterwards.
-fn restart_without_the_last(members: &mut Members) {
-    members.stores.fill(None);
-    let open = |n| patiently(|| members.builder(n).open()).ok();
-    let stores =
-        thread::scope(|scope| [0, 1].map(|n| scope.spawn(move || open(n))).map(|open| open.join().unwrap()));
-    members.stores.splice(..2, stores);
-}
-
 /// Runs a handshake with `store` as a server whose newest protocol is `version`.
 fn connect(store: &Store, version: u16, member: Option<MemberId>) -> Result<TcpStream, Refusal> {
     let cluster = store.cluster().unwrap();
@@ -90,14 +81,10 @@ fn wait_for_refusal(store: &Store) {
 /// The note proves that the missing member knows version 4, but no more.
 #[test]
 fn v3_is_not_enabled_while_a_member_is_unknown_or_older() {
-    // The cluster grows from one member. If three began it together, it would refuse earlier versions anyway.
-    let mut members = Members::prepare(3, |builder| builder.wait_for_peers(FOREVER));
-    drop(small().dir(members.path(0)).open().unwrap());
-    (0..3).for_each(|n| members.start_member(n));
-    wait_until("three voters", || members.cluster(0).members().iter().all(|member| member.is_voter));
+    let mut members = Members::grow_from_one(3);
     let last = members.cluster(2).member_id();
     wait_until("a note is written", || members.store(0).txn().set("/a", 1).note("why").commit().is_ok());
-    restart_without_the_last(&mut members);
+    members.restart_without_the_last();
     wait_for_refusal(members.store(0));
 
     // The member may end a connection that stays silent.
@@ -148,7 +135,7 @@ fn v3_works_after_a_restart_without_one_member_which_then_gets_a_snapshot() {
     let mut members = Members::prepare(3, with_small_sizes);
     members.start_all();
     enable(members.store(1));
-    restart_without_the_last(&mut members);
+    members.restart_without_the_last();
     enable(members.store(0));
     insist(members.store(0), &grant(1));
     insist(members.store(1), &all([put("/a", "1"), leased("/a/lock", "me", 1)]));

@@ -141,6 +141,52 @@ fn a_write_that_a_waking_leader_handles_before_its_tick_expires_no_registration(
 }
 
 #[test]
+fn writes_to_a_leader_that_has_lost_its_majority_do_not_hide_the_outage() {
+    let replicas = &mut start(3);
+    let command = codec::encode(&Command::Put(refresh("/missing")));
+    for _ in 0..2 * TTL_MS / 100 {
+        let token = replicas.token();
+        replicas.step(FIRST, Input::Propose { token, command: command.clone().into() });
+        replicas.pass_without_network(10);
+    }
+    recover(replicas);
+    assert_keys(replicas, &PROTECTED);
+}
+
+/// The second case is a limit that the manual states: the leader appends each write, so its log shows no gap.
+#[test]
+fn a_stalled_disk_counts_as_an_outage_unless_writes_keep_arriving() {
+    for (has_writes, expected) in [(false, &PROTECTED[..]), (true, &[][..])] {
+        let replicas = &mut start(1);
+        replicas.member(FIRST).stalls = true;
+        for _ in 0..2 * TTL_MS / 100 {
+            if has_writes {
+                run(replicas, &Command::Put(refresh("/missing")));
+            }
+            work_for(replicas, 100);
+        }
+        replicas.resume_syncs(FIRST);
+        recover(replicas);
+        assert_keys(replicas, expected);
+    }
+}
+
+/// A member that forgot which checks have passed would repeat one too late, and take that for an outage.
+#[test]
+fn a_member_that_loads_a_snapshot_between_two_checks_agrees_with_the_others() {
+    let replicas = &mut start(3);
+    let follower = *replicas.members.keys().next_back().unwrap();
+    work_for(replicas, TTL_MS * 7 / 10);
+    replicas.save(follower);
+    replicas.reopen(follower);
+
+    work_for(replicas, TTL_MS * 2 / 10);
+    assert_keys(replicas, &ALL);
+    work_for(replicas, TTL_MS * 2 / 10);
+    assert_keys(replicas, &[]);
+}
+
+#[test]
 fn only_a_renewal_lets_a_key_outlast_more_than_three_outages() {
     for members in [1, 3] {
         let replicas = &mut start(members);

@@ -4,6 +4,7 @@
 //! changed. It then needs a new version number and a reader for the old version.
 
 use std::fmt::Debug;
+use std::fs;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -24,6 +25,8 @@ use spinney::internals::tree::{
     PutMode, Signature, Signed, Transaction, Tree, Value,
 };
 use spinney::{Index, Key, LogIndex, MemberId, Store, Term, Timestamp};
+
+use crate::support::{directory, small, wait_until};
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -87,6 +90,9 @@ fn commands() {
     );
     assert_golden(&Command::Expire, "04");
     assert_golden(&Command::EnableGrace, "09");
+    let mut renewal = Put { ttl_ms: Some(1), refresh: true, ..put(PutMode::Update) };
+    renewal.mark_as_registration();
+    assert_golden(&Command::Put(renewal), "00022f610201ff01010001");
     let operations = vec![Operation::CreateInOrder(create)];
     let transaction = Transaction { checks: Vec::new(), operations };
     assert_golden(
@@ -269,4 +275,32 @@ fn backups() {
          0000 time 0003092f5f7370696e6e65790103000001092f5f7370696e6e657901010000 time 0000022f6104040001013100 time \
          0000022f6105050001013201022f61040400010131 time 000a00000002010161050500010132"
     );
+}
+
+/// A snapshot lists the keys that get a grace period, in a format that 0.3 refuses. A backup does not.
+#[test]
+fn grace_periods() {
+    let hour = Duration::from_secs(3_600);
+    let directory = directory();
+    let store = small().dir(directory.path()).open().unwrap();
+    let _announced = store.announce("/b", "", hour).unwrap();
+    wait_until("the announced key is written", || store.get("/b").is_ok());
+    let _registered = store.register("/a", "", hour).wait().unwrap();
+    store.snapshot().unwrap();
+
+    let paths = fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().path());
+    let newest = paths.filter(|path| path.extension().is_some_and(|extension| extension == "snap")).max();
+    let snapshot = fs::read(newest.unwrap()).unwrap();
+    assert_eq!(snapshot[8], 5, "the number of the format");
+
+    // Each key is followed by its TTL, the grace periods that it has received, and the checks that are left.
+    let keys = "02 022f61 fc80ee3600 00 02 022f62 fc80ee3600 00 02";
+    let name = hex(b"/_spinney/grace/1");
+    let block = format!("{name} fdffffffffffffffff fdffffffffffffffff 00 01 15 {keys}");
+    assert!(hex(&snapshot).contains(&block.replace(' ', "")), "{}", hex(&snapshot));
+
+    let mut backup = Vec::new();
+    store.backup(&mut backup).unwrap();
+    assert_eq!(backup[8], 3, "the number of the format");
+    assert!(!hex(&backup).contains(&name));
 }

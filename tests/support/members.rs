@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use spinney::{Builder, Cluster, Store};
 use tempfile::TempDir;
@@ -70,6 +71,31 @@ impl Members {
         let votes = |store: &Store| store.cluster().unwrap().bootstrap_waiting_for().is_empty();
         wait_until("all members have a vote", || self.running().all(votes));
         self.leader();
+    }
+
+    /// Grows a single store into a cluster. Unlike a cluster that its members have created together, it accepts
+    /// earlier versions, so it uses a newer command only if each member is known to support it.
+    pub(crate) fn grow_from_one(count: usize) -> Self {
+        let mut members = Self::prepare(count, |builder| builder.wait_for_peers(Duration::from_secs(60)));
+        drop(super::small().dir(members.path(0)).open().unwrap());
+        for n in 0..count {
+            members.start_member(n);
+        }
+
+        let voters = |n| members.cluster(n).members().iter().filter(|member| member.is_voter).count();
+        wait_until("all members are voters", || (0..count).all(|n| voters(n) == count));
+        members
+    }
+
+    /// Stops all three members, and starts the first two. They do not know the version of the last one afterwards.
+    pub(crate) fn restart_without_the_last(&mut self) {
+        self.stores.fill(None);
+        let members = &*self;
+        let open = |n| Some(super::patiently(|| members.builder(n).open()).unwrap());
+        let stores = std::thread::scope(|scope| {
+            [0, 1].map(|n| scope.spawn(move || open(n))).map(|opening| opening.join().unwrap())
+        });
+        self.stores.splice(..2, stores);
     }
 
     pub(crate) fn start_member(&mut self, n: usize) {

@@ -29,7 +29,7 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 
 /// If a timer is handled later than this, the store counts as having been unavailable. A store that works needs
-/// only a tick and a sync. Even the shortest TTL leaves time for a renewal after a delay that goes unnoticed.
+/// only a tick and a sync.
 const TIMER_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// A grace period is longer than the TTL by this many milliseconds, so that the holder can reconnect first. A
@@ -124,7 +124,8 @@ impl Tree {
         }
     }
 
-    /// Protects `file`, which the running command has just written with this TTL, until its next write.
+    /// Makes `file` eligible for grace periods until it is next written. The running command must just have
+    /// written it with this TTL.
     pub(super) fn protect(&mut self, file: &Node, ttl_ms: u64) {
         if self.protected.is_enabled {
             self.nodes.protect(file.clone(), Protection { ttl_ms, grace_periods: 0, checks_left: CHECKS });
