@@ -96,10 +96,12 @@
 //!
 //! # The manual
 //!
-//! The manual is in the folder [`docs/`][manual] of the package. Begin with [the library][library], [settings][typed],
-//! [locks][locking] or [clusters][clusters]. [Guarantees][guarantees] lists each promise with the test that checks it.
+//! The manual is in the folder [`docs/`][manual] of the package. Begin with [the tutorial][tutorial], and continue
+//! with [the library][library], [settings][typed], [locks][locking] or [clusters][clusters].
+//! [Guarantees][guarantees] lists each promise with the test that checks it.
 //!
 //! [manual]: https://docs.rs/crate/spinney/latest/source/docs/
+//! [tutorial]: https://docs.rs/crate/spinney/latest/source/docs/tutorial.md
 //! [library]: https://docs.rs/crate/spinney/latest/source/docs/guides/library.md
 //! [typed]: https://docs.rs/crate/spinney/latest/source/docs/guides/settings.md
 //! [locking]: https://docs.rs/crate/spinney/latest/source/docs/guides/locks.md

@@ -39,6 +39,7 @@ mod snapshots;
 mod support;
 mod terminal;
 mod tls;
+mod tutorial;
 mod unix_socket;
 mod v3;
 mod verdicts;

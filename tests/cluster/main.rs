@@ -21,8 +21,6 @@ mod net;
 mod old_directory;
 mod old_writes;
 mod recover;
-#[cfg(feature = "http")]
-mod service;
 mod settings;
 mod slow_links;
 mod starting;

@@ -25,7 +25,7 @@ const url = cluster.urls[await cluster.leader()];
 const store = client(url, "root:secret");
 await store.set({
   "/app/greeting": "Welcome",
-  "/app/job_seconds": "5",
+  "/app/workers": "5",
   "/shop/db/url": "postgres://db-1.internal:5432/shop",
   "/shop/db/pool_size": "16",
   "/shop/features/gift_cards": "false",
@@ -49,8 +49,8 @@ await store.txn([
 const lock = (/** @type {string[]} */ ...args) =>
   start(PROGRAM, ["--endpoints", cluster.urls.join(","), "lock", ...args, "--", "sleep", "600"]);
 const programs = [
-  start(example("service"), [url]),
-  start(example("service"), [cluster.urls.find((other) => other !== url) ?? url]),
+  start(example("service"), [], { SPINNEY_STORE: url }),
+  start(example("service"), [], { SPINNEY_STORE: cluster.urls.find((other) => other !== url) ?? url }),
   ...[1, 2, 3].map(() => lock("/jobs/backup")),
   ...[1, 2].map(() => lock("/jobs/reports", "--shared")),
 ];

@@ -30,17 +30,17 @@ async function startSettings(t, variables) {
 test("a replica that refuses an edit is shown with its reason", async (t) => {
   const page = await open(t, "settings");
   await see(page, "No settings here");
-  const { index: good } = await store.set({ "/app/job_seconds": "7" });
-  t.after(start(example("service"), [cluster.urls[0]]).kill);
+  const { index: good } = await store.set({ "/app/workers": "7" });
+  t.after(start(example("service"), [], { SPINNEY_STORE: cluster.urls[0] }).kill);
   await see(page, "1 mirror of n1");
   await see(page, "up to date");
   await store.set({ "/app/greeting": "Hello" });
   await expectTexts(row(page, "/app/greeting").locator(".badge"), ["store"]);
   await see(page, "up to date");
 
-  const { index: bad } = await store.set({ "/app/job_seconds": "0" });
+  const { index: bad } = await store.set({ "/app/workers": "0" });
   await see(page, `refuses edit ${bad}`);
-  await see(page, "job_seconds is 0, but the job needs a pause");
+  await see(page, "at least one worker is needed");
   const active = Number(await page.locator("[data-title='At index']").innerText());
   assert.ok(good <= active && active < bad, `${active}`);
   await assertAccessible(page);

@@ -10,10 +10,10 @@ import { assertAccessible, button, edit, save, see } from "./support/tab.js";
 // The short TTLs in `examples/service` require a short election timeout. That is safe even on a busy machine,
 // because a single member cannot lose an election.
 const { cluster, open, store } = await suite({ members: 1, electionMs: 300 });
-const KEY = "/app/job_seconds";
-const REASON = "job_seconds is 0, but the job needs a pause";
+const KEY = "/app/workers";
+const REASON = "at least one worker is needed";
 await store.set({ [KEY]: "7" });
-after(start(example("service"), [cluster.urls[0]]).kill);
+after(start(example("service"), [], { SPINNEY_STORE: cluster.urls[0] }).kill);
 
 /**
  * Writes a value, and waits until the replica has reported on it.
@@ -74,7 +74,8 @@ test("a refused edit is taken back, and its draft can be corrected and saved", a
 });
 
 test("a deletion shows its verdict", async (t) => {
-  const page = await openPatiently(t, `keys${KEY}`);
+  await store.set({ "/app/retired": "1" });
+  const page = await openPatiently(t, "keys/app/retired");
   await button(page, "Delete").click();
   await save(page);
   await see(page, "Applied by 1 of 1 replica.");
@@ -95,7 +96,7 @@ test("an edit behind an older bad one stays, with a warning until it is dismisse
   const page = await openPatiently(t);
   await edit(page, "/app/greeting", "Hi");
   await save(page);
-  await see(page, /not active on 1 of 1 replica.*job_seconds.*An earlier edit has caused this/);
+  await see(page, /not active on 1 of 1 replica.*workers.*An earlier edit has caused this/);
   assert.equal(await store.get("/app/greeting"), "Hi");
   await assertAccessible(page);
   await button(page, "Dismiss").click();
