@@ -251,7 +251,7 @@ impl Store {
     /// But if `dir` itself is a directory that has expired with permanent files in it, it returns without a TTL.
     ///
     /// A revert that exceeds [`Builder::transaction_bytes`](crate::Builder::transaction_bytes) takes several
-    /// transactions, and readers can see the states between them.
+    /// transactions, and readers can see the states between them. Dropping the waiter can leave it unfinished.
     ///
     /// Some keys belong to a process that keeps them alive: the keys of locks, registrations and leases
     /// (including those of etcd's v3 API), and any other file whose TTL was renewed. A revert does not

@@ -25,13 +25,14 @@ const FRAMING_BYTES: usize = 32;
 const COMPARED_BYTES_MAX: usize = 1 << 10;
 
 /// Splits `operations` into commands of at most `bytes_max`, which must be applied in order. An operation
-/// that is larger by itself gets a command of its own.
+/// that is larger by itself gets a command of its own. No operation may delete what an earlier one has written.
 pub(crate) fn split(view: &View, operations: Vec<Operation>, note: &str, bytes_max: usize) -> Vec<Command> {
     let bytes_max = bytes_max.saturating_sub(note.len() + FRAMING_BYTES);
     let mut parts = Vec::new();
     let mut part = Transaction::default();
     let mut part_bytes = 0;
     let mut deleted = BTreeSet::new();
+    let mut last_written: Option<Key> = None;
 
     for mut operation in operations {
         let checks = match &mut operation {
@@ -55,7 +56,20 @@ pub(crate) fn split(view: &View, operations: Vec<Operation>, note: &str, bytes_m
         let bytes = codec::encoded_len(&checks) + codec::encoded_len(&operation);
         if part_bytes > 0 && part_bytes + bytes > bytes_max {
             parts.push(with_note(std::mem::take(&mut part), note));
-            part_bytes = 0;
+
+            // Another client may delete the whole target between two parts. Without this condition, the remaining
+            // parts would create a fragment of it and report success, and a rename would then delete its source.
+            if let Some(key) = &last_written {
+                part.checks.push(Check { key: key.clone(), expect: Expect::Present });
+            }
+            part_bytes = codec::encoded_len(&part.checks);
+        }
+
+        // A key with a TTL is not suitable for that condition, because it may expire in the meantime.
+        if let Operation::Put(put) = &operation
+            && put.ttl_ms.is_none()
+        {
+            last_written = Some(put.key.clone());
         }
         part.checks.extend(checks);
         part.operations.push(operation);
@@ -176,6 +190,23 @@ mod tests {
 
         interfere(&store).commit().unwrap();
         store.engine().write(parts.remove(0)).is_ok()
+    }
+
+    #[test]
+    fn a_rename_keeps_its_source_if_the_target_is_deleted_between_two_parts() {
+        let store = Store::in_memory();
+        store.txn().set("/old/a", 1).set("/old/b", 2).commit().unwrap();
+        let rename =
+            store.txn().set("/new/a", 1).set("/new/b", 2).remove("/old", |delete| delete.recursive());
+        let mut parts = split(&store.view(), rename.into_operations().unwrap(), "", 0);
+        assert_eq!(parts.len(), 3);
+
+        assert!(store.engine().write(parts.remove(0)).is_ok());
+        store.remove("/new").recursive().send().unwrap();
+        for part in parts {
+            assert!(matches!(store.engine().write(part), Err(Error::CompareFailed { .. })));
+        }
+        assert!(store.get("/old/a").is_ok());
     }
 
     #[test]

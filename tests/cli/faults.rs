@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
 use crate::own;
 use crate::servers::{clients, spinney};
@@ -116,6 +117,22 @@ fn a_write_without_a_result_is_not_called_undone() {
         code == 4 && err.ends_with("\nThe change may have been made; `spinney history` shows it.\n"),
         "{err}"
     );
+}
+
+#[test]
+fn a_revert_waits_for_its_response_beyond_the_header_timeout() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        let (connection, _) = listener.accept().unwrap();
+        thread::sleep(Duration::from_millis(100));
+        answer(connection, 200);
+    });
+
+    // Only a client that has waited for the response can complain about its body.
+    let words = ["--no-sync", "--timeout", "1ms", "revert", "/app", "--to", "4"];
+    let (_, _, err) = outcome(spinney(), &url, &words);
+    assert!(err.contains("response is invalid json"), "{err}");
 }
 
 #[test]

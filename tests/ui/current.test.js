@@ -77,6 +77,7 @@ test("the history shows a change of TTL, and restores an expired directory", asy
   const page = await open(t, "history/brief");
   await see(page, "TTL none → 1s");
   await button(page.getByRole("listitem").filter({ hasText: "TTL ran out" }), "Revert…").click();
+  await see(page, "The directory returns without its TTL, so it will not expire again.");
   await button(page, "Revert").click();
   await see(page, "Reverted /brief/dir.");
   assert.equal(await store.get("/brief/dir/port"), "80");

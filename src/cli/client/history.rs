@@ -92,7 +92,8 @@ impl ClusterClient {
         query.extend(self.note_parameter());
         let request = Request::new("POST", path_in("/spinney/v1/revert", key)).query(query.join("&"));
         // Never retry a revert, because the retry could undo a change that was made after the first attempt.
-        parse(&self.send(&request.once(true).edit(), deadline)?)
+        // Restoring a large directory can take longer than `--timeout`, so only `deadline` applies.
+        parse(&self.send(&request.once(true).wait().edit(), deadline)?)
     }
 }
 

@@ -7,6 +7,7 @@ use spinney::Store;
 
 use super::{Site, keys};
 use crate::harness::call_as;
+use crate::support::wait_until;
 
 /// Longer than any stall of the machine.
 pub(super) const TTL: Duration = Duration::from_secs(900);
@@ -85,6 +86,26 @@ fn a_review_predicts_whether_the_history_can_restore_a_deletion() {
         assert_eq!(site.confirm(&intent, &review), 200);
         assert_eq!(site.store.revert("/dir", before).wait().is_ok(), is_revertible);
     }
+}
+
+#[test]
+fn an_expired_directory_is_restored_with_a_warning_and_without_its_leased_keys() {
+    let site = Site::with(&["/dir/port"]);
+    let store = &site.store;
+
+    // Write the keys of a lock and a registration directly, so that no process brings them back.
+    store.put("/dir/lock/00000000000000000001").value("exclusive 1\n").ttl(TTL).send().unwrap();
+    store.put("/dir/web").ttl(TTL).send().unwrap();
+    let permanent = store.put("/dir/web").ttl(TTL).refresh().send().unwrap().index();
+    let expiring = store.put("/dir").dir().if_exists().ttl(Duration::from_millis(1)).send().unwrap().index();
+    wait_until("the directory expires", || store.get("/dir").is_err());
+
+    assert_eq!(site.review(&json!({"revert": {"key": "/dir", "index": permanent}}))["revived"], false);
+    let intent = json!({"revert": {"key": "/dir", "index": expiring}});
+    let review = site.review(&intent);
+    assert_eq!(review["revived"], true);
+    assert_eq!(keys(&review["changes"]), ["/dir", "/dir/port"]);
+    assert_eq!(site.confirm(&intent, &review), 200);
 }
 
 #[test]

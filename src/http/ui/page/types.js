@@ -106,6 +106,7 @@
  * @property {{key: string, state: "holds" | "waits" | "registered", value?: string}[]} [ending]
  * @property {boolean} [unreadable] Whether a deleted directory may contain keys that the user cannot see.
  * @property {boolean} [revertible]
+ * @property {boolean} [revived] Whether an expired directory is restored without its TTL.
  * @property {number} [transactions]
  */
 

@@ -119,6 +119,7 @@ fn describe_plan(
         "keys": totals,
         "ending": Vec::from_iter(ending.into_iter().map(|file| describe_ending(file, &plan.view, nodes.settings))),
         "unreadable": removed.any(|dir| !nodes.visible.may_read_all_below(dir.key())),
+        "revived": revives_directory(store, &request.intent, plan)?,
         "transactions": plan.parts.len(),
         "revertible": fits_history(plan, store.engine().config().edits),
     }))
@@ -187,6 +188,16 @@ fn exposes(Relocation { from, to }: &Relocation, copy: &Node, settings: &Outline
         && key.is_within(to)
         && !settings.is_secret(key)
         && settings.is_secret(&format!("{from}{}", &key[to.len()..]))
+}
+
+/// Whether `plan` restores an expired directory without its TTL. Some clients of etcd register a service by
+/// renewing the TTL of a directory, so this could bring back the address of a dead process for good.
+fn revives_directory(store: &Store, intent: &Intent, plan: &WritePlan) -> Result<bool, ApiError> {
+    let Intent::Revert { key, index, .. } = intent else { return Ok(false) };
+    let creates_permanent_node = plan.effects.iter().any(|Effect { change, .. }| {
+        change.key() == key && change.prev_node.is_none() && change.node.deadline().is_none()
+    });
+    Ok(creates_permanent_node && store.get_at(key, *index)?.is_some_and(|then| then.deadline().is_some()))
 }
 
 /// Whether the edit log would keep all that is needed to undo `plan`. This is found out by recording the plan in

@@ -37,6 +37,10 @@ export function dangersOf(review, intent = {}) {
   if ("expire" in intent && changes[0]?.after?.expires) {
     dangers.push(notice("warn", "The directory and everything in it will be deleted when the TTL runs out."));
   }
+  if (review.revived) {
+    dangers.push(notice("warn", "The directory returns without its TTL, so it will not expire again.",
+      "If a process kept it alive to announce itself, check that this process is still running."));
+  }
   if (!review.revertible && (keys.deleted > 0 || keys.changed > 0 || review.unreadable)) {
     dangers.push(notice("bad", "This is too large for the history, so you cannot count on reverting it.",
       ["To keep a copy, run ", h("code", "spinney export"), " first."]));
