@@ -20,7 +20,7 @@ import {
 } from "./lib/index.js";
 import { escapeInvisible } from "./parts/index.js";
 import { shell } from "./shell.js";
-import { deferred, preloadDeferred } from "./views/loader.js";
+import { deferredAction, preloadDeferred } from "./views/loader.js";
 
 /** Interval between periodic redraws, which update the countdowns and start the queries that are due. */
 const TICK_MS = 1000;
@@ -36,12 +36,14 @@ const SHORTCUTS = new Map([
   ["n", ".button.new"],
 ]);
 
+const openReview = deferredAction((views) => views.openReview());
+
 /** @param {KeyboardEvent} event */
 function onKeyDown(event) {
   if (document.querySelector("dialog")) return;
 
   if (event.ctrlKey || event.metaKey) {
-    if (event.key === "Enter" && pendingDrafts().length > 0) deferred.views?.openReview();
+    if (event.key === "Enter" && pendingDrafts().length > 0) openReview();
     return;
   }
 

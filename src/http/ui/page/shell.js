@@ -2,7 +2,7 @@
 // the tree of keys, and the bar that counts unsaved edits.
 
 import { capitalize, currentRoute, h, mayReadAnyKey, session, viewUrl } from "./lib/index.js";
-import { badge, emptyState, icon, overlays, whenLoaded } from "./parts/index.js";
+import { badge, emptyState, icon, lateFailureBanner, overlays, whenLoaded } from "./parts/index.js";
 import { clusterQuery, connectionBanner, connectionStatus, staleness } from "./views/cluster/health.js";
 import { keysView } from "./views/keys/node.js";
 import { tree } from "./views/keys/tree.js";
@@ -36,7 +36,9 @@ export function shell() {
 
   return [
     topBar(route),
-    h("div.banner", connectionBanner(), loadFailureBanner(), deferred.views?.verdictBanner()),
+    h("div.banner",
+      connectionBanner(), loadFailureBanner(), lateFailureBanner(), deferred.views?.verdictBanner(),
+    ),
     h("div.panes", { "data-stale": isStale },
       showsTree && tree(route),
       // Because of `key`, each URL gets a new element, which starts scrolled to the top.

@@ -39,6 +39,8 @@ class Query {
   /** The end of the pause after the last request, on the clock of `performance.now()`. */
   pausedUntil = 0;
 
+  lastDurationMs = 0;
+
   async loadIfDue() {
     const start = performance.now();
     if (this.isLoading || this.freshness === "fresh") return;
@@ -56,9 +58,12 @@ class Query {
     }
     this.isLoading = false;
 
+    // Only the quicker of the last two requests counts. Otherwise a single slow one, which is common while
+    // the page starts, would hide the next change for several seconds.
     const end = performance.now();
-    const pauseMs = Math.min(PAUSE_MS_MAX, Math.max(PAUSE_MS_MIN, PAUSE_FACTOR * (end - start)));
-    this.pausedUntil = end + pauseMs;
+    const durationMs = Math.min(end - start, this.lastDurationMs);
+    this.lastDurationMs = end - start;
+    this.pausedUntil = end + Math.min(PAUSE_MS_MAX, Math.max(PAUSE_MS_MIN, PAUSE_FACTOR * durationMs));
     redraw();
   }
 }

@@ -14,11 +14,15 @@ import { inlineText } from "./text.js";
  * @property {boolean} [isBlocked] Disables the submit button.
  * @property {boolean} [isDangerous] Colours the submit button as a warning.
  * @property {boolean} [isWide]
- * @property {(fields: Record<string, string>) => unknown} submit Receives the values of the inputs by name.
- *   The dialog closes afterwards, unless this function returns `false` or throws.
+ * @property {(fields: Record<string, string>, isOpen: () => boolean) => unknown} submit Receives the values
+ *   of the inputs by name. The dialog closes afterwards, unless this function returns `false` or throws.
+ *   The user can close it sooner, so ask `isOpen` before starting another step after an `await`.
  */
 
 const TOAST_MS = 6000;
+
+/** If submitting takes longer than this, the dialog says that it is waiting. */
+const SLOW_SUBMIT_MS = 500;
 
 /**
  * The open dialog. `id` increases with each dialog, so that a slow request of an earlier dialog cannot close
@@ -29,6 +33,12 @@ const currentDialog = { id: 0 };
 
 /** @type {{message?: Child, visibleUntil: number}} */
 const toast = { visibleUntil: 0 };
+
+/**
+ * The last request that failed after the user had closed its dialog.
+ * @type {{title?: Child, error?: unknown}}
+ */
+const lateFailure = {};
 
 /** An error whose message is written for the user. If `submit` throws it, the dialog shows it unchanged. */
 export class FormError extends Error {}
@@ -61,6 +71,15 @@ export function reportSuccess(...message) {
   refreshAll();
 }
 
+/** Renders the failure of a request whose dialog was already closed, until the user dismisses it. */
+export function lateFailureBanner() {
+  const { title, error } = lateFailure;
+  if (error === undefined) return undefined;
+
+  const dismiss = button("Dismiss", () => setState(lateFailure, { error: undefined }));
+  return errorNotice(error, [title, ": "], dismiss);
+}
+
 /** Renders the open dialog and the toast, if there are any. */
 export function overlays() {
   const isToastVisible = performance.now() < toast.visibleUntil;
@@ -73,9 +92,10 @@ export function overlays() {
 /** @param {DialogForm} form */
 function dialog(form) {
   const { id } = currentDialog;
-  /** @type {{isSubmitting: boolean, errorNotice?: Child}} */
-  const state = remember(`dialog ${id}`, () => ({ isSubmitting: false }));
+  /** @type {{isSubmitting: boolean, submittedAt: number, errorNotice?: Child}} */
+  const state = remember(`dialog ${id}`, () => ({ isSubmitting: false, submittedAt: 0 }));
   const isDisabled = Boolean(state.isSubmitting || form.isBlocked);
+  const isOpen = () => id === currentDialog.id && currentDialog.describe !== undefined;
 
   /** @param {SubmitEvent & {target: HTMLFormElement}} event */
   async function onsubmit(event) {
@@ -83,16 +103,16 @@ function dialog(form) {
     if (isDisabled) return;
 
     const fields = /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(event.target)));
-    setState(state, { isSubmitting: true, errorNotice: undefined });
+    setState(state, { isSubmitting: true, submittedAt: performance.now(), errorNotice: undefined });
     try {
-      const outcome = await form.submit(fields);
-      if (outcome !== false && id === currentDialog.id) {
+      const outcome = await form.submit(fields, isOpen);
+      if (outcome !== false && isOpen()) {
         closeDialog();
-        // After a success, the control that opened the dialog often disappears, so focus the view instead.
-        document.querySelector("main")?.focus();
+        focusView();
       }
     } catch (error) {
       state.errorNotice = errorNotice(error);
+      if (!isOpen()) setState(lateFailure, { title: form.title, error });
     }
     setState(state, { isSubmitting: false });
   }
@@ -106,12 +126,16 @@ function dialog(form) {
       if (id === currentDialog.id) closeDialog();
     },
   };
+  const isSlow = state.isSubmitting && performance.now() > state.submittedAt + SLOW_SUBMIT_MS;
+  const waitingNotice = isSlow && notice("info", "Waiting for the server…",
+    "Closing this dialog does not stop a write that was already sent.");
+
   const submitClass = form.isDangerous ? "danger" : "primary";
   return h(form.isWide ? "dialog.wide" : "dialog", props,
     h("form", { onsubmit },
       h("h2", { id: "dialog-title" }, form.title),
       // The body of a wide dialog can be long, and must accept the focus to be scrolled with the keyboard.
-      h("div.body", { tabindex: form.isWide ? 0 : undefined }, state.errorNotice, form.body),
+      h("div.body", { tabindex: form.isWide ? 0 : undefined }, waitingNotice || state.errorNotice, form.body),
       h("div.footer",
         form.footer,
         button("Cancel", closeDialog),
@@ -121,11 +145,23 @@ function dialog(form) {
   );
 }
 
-/** @param {unknown} caught */
-function errorNotice(caught) {
-  if (caught instanceof FormError) return notice("bad", caught.message);
+/** After a success, the control that opened the dialog often disappears, so the view gets the focus. */
+function focusView() {
+  // An editor that has appeared behind the dialog could not take the focus by itself.
+  const main = document.querySelector("main");
+  const target = main?.querySelector("textarea") ?? main;
+  target?.focus();
+}
+
+/**
+ * @param {unknown} caught
+ * @param {Child} [prefix]
+ * @param {Child} [actions]
+ */
+function errorNotice(caught, prefix, actions) {
+  if (caught instanceof FormError) return notice("bad", [prefix, caught.message], "", actions);
 
   const error = asApiError(caught);
   const advice = error.isTransient && "The request may or may not have taken effect. You can try again.";
-  return notice("bad", inlineText(error.message), advice);
+  return notice("bad", [prefix, inlineText(error.message)], advice, actions);
 }

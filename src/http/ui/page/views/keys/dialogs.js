@@ -1,8 +1,8 @@
 // The dialogs that create, copy or rename a key, set the TTL of a directory, and download a directory.
 
 import {
-  V3_OWN_VALUE, V3_RELATIVE_DIR, addDraft, apiPath, callApi, drafts, h, joinKey, mayCreateIn, mayWrite,
-  nameOf, parentOf, pathOfRelativeKey, sendRequest, setState, splitKey, subtreeKey, viewUrl,
+  V3_OWN_VALUE, V3_RELATIVE_DIR, addDraft, apiPath, callApi, drafts, h, isWithin, joinKey, mayCreateIn,
+  mayWrite, nameOf, parentOf, pathOfRelativeKey, sendRequest, setState, splitKey, subtreeKey, viewUrl,
 } from "../../lib/index.js";
 import { FormError, field, keyText, openDialog } from "../../parts/index.js";
 import { openCopyReview, openRenameReview, openTtlReview } from "../saving.js";
@@ -18,16 +18,25 @@ export function openNewKeyDialog(dir) {
   const offersV3 = (dir === "/" || dir === V3_RELATIVE_DIR) && mayCreateIn(V3_RELATIVE_DIR);
   const state = { isV3: dir === V3_RELATIVE_DIR };
 
-  /** @param {Record<string, string>} fields */
-  async function submit({ name }) {
+  /**
+   * @param {Record<string, string>} fields
+   * @param {() => boolean} isOpen
+   */
+  async function submit({ name }, isOpen) {
     const key = state.isV3 ? await pathForNewV3Key(name) : joinKey(splitKey(`${dir}/${name}`));
     if (key === dir) {
       throw new FormError("Enter a name other than “/”, “.” or “..”.");
     }
+    if (!state.isV3 && name.split("/").includes("..")) {
+      throw new FormError("A path cannot contain “..”. Open the other directory, and create the key there.");
+    }
     if (!mayWrite(key)) {
       throw new FormError("You do not have permission to write this key. Choose another name.");
     }
-    if (await findNode(key)) {
+
+    const existing = await findNode(key);
+    if (!isOpen()) return;
+    if (existing) {
       throw new FormError("This key already exists. Choose another name, or cancel and edit that key.");
     }
 
@@ -83,13 +92,19 @@ async function findNode(key) {
  * @param {string} source
  */
 export function openTargetDialog(verb, source) {
-  /** @param {Record<string, string>} fields */
-  async function submit({ path }) {
+  /**
+   * @param {Record<string, string>} fields
+   * @param {() => boolean} isOpen
+   */
+  async function submit({ path }, isOpen) {
     if (path.split("/").includes("..")) throw new FormError("Enter the full path instead of “..”.");
 
     // The review checks the target too, but here the user can still correct what was typed.
     const target = joinKey(splitKey(path.startsWith("/") ? path : `${parentOf(source)}/${path}`));
-    if (await findNode(target)) throw new FormError("This key already exists. Choose another name.");
+    const existing = await findNode(target);
+    if (!isOpen()) return false;
+    if (existing) throw new FormError("This key already exists. Choose another name.");
+    if (isWithin(target, source)) throw new FormError("Choose a path outside of the original.");
 
     // The review replaces this dialog, so there is nothing to close.
     const openReview = verb === "Copy" ? openCopyReview : openRenameReview;
