@@ -24,10 +24,18 @@ fn check(app: &App) -> Result<(), &'static str> {
     if app.workers > 0 { Ok(()) } else { Err("at least one worker is needed") }
 }
 
+/// With `Send + Sync`, `?` can pass this error on inside a job or a spawned task.
+type BoxError = Box<dyn Error + Send + Sync>;
+
 #[tokio::main]
-pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
+pub(crate) async fn main() -> Result<(), BoxError> {
     let store = Store::from_env().await?;
-    let result = serve(&store).await;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let result = tokio::select! {
+        result = serve(&store) => result,
+        Ok(()) = tokio::signal::ctrl_c() => Ok(()),
+        _ = terminate.recv() => Ok(()),
+    };
 
     // Shut down after an error, too, so that the other replicas take over at once.
     store.shutdown().await?;
@@ -35,9 +43,8 @@ pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
     result
 }
 
-/// Runs the service until it receives SIGTERM or Ctrl-C.
-async fn serve(store: &Store) -> Result<(), Box<dyn Error>> {
-    let mut terminate = signal(SignalKind::terminate())?;
+/// Runs the service. A signal cancels this function, even while the settings are still starting.
+async fn serve(store: &Store) -> Result<(), BoxError> {
     let first = App { greeting: "Welcome".to_owned(), workers: 4 };
     let app = store.settings("/app").first_values(first).check(check).guard().start().await?;
 
@@ -51,8 +58,6 @@ async fn serve(store: &Store) -> Result<(), Box<dyn Error>> {
         () = log_settings(&app) => {}
         () = log_problems(&app) => {}
         result = write_reports(store, &app) => result?,
-        result = tokio::signal::ctrl_c() => result?,
-        _ = terminate.recv() => {}
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ impl fmt::Display for Error {
             Self::InvalidLock { key: None, reason } => write!(f, "lease: {reason}"),
             Self::InvalidSetting { setting, reason } => write!(f, "setting `{setting}` {reason}"),
             Self::NotMirrored { key } => {
-                write!(f, "{key} is not mirrored: add it to the prefixes with `Connector::mirror`")
+                write!(f, "{key} is not mirrored: add it to `prefixes` in the store's URL, or with `Connector::mirror`")
             }
             Self::Unauthorized { reason } => write!(f, "not authorized: {reason}"),
             Self::NotConnected { why } => write!(f, "not connected to a member: {why}"),

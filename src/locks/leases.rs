@@ -6,6 +6,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use super::ledger::{Now, Time};
+use super::notices::NoticePrinter;
 use super::renewer::{Backend, Renewer};
 use crate::base::model::event::Change;
 use crate::base::model::key::Key;
@@ -41,6 +42,7 @@ pub(super) struct StoreBackend {
     pub(super) process: Process,
     /// The moment from which readings of the monotonic clock are measured.
     origin: Moment,
+    notices: NoticePrinter,
 }
 
 /// Checks that `ttl` is long enough for a lease to survive a leader change. `key` is used only in the error.
@@ -76,8 +78,9 @@ impl Leases {
         let store = store.downgrade().upgrade_in_background().ok_or(Error::Closed)?;
         let origin = store.engine().moment();
         let transaction_bytes = store.engine().config().transaction_bytes;
-        let renewer =
-            Renewer::new(StoreBackend { store, process: Process::current(), origin }, transaction_bytes);
+        let backend =
+            StoreBackend { store, process: Process::current(), origin, notices: NoticePrinter::default() };
+        let renewer = Renewer::new(backend, transaction_bytes);
 
         let running = Arc::clone(&renewer);
         let thread =
@@ -141,5 +144,9 @@ impl Backend for StoreBackend {
 
     fn submit(&self, transaction: Transaction) -> Self::Write {
         self.store.engine().post(Command::Transaction(transaction))
+    }
+
+    fn print_notice(&self, message: String) {
+        self.notices.print(message);
     }
 }

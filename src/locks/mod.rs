@@ -66,6 +66,7 @@ pub(crate) mod ledger;
 #[cfg(any(feature = "client", feature = "ui"))]
 pub(crate) mod listing;
 mod lock;
+mod notices;
 mod queue;
 mod registration;
 mod renewer;
@@ -145,7 +146,8 @@ impl Store {
     /// what an earlier process has left there.
     ///
     /// This call returns at once, so a service can start while the cluster is down. The key then appears when
-    /// the cluster returns. If the cluster refuses the key, [`Registration::problem`] says why.
+    /// the cluster returns. If the cluster refuses the key, the reason is printed to stderr, and
+    /// [`Registration::problem`] returns it.
     ///
     /// If this process crashes, the key expires after `ttl`. The minimum is the same as for [`Store::lease`].
     ///

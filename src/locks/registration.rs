@@ -57,8 +57,8 @@ impl Registration {
     /// Returns why the store refuses to write or renew the key, for example because the user lacks the right.
     /// An outage is not a refusal. The registration keeps trying, so the key appears once the cause is fixed.
     ///
-    /// The same message is listed in [`Status::warnings`](crate::Status::warnings), and is logged if the
-    /// feature `tracing` is enabled.
+    /// The same message is printed to stderr once, is listed in [`Status::warnings`](crate::Status::warnings),
+    /// and is logged if the feature `tracing` is enabled.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
         self.lease.refusal()

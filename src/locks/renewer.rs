@@ -34,6 +34,9 @@ pub(super) trait Backend {
 
     /// Submits a write without waiting for it. Writes are applied in the order in which they are submitted.
     fn submit(&self, transaction: Transaction) -> Self::Write;
+
+    /// Shows `message` to the operator, without waiting until it is printed.
+    fn print_notice(&self, _message: String) {}
 }
 
 /// Keeps the leases of one store alive, and wakes the callers that wait for a result or a loss.
@@ -222,6 +225,7 @@ impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
                     self.to_wake.extend(waker);
                 }
             }
+            Output::Notice(message) => backend.print_notice(message),
             Output::Changed(lease) => {
                 let listeners = self.listeners.range((lease, 0)..=(lease, u64::MAX));
                 let listeners: Vec<_> = listeners.map(|(listener, _)| *listener).collect();

@@ -175,8 +175,10 @@ fn open_directory(url: &StoreUrl) -> Result<Store, Error> {
     match named_builder(url).dir(&url.target).open() {
         // The directory belongs to a cluster. The builder asks for `listen`, which `dir:` does not accept.
         Err(Error::InvalidSetting { setting: "listen", reason }) => {
-            let reason = format!("{reason}; open it with `member:` instead of `dir:`");
-            Err(Error::InvalidSetting { setting: "listen", reason })
+            let cause = reason.trim_start_matches("is missing: ");
+            Err(url.invalid_url(format!(
+                "cannot be opened, because {cause}; open it with `member:` instead of `dir:`"
+            )))
         }
         opened => opened,
     }

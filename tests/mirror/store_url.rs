@@ -126,9 +126,15 @@ fn a_lone_store_grows_into_a_cluster_that_survives_the_shutdown_of_all() {
 
     let error = patiently(|| Store::open_url(&alone).wait()).unwrap_err();
     assert!(error.to_string().ends_with("`member:` instead of `dir:`"), "{error}");
+    assert!(!error.to_string().contains("listen"), "{error}");
 
     // A member with data opens even without a majority.
-    assert!(open(&format!("{}request_timeout=50ms", urls[2])).get("/kept").is_ok());
+    let member = open(&format!("{}request_timeout=50ms", urls[2]));
+    assert!(member.get("/kept").is_ok());
+
+    // It cannot write a first value, though, and says which key it lacks.
+    let message = member.settings("/retries").first_values(3).start().wait().unwrap_err().to_string();
+    assert!(message.contains("/retries") && message.contains("#[serde(default)]"), "{message}");
 
     for (n, store) in all_at_once(&urls, |url| open(url)).iter().enumerate() {
         wait_until("the data is back", || store.get("/kept").is_ok());

@@ -11,22 +11,28 @@ pub(crate) fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     if is_similar { Some(nearest) } else { None }
 }
 
-/// Returns the Levenshtein distance in bytes, ignoring ASCII case. Only the first [`NEAREST_BYTES_MAX`] bytes
-/// of `name` are considered.
+/// Counts the typos that turn `name` into `known`, ignoring ASCII case. A typo is a wrong, missing or extra byte, or
+/// a swap of two adjacent bytes. Only the first [`NEAREST_BYTES_MAX`] bytes of `name` are considered.
 pub(crate) fn edit_distance(name: &str, known: &str) -> usize {
-    // `row[n]` is the distance between the part of `name` processed so far and the first `n` bytes of
-    // `known`.
-    let mut row: Vec<usize> = (0..=known.len()).collect();
-    for (done, byte) in name.bytes().take(NEAREST_BYTES_MAX).enumerate() {
-        let mut diagonal = row[0];
-        row[0] = done + 1;
-        for (at, other) in known.bytes().enumerate() {
-            let substitution = diagonal + usize::from(!byte.eq_ignore_ascii_case(&other));
-            let insertion = row[at] + 1;
-            let deletion = row[at + 1] + 1;
-            diagonal = row[at + 1];
-            row[at + 1] = substitution.min(insertion).min(deletion);
+    let name = name.as_bytes()[..name.len().min(NEAREST_BYTES_MAX)].to_ascii_lowercase();
+    let known = known.as_bytes().to_ascii_lowercase();
+
+    // `rows[i][j]` is the distance between the first `i` bytes of `name` and the first `j` bytes of `known`.
+    let mut rows: Vec<Vec<usize>> = vec![(0..=known.len()).collect()];
+    for (i, &byte) in name.iter().enumerate() {
+        let mut row = vec![i + 1; known.len() + 1];
+        for (j, &other) in known.iter().enumerate() {
+            let substitution = rows[i][j] + usize::from(byte != other);
+            let insertion = row[j] + 1;
+            let deletion = rows[i][j + 1] + 1;
+            row[j + 1] = substitution.min(insertion).min(deletion);
+
+            let is_swap = i > 0 && j > 0 && byte == known[j - 1] && other == name[i - 1];
+            if is_swap {
+                row[j + 1] = row[j + 1].min(rows[i - 1][j - 1] + 1);
+            }
         }
+        rows.push(row);
     }
-    row[known.len()]
+    rows[name.len()][known.len()]
 }

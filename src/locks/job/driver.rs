@@ -45,6 +45,8 @@ pub(crate) struct JobDriver {
     writes: Arc<Mutex<Signed>>,
     /// Why the last commit has failed. It is reported only if the period turns out to be incomplete.
     commit_error: Option<Error>,
+    /// True if an attempt to commit the current run has ended with an unknown outcome.
+    may_have_committed: bool,
     /// The kind of the store's error that was last reported, so that an outage is reported only once.
     reported: Option<ErrorKind>,
 }
@@ -70,6 +72,7 @@ impl JobDriver {
             lock: None,
             writes: Arc::default(),
             commit_error: None,
+            may_have_committed: false,
             reported: None,
             job,
         })
@@ -242,6 +245,7 @@ impl JobDriver {
 
     fn start_run(&mut self, period: Timestamp) -> JobRun {
         self.writes = Arc::default();
+        self.may_have_committed = false;
         JobRun { period, lock: self.held_lock(), writes: Arc::clone(&self.writes) }
     }
 
@@ -250,7 +254,9 @@ impl JobDriver {
         let writes = self.writes.lock().clone();
         let transaction = Transaction::resume(&self.job.store, writes).check_held(&lock).delete(lock.key());
 
-        match self.with_record(transaction, period).await {
+        let result = self.with_record(transaction, period).await;
+        self.may_have_committed |= result.as_ref().is_err_and(Error::may_have_applied);
+        match result {
             Ok(_) => JobEvent::Succeeded,
             Err(error) if is_outage(&error) && lock.is_held() => JobEvent::Interrupted,
             Err(error) => {
@@ -269,7 +275,12 @@ impl JobDriver {
         if self.span == JobSpan::OnePeriod {
             return Err(error);
         }
-        self.job.report(format_args!("may run again, because its completion was not confirmed: {error:#}"));
+        let outcome = if self.may_have_committed {
+            "may run again, because its completion was not confirmed"
+        } else {
+            "has failed to commit, and will run again"
+        };
+        self.job.report(format_args!("{outcome}: {error:#}"));
         Ok(JobEvent::Succeeded)
     }
 

@@ -56,6 +56,8 @@ pub(super) struct Account {
     /// If the store refuses the background writes of a registration, the message that says why. No caller
     /// waits for these writes, so the error would otherwise go unnoticed.
     refusal: Option<String>,
+    /// A change of `refusal` that still has to be reported with [`Output::Notice`].
+    pub(super) notice: Option<String>,
     /// If the lease belongs to a lock, its key in the lock's queue. This is kept even after the key is lost,
     /// because the release still has to delete the directories above it.
     pub(super) contender: Option<Node>,
@@ -97,6 +99,7 @@ impl Account {
             is_missing: false,
             announced: None,
             refusal: None,
+            notice: None,
             contender: None,
             renewed: Time::default(),
             next_renewal: Timer::default(),
@@ -249,6 +252,9 @@ impl Account {
             if self.refusal.is_none() {
                 tracing::warn!(target: "spinney::health", problem = message.as_str(), "a problem has begun");
             }
+            if self.refusal.as_ref() != Some(&message) {
+                self.notice = Some(message.clone());
+            }
             self.refusal = Some(message);
         }
     }
@@ -259,7 +265,12 @@ impl Account {
         if let Some(message) = &self.refusal {
             tracing::info!(target: "spinney::health", problem = message.as_str(), "a problem is over");
         }
-        self.refusal = None;
+        if self.refusal.take().is_some()
+            && !self.has_ended
+            && let Some(key) = self.keys.keys().next()
+        {
+            self.notice = Some(format!("{key} is registered now"));
+        }
     }
 
     /// Drops the put of `call` if it is still queued. If it was already sent, only its result is discarded.

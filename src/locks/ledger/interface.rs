@@ -106,6 +106,8 @@ pub enum Output {
     /// The lease was lost, or has lost or gained a key. Wake the tasks that wait for its loss, so that they
     /// can report the loss or start watching the new key.
     Changed(LeaseId),
+    /// Tell the operator that the store refuses a registration, or that it no longer does.
+    Notice(String),
 }
 
 /// State of a lease, as its holder sees it.

@@ -408,6 +408,9 @@ impl Ledger {
         if mem::take(&mut account.has_news) {
             outputs.push(Output::Changed(lease));
         }
+        if let Some(message) = account.notice.take() {
+            outputs.push(Output::Notice(message));
+        }
         let is_writing = account.is_writing();
         let expects_key = account.expects_key();
 

@@ -1,13 +1,15 @@
 //! Implements [`SettingsBuilder::first_values`](crate::settings::SettingsBuilder::first_values).
 //!
 //! A key can be missing because nobody has written it yet, or because an operator has deleted it on purpose. Only
-//! in the first case may it get its first value. So there are three rules:
+//! in the first case may it get its first value. So there are four rules:
 //!
 //! 1. A directory that does not exist gets all first values.
 //! 2. A directory that exists gets only the keys without which the type cannot be read. The absence of any other
 //!    key is a valid setting, which somebody may have chosen.
 //! 3. Nothing is written if the edits show that such a directory or key has existed before. Otherwise a restart
 //!    after an accidental delete would reset the value on all replicas.
+//! 4. Nothing is written while the directory contains keys that the type does not know. The missing key may belong
+//!    to a renamed field, whose first value would silently replace the value under the old name.
 //!
 //! [`FirstValues::plan`] applies the first two rules without any I/O.
 
@@ -31,6 +33,9 @@ use crate::store::{Store, View};
 /// How often the write is repeated after a conflict or an unknown outcome. A replica that loses the race against
 /// another one finds nothing left to write at its next attempt, so a few are enough.
 const RETRIES_MAX: usize = 20;
+
+/// How many missing keys, and how many unknown ones, an error message names.
+const NAMED_KEYS_MAX: usize = 8;
 
 /// The first values of a settings directory, in the form of keys.
 pub(crate) struct FirstValues(Content);
@@ -95,7 +100,8 @@ impl FirstValues {
     }
 
     /// Returns the content of `dir` in `view`, together with the first values that it lacks. Returns `None` if it
-    /// lacks none, or if one of the missing keys was deleted.
+    /// lacks none, or if one of the missing keys was deleted. Fails with [`Error::Unreadable`] if a field may have
+    /// been renamed.
     pub(crate) async fn completed<T>(
         &self,
         store: &Store,
@@ -103,7 +109,8 @@ impl FirstValues {
         dir: &Key,
         reader: &SettingsReader<T>,
     ) -> Result<Option<Content>, Error> {
-        let plan = self.plan(&directory::find(view.root(), dir), reader);
+        let stored = directory::find(view.root(), dir);
+        let plan = self.plan(&stored, reader);
         if plan.added.is_empty() {
             return Ok(None);
         }
@@ -112,6 +119,7 @@ impl FirstValues {
                 return Ok(None);
             }
         }
+        refuse_possible_rename(&stored, &plan.added, &unknown_keys(&plan.content.to_node(dir), reader))?;
         Ok(Some(plan.content))
     }
 
@@ -163,6 +171,40 @@ impl FirstValues {
 fn first_missing_key<T>(stored: &Node, reader: &SettingsReader<T>) -> Option<Key> {
     let refusal = reader.read(stored, &reader.with_file(stored)).err()?;
     read_error::is_about_missing_key(&refusal.reason).then_some(refusal.key)
+}
+
+/// Returns the keys of all layers that the type ignores, or none if the settings in `content` cannot be read.
+fn unknown_keys<T>(content: &Node, reader: &SettingsReader<T>) -> Vec<Key> {
+    reader.read(content, &reader.with_file(content)).map(|reading| reading.unknown).unwrap_or_default()
+}
+
+/// Fails if the directory `stored` contains one of the `unknown` keys, because that may be the old name of a `missing`
+/// key. The two need not have the same parent, because a field can also move to another struct.
+fn refuse_possible_rename(stored: &Node, missing: &[Key], unknown: &[Key]) -> Result<(), Error> {
+    let is_stored =
+        |key: &&Key| key::below(key, stored.key()).is_some_and(|path| stored.descendant(path).is_some());
+    let old_keys: Vec<_> = unknown.iter().filter(is_stored).cloned().collect();
+    let Some(key) = missing.first() else { return Ok(()) };
+    if old_keys.is_empty() {
+        return Ok(());
+    }
+
+    let old = list_keys(&old_keys);
+    let new = list_keys(missing);
+    let reason = format!(
+        "the key is missing, and this version does not know {old}, so a field may have been renamed, and no \
+         first value was written; after a rename, copy the value to the new key, or keep the old key with \
+         `#[serde(rename)]`; otherwise set {new} yourself, or delete {old} if no longer needed"
+    );
+    Err(Error::Unreadable { key: key.clone(), reason })
+}
+
+fn list_keys(keys: &[Key]) -> String {
+    let named: Vec<_> = keys.iter().take(NAMED_KEYS_MAX).map(Key::as_str).collect();
+    match keys.len() - named.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
 }
 
 /// Returns a copy of `content` to which the part of `first` at `path` is added. Returns `None` if that would

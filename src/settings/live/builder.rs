@@ -92,7 +92,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// If the directory does not exist yet, it gets all of `values`, except for fields that the settings file or
     /// [`environment_defaults`](SettingsBuilder::environment_defaults) supply. Later starts add only the keys
     /// without which the type cannot be read, such as a new field. So an optional key or an entry of a map
-    /// stays away once an operator has deleted it.
+    /// stays away once an operator has deleted it. If a required key is missing while the directory contains keys
+    /// that the type does not know, `start` writes nothing and fails, because a field may have been renamed.
     ///
     /// A [`Secret`](crate::Secret) is stored with its real value. Leave it empty if it has no first value, and
     /// must come from an operator or the environment.

@@ -55,7 +55,7 @@ fn a_restart_keeps_edits_and_deletions() {
 #[test]
 fn a_new_version_adds_only_its_required_fields() {
     let store = any_store();
-    store.txn().set("/app/workers", 8).set("/app/pool/min", 2).set("/app/retired", 1).commit().unwrap();
+    store.txn().set("/app/workers", 8).set("/app/pool/min", 2).commit().unwrap();
     let _old_version = store.settings::<serde_json::Value>("/app").guard().start().wait().unwrap();
 
     assert_eq!(store.settings("/app").first_values(first()).dry_run().wait().unwrap(), []);
@@ -63,7 +63,23 @@ fn a_new_version_adds_only_its_required_fields() {
 
     let expected = App { workers: 8, banner: None, pool: Pool { min: 2, max: 9 }, ..first() };
     assert_eq!(*start(&store, first()).unwrap().load(), expected);
-    assert!(store.get("/app/retired").is_ok());
+}
+
+#[test]
+fn a_renamed_or_moved_field_is_not_reset() {
+    for old_key in ["/app/threads", "/app/pool/workers"] {
+        let store = any_store();
+        store.set(old_key, 8).unwrap();
+
+        let message = start(&store, first()).unwrap_err().to_string();
+        assert!(message.contains(old_key) && message.contains("/app/workers"), "{message}");
+        let problems = store.settings("/app").first_values(first()).dry_run().wait().unwrap();
+        assert!(problems[0].reason.contains("may have been renamed"), "{problems:?}");
+        assert_eq!(store.list("/app").unwrap().len(), 1);
+
+        store.txn().set("/app/workers", 8).delete(old_key).commit().unwrap();
+        assert_eq!(start(&store, first()).unwrap().load().workers, 8);
+    }
 }
 
 #[test]

@@ -134,3 +134,18 @@ fn a_killed_mirror_is_replaced() {
     start(shell, 4, SERVER);
     assert_is_one_service(shell, [2, 3, 4]);
 }
+
+#[test]
+fn a_refused_registration_is_printed_once() {
+    let shell = &mut Shell::start();
+    shell.run("spinney serve --listen-client-urls http://127.0.0.1:8000 2> server.log & server=$!");
+    talk_to(shell, 0);
+    shell.expect("spinney set /services in-the-way", "in-the-way");
+    start(shell, 1, "http://127.0.0.1:8000");
+    let count_refusals = "grep -c '/services/web-1 cannot be registered' web-1.log";
+    shell.expect(count_refusals, "1");
+
+    shell.run("spinney rm /services > /dev/null");
+    shell.expect("grep -c '/services/web-1 is registered now' web-1.log", "1");
+    shell.expect(count_refusals, "1");
+}

@@ -20,6 +20,7 @@ fn assert_starts_without_writing(mirror: &Store, dir: &str) {
     let error = mirror.settings(format!("{dir}/required")).first_values(1).start().wait().unwrap_err();
     let message = error.to_string();
     assert!(message.contains("/required") && message.contains("cannot write first values"), "{message}");
+    assert!(message.contains("#[serde(default)]") && !message.contains("correct "), "{message}");
 }
 
 #[test]

@@ -141,10 +141,15 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
             let PreparedSettings { store, dir, reader, first_values, .. } = self.prepare_async().await?;
             let view = store.latest().await?;
             let mut content = directory::find(view.root(), &dir);
-            if let Some(first_values) = &first_values
-                && let Some(completed) = first_values.completed(&store, &view, &dir, &reader).await?
-            {
-                content = completed.to_node(&dir);
+            if let Some(first_values) = &first_values {
+                match first_values.completed(&store, &view, &dir, &reader).await {
+                    Ok(Some(completed)) => content = completed.to_node(&dir),
+                    Ok(None) => {}
+                    Err(Error::Unreadable { key, reason }) => {
+                        return Ok(vec![Problem { key, index: view.index(), reason }]);
+                    }
+                    Err(error) => return Err(error),
+                }
             }
 
             let Err(problem) = reader.read_and_check(content.clone(), view.index()) else {

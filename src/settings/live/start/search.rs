@@ -15,6 +15,7 @@ use crate::base::node::Node;
 use crate::engine::{Clock, sleep};
 use crate::error::Error;
 use crate::settings::Problem;
+use crate::settings::convert::read_error::is_about_missing_key;
 use crate::settings::edit::first_values::FirstValues;
 use crate::settings::live::directory;
 use crate::settings::live::handle::StartingValue;
@@ -118,6 +119,10 @@ impl<T> StartSearch<'_, T> {
             {
                 found.map_err(|error| without_first_values(error, &cause))
             }
+            // The error of an outage names no key, so say which one this start has needed the cluster for.
+            Err(cause) if is_outage(&cause) && found.is_err() => {
+                found.map_err(|error| without_first_values(error, &cause))
+            }
             Err(error) => Err(error),
         }
     }
@@ -213,10 +218,23 @@ fn start_error(Problem { key, mut reason, .. }: Problem, floor: Option<Index>) -
     Error::Unreadable { key, reason }
 }
 
-/// Adds to the `error` of a start that its first values could not be written because of `cause`.
-fn without_first_values(mut error: Error, cause: &Error) -> Error {
-    if let Error::Unreadable { reason, .. } = &mut error {
-        *reason += &format!("; this process cannot write first values: {cause:#}");
+fn is_outage(error: &Error) -> bool {
+    matches!(error.root_cause(), Error::NoLeader | Error::TimedOut | Error::NotConnected { .. })
+}
+
+/// Explains in the `error` of a start that its first values could not be written because of `cause`.
+fn without_first_values(error: Error, cause: &Error) -> Error {
+    let Error::Unreadable { key, reason } = error else { return error };
+    let not_written = format!("this process cannot write first values: {:#}", cause.root_cause());
+    if !is_about_missing_key(&reason) {
+        return Error::Unreadable { key, reason: format!("{reason}; {not_written}") };
     }
-    error
+
+    // Replace the usual advice about a bad edit, because it would distract from the cause.
+    let remedy = if is_outage(cause) { "start again when the cluster is back" } else { "set the key" };
+    let reason = format!(
+        "the key is missing, and {not_written}; {remedy}, or, if the field is new, give it `#[serde(default)]` so \
+         that it needs no key"
+    );
+    Error::Unreadable { key, reason }
 }

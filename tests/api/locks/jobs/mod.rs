@@ -73,6 +73,7 @@ fn a_healthy_replica_takes_over_from_those_that_fail() {
     wait_until("the error is reported", || failing.has_reported("job /job has failed: no database"));
     wait_until("the panic is reported", || panicking.has_reported("it panicked: a bug"));
     wait_until("the refusal is reported", || refused.has_reported("/missing"));
+    wait_until("it is called a failure", || refused.has_reported("has failed to commit"));
     assert!(completed_periods(&store).is_empty());
 
     JobThread::start(&store, YEARLY, LONG_TTL, |_| Ok(()));
