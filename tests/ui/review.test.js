@@ -47,6 +47,7 @@ async function saveAndLoseResponse(page) {
   }, { times: 1 });
   await button(page, "Save").click();
   await see(page, "may or may not have taken effect");
+  assert.equal(await page.getByText("Ready to save.").count(), 0);
 }
 
 test("a deletion counts all keys, names what ends, and is saved amid heartbeats", async (t) => {
@@ -65,7 +66,11 @@ test("a deletion counts all keys, names what ends, and is saved amid heartbeats"
   await see(page, "Lock /all/job");
   await see(page, "Registration /all/web (<b>host</b>)");
   await expectTexts(page.locator("dialog .danger"), ["Save"]);
+
+  // Only the button confirms a dangerous write.
+  await page.getByLabel("Note").press("Enter");
   await assertAccessible(page);
+  assert.ok(await store.node("/all/web"));
 
   // The heartbeats go on without a pause until the key is gone.
   const heartbeats = assert.rejects(async () => {
@@ -201,7 +206,7 @@ test("random edits, deletions and reverts change exactly the keys that the dialo
       }
     }
 
-    await page.getByLabel("Note").press("Enter");
+    await page.locator("dialog .footer button").last().click();
     await page.getByRole("dialog").waitFor({ state: "detached" });
     assert.deepEqual(await files(), expected, `round ${round}`);
   }

@@ -35,7 +35,7 @@ import { dangersOf, totalsLine } from "./summary.js";
  * @property {number} offset The position of the first change that is shown.
  * @property {number} checkedAt
  * @property {boolean} [isRenewed] Whether the review has replaced one that the user had already seen.
- * @property {boolean} [wasRefused] Whether replicas have refused the write.
+ * @property {boolean} [hasFailed] Whether the write was refused, or its response was lost.
  */
 
 const REVIEW_PATH = apiPath("review");
@@ -64,7 +64,7 @@ export function openReviewDialog(prepare) {
   let requestCount = 0;
 
   function recheck() {
-    setState(state, { subject: prepare(recheck), isRenewed: false, wasRefused: false });
+    setState(state, { subject: prepare(recheck), isRenewed: false, hasFailed: false });
     return startOver();
   }
 
@@ -111,11 +111,14 @@ export function openReviewDialog(prepare) {
       if (error instanceof EditRefusedError) {
         if (error.restored) subject.onTakenBack?.(error.restored);
         await recheck();
-        state.wasRefused = true;
+        state.hasFailed = true;
         throw error;
       }
       if (asApiError(error).isTransient) isLastWriteUnconfirmed = true;
-      if (asApiError(error).code !== ERROR_CODE.compareFailed) throw error;
+      if (asApiError(error).code !== ERROR_CODE.compareFailed) {
+        state.hasFailed = true;
+        throw error;
+      }
     }
 
     // The review is outdated. The cause may be this very write, if the response to an earlier try was lost.
@@ -136,7 +139,7 @@ export function openReviewDialog(prepare) {
     return {
       title: subject.title,
       body: review?.token ? planBody(state, review, dangers, loadPage) : blockedBody(state, recheck),
-      footer: !isSaved && noteField(),
+      footer: !isSaved && noteField(dangers.length > 0),
       submitLabel: isSaved ? "Done" : subject.submitLabel,
       isBlocked: !review?.total && !isSaved,
       isDangerous: dangers.length > 0,
@@ -147,13 +150,22 @@ export function openReviewDialog(prepare) {
   startOver();
 }
 
-/** Renders the input for the note that the history shows with an edit. */
-export function noteField() {
+/**
+ * Renders the input for the note that the history shows with an edit.
+ * @param {boolean} [requiresButton] Keeps Enter from confirming the write, because users press it by habit.
+ */
+export function noteField(requiresButton = false) {
+  /** @param {KeyboardEvent} event */
+  function onkeydown(event) {
+    if (requiresButton && event.key === "Enter") event.preventDefault();
+  }
+
   return field("Note", {
     name: "note",
     maxlength: NOTE_CHARACTERS_MAX,
     placeholder: "Optional reason, shown in the history",
     autofocus: true,
+    onkeydown,
   });
 }
 
@@ -188,11 +200,11 @@ function isAlreadySaved({ review }) {
  * @param {Child[]} dangers
  * @param {(offset: number) => void} loadPage
  */
-function planBody({ subject, offset, isRenewed, wasRefused }, review, dangers, loadPage) {
+function planBody({ subject, offset, isRenewed, hasFailed }, review, dangers, loadPage) {
   const { total = 0, changes = [] } = review;
   if (total === 0) return h("p", "There is nothing to change.");
 
-  const isHarmless = dangers.length === 0 && !isRenewed && !wasRefused;
+  const isHarmless = dangers.length === 0 && !isRenewed && !hasFailed;
   return [
     isRenewed && notice("warn", "The keys have changed since the last review.", "Check this new one."),
     isRenewed && unconfirmedNotice(),
