@@ -125,7 +125,11 @@ impl<'a> Wrapper<'a> {
         }
 
         match (&problem, &self.problem) {
-            (Some((_, text)), _) => note(with_flags(text)),
+            (Some((_, text)), _) => {
+                // The library's text is meant for those who read from a mirror, which a wrapper's user does not.
+                let text = text.replace("the content of this mirror may be old", "waiting for the cluster");
+                note(with_flags(&text));
+            }
             (None, Some((ProblemKind::CacheFailed, _))) => note("the cache is up to date again"),
             (None, _) => note("connected again"),
         }

@@ -149,3 +149,20 @@ fn wrong_arguments_are_refused() {
     site.refuses(&["--command-timeout", "0"], 1, "--command-timeout must be longer");
     site.refuses(&["--state-dir", "in"], 1, "cannot use --state-dir in");
 }
+
+#[test]
+fn a_template_is_not_taken_for_an_output_file() {
+    let (_store, _server, site) = start(PORT);
+    site.write("a.j2", PORT);
+    site.write("b.j2", PORT);
+    site.refuses(&["a.j2", "b.j2"], 1, "b.j2 looks like a template");
+    assert_eq!(site.read("b.j2"), PORT);
+    assert_eq!(entries(&site), ["a.j2", "b.j2", "in"]);
+
+    // The file is accepted the first time because it is empty, and then because it was rendered.
+    site.write("b.j2", "");
+    for _ in 0..2 {
+        assert_eq!(site.render(&["a.j2", "b.j2"]).0, 0);
+        assert_eq!(site.read("b.j2"), "port 80\n");
+    }
+}

@@ -582,3 +582,10 @@ fn after_a_wipe_there_is_one_remedy_and_it_works() {
     Command::new("sh").args(["-c", remedy]).run();
     site.wait_for("out2", "port 81");
 }
+
+#[test]
+fn a_pattern_outside_glob_is_reported_with_its_line() {
+    let (_store, _server, site) = start("\n{{ list('/app/*') }}");
+    let error = site.refuses(&[], 1, "only `glob` takes a pattern");
+    assert!(error.contains("in:2:"), "{error}");
+}

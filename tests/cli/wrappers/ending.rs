@@ -53,6 +53,8 @@ fn the_daemon_of_a_reload_stays_even_if_the_reload_is_cut_short() {
         site.script("daemon", "echo $$ > pid; await done; echo alive > log");
         site.script("reload", &format!("setsid sh daemon & await pid; {last_line}"));
         site.touch("in");
+        // `render` refuses an empty store.
+        site.store.set("/app/port", 80).unwrap();
 
         let mut render = site.start("spinney render in out --reload 'exec sh reload'");
         assert_eq!(render.status().success(), succeeds);

@@ -133,7 +133,8 @@ impl Running {
 
 /// Removes the lines that a wrapper prints when a busy machine has made it connect again.
 fn without_outages(text: &str) -> String {
-    let is_outage = |line: &str| line.contains("mirror may be old") || line.contains("connected again");
+    let is_outage =
+        |line: &str| line.contains("waiting for the cluster:") || line.contains("connected again");
     text.split_inclusive('\n').filter(|line| !is_outage(line)).collect()
 }
 

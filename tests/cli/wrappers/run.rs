@@ -187,3 +187,14 @@ fn signals_are_forwarded_while_a_question_about_a_new_key_is_unanswered() {
     site.server.signal("CONT");
     site.wait_for("log", "start t");
 }
+
+#[test]
+fn different_prefixes_are_refused_with_several_directories() {
+    let site = Site::new();
+    site.store.set("/app/port", 80).unwrap();
+    let (code, said) = site.run("spinney run --env /app --prefix A --env /b --prefix B -- true");
+    assert!(code == 125 && said.contains("--prefix applies to all directories"), "{said}");
+
+    let overridden = site.run("spinney run --env /app --prefix A --prefix B -- printenv B__PORT");
+    assert_eq!(overridden, (0, "80\n".to_owned()));
+}

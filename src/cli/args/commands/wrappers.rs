@@ -30,7 +30,7 @@ pub(crate) struct Run {
     pub(crate) env: Vec<String>,
     /// Prefix of the variable names; '' for none [default: each directory's name]
     #[arg(long, value_name = "NAME", value_parser = prefix)]
-    pub(crate) prefix: Option<String>,
+    pub(crate) prefix: Vec<String>,
     /// Allow a key to set this variable even though it changes how programs run, as PATH does, or the key
     /// looks like a registration; may be repeated
     #[arg(long, value_name = "VARIABLE")]

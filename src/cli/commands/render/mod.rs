@@ -45,6 +45,7 @@ pub(crate) fn run(context: &CommandContext, flags: &Render) -> Result<(), Comman
     }
 
     target::check_distinct(flags)?;
+    target::refuse_templates(flags)?;
     let mut renderer = Renderer::new(context, flags, source);
     if flags.watch {
         return watch::run(flags, renderer);

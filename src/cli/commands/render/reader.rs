@@ -41,6 +41,11 @@ impl KeyReader {
     }
 
     fn fetch(&self, key: Key) -> KeyLookup {
+        // The next mirror would refuse this key too, but its error could not name the template's line.
+        if key.as_str().ends_with("/*") {
+            return Err("only `glob` takes a pattern; use that function, or leave out `/*`".to_owned());
+        }
+
         let mut fetched = self.fetched.lock();
         if let Some((_, answer)) = fetched.iter().find(|(known, _)| *known == key) {
             return answer.clone();

@@ -85,16 +85,13 @@ impl StateDirectory {
         Ok(directory)
     }
 
-    /// Opens the state directory of `output` below `parent`. Its name contains a checksum of the whole path,
-    /// because output files in different directories may have the same name.
+    /// Opens the state directory of `output` below `parent`.
     fn open_in(parent: &Path, output: &Path) -> io::Result<Self> {
         fs::create_dir_all(parent)?;
-        let mut name = output.file_name().unwrap_or_default().to_owned();
-        name.push(format!("-{:08x}", crc32fast::hash(output.as_os_str().as_encoded_bytes())));
 
         // The directories above the output file may be all that keeps its content secret, and they do not
         // protect this place.
-        Self::open(path::absolute(parent)?.join(name), 0o700)
+        Self::open(path::absolute(path_below(parent, output))?, 0o700)
     }
 
     fn open(path: PathBuf, mode: u32) -> io::Result<Self> {
@@ -171,6 +168,24 @@ impl StateDirectory {
 /// Returns the path that the state directory of `output` has without `--state-dir`.
 pub(super) fn default_path(output: &Path) -> PathBuf {
     sibling(output, ".spinney-", "~")
+}
+
+/// Returns the path of the state directory of `output` below `parent`. Its name contains a checksum of the whole
+/// path, because output files in different directories may have the same name.
+fn path_below(parent: &Path, output: &Path) -> PathBuf {
+    let mut name = output.file_name().unwrap_or_default().to_owned();
+    name.push(format!("-{:08x}", crc32fast::hash(output.as_os_str().as_encoded_bytes())));
+    parent.join(name)
+}
+
+/// Returns true if this or an earlier version has saved a state for `output`. `parent` is the value of
+/// `--state-dir`. Unlike [`StateDirectory::lock`], this creates no files.
+pub(super) fn was_rendered(output: &Path, parent: Option<&Path>) -> bool {
+    let mut state_files = vec![default_path(output).join("state"), sibling(output, ".spinney-state.", "")];
+    if let Some(parent) = parent {
+        state_files.push(path_below(parent, output).join("state"));
+    }
+    state_files.iter().any(|path| fs::metadata(path).is_ok_and(|metadata| metadata.len() > 0))
 }
 
 /// Returns `path` with a `prefix` and a `suffix` around its last component.

@@ -16,6 +16,9 @@ use crate::cli::args::Render;
 use crate::cli::failure::CommandFailure;
 use crate::cli::wrap::note;
 
+/// Extensions that mark a file as a template. Others, such as `conf`, are used for output files as well.
+const TEMPLATE_EXTENSIONS: [&str; 8] = ["j2", "jinja", "jinja2", "tmpl", "tpl", "ctmpl", "template", "in"];
+
 /// An output file, locked against other `render` processes.
 pub(super) struct TargetFile<'a> {
     /// The path as the user gave it.
@@ -67,6 +70,30 @@ pub(super) fn check_distinct(flags: &Render) -> Result<(), CommandFailure> {
             "{}: {problem}; choose another output file",
             name.display()
         )));
+    }
+    Ok(())
+}
+
+/// Fails if an output file is evidently another template, as when the shell expands `render *.j2` to two names.
+pub(super) fn refuse_templates(flags: &Render) -> Result<(), CommandFailure> {
+    for (template, name) in flags.templates().zip(flags.files()) {
+        let Some(extension) = name.extension() else { continue };
+        let is_template_extension =
+            TEMPLATE_EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known));
+        if !is_template_extension || template.extension() != Some(extension) {
+            continue;
+        }
+
+        // An empty file is accepted, because users create one to choose the mode of the output.
+        let Ok(path) = resolve(name) else { continue };
+        let has_content = fs::metadata(&path).is_ok_and(|metadata| metadata.len() > 0);
+        if has_content && !state::was_rendered(&path, flags.state_dir.as_deref()) {
+            return Err(CommandFailure::plain(format!(
+                "{} looks like a template, and would be overwritten; give pairs of TEMPLATE FILE, \
+                 or empty this file if it is meant to be the output",
+                name.display()
+            )));
+        }
     }
     Ok(())
 }

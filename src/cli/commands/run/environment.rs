@@ -44,11 +44,19 @@ impl<'a> Environment<'a> {
             )));
         }
 
+        // A repeated flag normally overrides the earlier one, but here the user expects a prefix per directory.
+        let prefixes_differ = flags.prefix.windows(2).any(|pair| pair[0] != pair[1]);
+        if flags.env.len() > 1 && prefixes_differ {
+            return Err(CommandFailure::plain(
+                "--prefix applies to all directories; give it once, or nest one `spinney run` for each prefix",
+            ));
+        }
+
         let mut directories = Vec::new();
         for text in &flags.env {
             let directory = parse(text)
                 .map_err(|error| CommandFailure::plain(format_args!("--env: {}", explain(&error))))?;
-            let Some(prefix) = flags.prefix.clone().or_else(|| default_prefix(&directory)) else {
+            let Some(prefix) = flags.prefix.last().cloned().or_else(|| default_prefix(&directory)) else {
                 return Err(CommandFailure::plain(format_args!(
                     "the name of {directory} cannot be used as a prefix for variables; set --prefix"
                 )));

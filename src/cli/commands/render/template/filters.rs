@@ -55,8 +55,16 @@ fn to_int(value: &Value, default: Option<Value>, base: Option<u32>, options: Kwa
         }
         _ => None,
     };
-    let refusal = || invalid("int needs a whole number; to drop a fraction, write `| float | int`");
-    number.map(Value::from).or(default).ok_or_else(refusal)
+    if let Some(result) = number.map(Value::from).or(default) {
+        return Ok(result);
+    }
+
+    // Suggest `float` only for text that it would turn into a usable number.
+    let float: Option<f64> = value.as_str().and_then(|text| parse_float(text.trim()));
+    if float.is_some_and(|float| float.abs() < i128::MAX as f64) {
+        return Err(invalid("int needs a whole number; to drop a fraction, write `| float | int`"));
+    }
+    Err(invalid("int needs a whole number"))
 }
 
 /// Parses a whole number, which may carry the usual prefix of its `base`, such as `0x`.

@@ -324,3 +324,11 @@ fn glob_and_exists_find_keys() {
     sample.gives("exists('/app') and exists('/app/pin')", "true");
     sample.gives("exists('/unset') or exists('/app/pin/below')", "false");
 }
+
+#[test]
+fn int_suggests_float_only_where_that_helps() {
+    for (text, helps) in [("1.5", true), ("nan", false), ("inf", false), ("many", false)] {
+        let error = Sample::new().render(&format!("{{{{ '{text}' | int }}}}")).unwrap_err();
+        assert_eq!(error.contains("drop a fraction"), helps, "{text}: {error}");
+    }
+}
