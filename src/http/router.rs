@@ -17,7 +17,7 @@ use super::{auth, mirror};
 use crate::compat::url;
 use crate::http::transport::busy_poll::Load;
 use crate::http::transport::certificate_user::CertificateUser;
-use crate::http::transport::connection::Handler;
+use crate::http::transport::connection::{Handler, HandlerFuture};
 use crate::http::transport::hosts::HostWhitelist;
 #[cfg(feature = "v3")]
 use crate::http::transport::memory::RequestMemory;
@@ -45,10 +45,8 @@ impl ApiRouter {
     pub(crate) fn new(context: ApiContext, cors: Cors, hosts: HostWhitelist) -> Self {
         Self { context: Arc::new(context), cors, hosts }
     }
-}
 
-impl Handler for ApiRouter {
-    async fn handle(&self, request: Request<Body>, load: Load) -> ApiResponse {
+    pub(super) async fn handle_request(&self, request: Request<Body>, load: Load) -> ApiResponse {
         let Self { context, cors, .. } = self;
         let (mut parts, mut body) = request.into_parts();
 
@@ -105,6 +103,12 @@ impl Handler for ApiRouter {
         context.request_metrics().count(&parts.method, response.status());
         response
     }
+}
+
+impl Handler for ApiRouter {
+    fn handle(&self, request: Request<Body>, load: Load) -> HandlerFuture<'_, ApiResponse> {
+        Box::pin(self.handle_request(request, load))
+    }
 
     fn refuse_host(&self, request: &Request<Body>) -> Option<ApiResponse> {
         let refusal =
@@ -113,8 +117,8 @@ impl Handler for ApiRouter {
         Some(refusal)
     }
 
-    async fn threads_ended(&self) {
-        self.context.threads().ended().await;
+    fn threads_ended(&self) -> HandlerFuture<'_, ()> {
+        Box::pin(self.context.threads().ended())
     }
 }
 

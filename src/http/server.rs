@@ -239,7 +239,7 @@ impl Server {
     pub fn start(self) -> io::Result<Running> {
         let limits = self.limits.clone();
         let (router, listeners) = self.into_parts()?;
-        start_threads(listeners, router, limits, threads())
+        start_threads(listeners, Arc::new(router), limits, threads())
     }
 
     /// Runs the server on the caller's tokio runtime, which needs I/O and time enabled. When `until`
@@ -260,7 +260,7 @@ impl Server {
         let (stop, stopped) = watch::channel(false);
         let limits = self.limits.clone();
         let (router, listeners) = self.into_parts()?;
-        BoundServer::new(listeners, router, limits, stopped, 1)?.run(stop, until).await;
+        BoundServer::new(listeners, Arc::new(router), limits, stopped, 1)?.run(stop, until).await;
         Ok(())
     }
 
@@ -340,9 +340,9 @@ impl Server {
 }
 
 /// Starts one thread that accepts connections, and `workers` threads that pass their requests to `handler`.
-pub(super) fn start_threads<H: Handler>(
+pub(super) fn start_threads(
     listeners: Vec<Listener>,
-    handler: H,
+    handler: Arc<dyn Handler>,
     limits: Limits,
     workers: usize,
 ) -> io::Result<Running> {
@@ -379,18 +379,18 @@ pub(super) fn start_threads<H: Handler>(
 }
 
 /// A server whose listeners are registered with a runtime. It serves nothing until it runs.
-pub(super) struct BoundServer<H> {
+pub(super) struct BoundServer {
     listeners: Vec<BoundListener>,
-    context: ServerContext<H>,
+    context: ServerContext,
     workers: Vec<Worker>,
     pool: WorkerPool,
 }
 
-impl<H: Handler> BoundServer<H> {
+impl BoundServer {
     /// Registers the listeners with the current runtime.
     pub(super) fn new(
         listeners: Vec<Listener>,
-        handler: H,
+        handler: Arc<dyn Handler>,
         limits: Limits,
         stopped: watch::Receiver<bool>,
         workers: usize,
@@ -398,7 +398,7 @@ impl<H: Handler> BoundServer<H> {
         let listeners = listeners.into_iter().map(Listener::bind).collect::<io::Result<Vec<_>>>()?;
         let (pool, workers) = WorkerPool::new(workers);
         let context = ServerContext {
-            handler: Arc::new(handler),
+            handler,
             heads: Pool::for_heads(&limits),
             #[cfg(feature = "v3")]
             streams: super::transport::http2::stream_permits(&limits),

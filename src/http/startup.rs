@@ -28,7 +28,7 @@ use super::routes::probes::{self, ProbedMember};
 use super::routes::status;
 use super::server::{Running, Server, start_threads, threads};
 use super::transport::busy_poll::Load;
-use super::transport::connection::Handler;
+use super::transport::connection::{Handler, HandlerFuture};
 use super::transport::hosts::HostWhitelist;
 use super::transport::limits::Limits;
 use super::transport::listener::{Listener, Protocol};
@@ -94,9 +94,14 @@ impl Startup {
                 head_timeout: METRICS_IDLE_MAX,
                 ..limits.clone()
             };
-            startup.running.push(start_threads(metrics, MonitoringHandler(Arc::clone(&gate)), limits, 1)?);
+            startup.running.push(start_threads(
+                metrics,
+                Arc::new(MonitoringHandler(Arc::clone(&gate))),
+                limits,
+                1,
+            )?);
         }
-        startup.running.push(start_threads(clients, ClientHandler(gate), limits, threads())?);
+        startup.running.push(start_threads(clients, Arc::new(ClientHandler(gate)), limits, threads())?);
         Ok(startup)
     }
 
@@ -167,7 +172,7 @@ impl StartupGate {
                 }
             },
         };
-        router.handle(request, load).await
+        router.handle_request(request, load).await
     }
 
     fn ready_router(&self) -> Option<&ApiRouter> {
@@ -260,8 +265,8 @@ fn metrics_without_store() -> ApiResponse {
 struct ClientHandler(Arc<StartupGate>);
 
 impl Handler for ClientHandler {
-    fn handle(&self, request: Request<Body>, load: Load) -> impl Future<Output = ApiResponse> + Send {
-        self.0.handle(request, load)
+    fn handle(&self, request: Request<Body>, load: Load) -> HandlerFuture<'_, ApiResponse> {
+        Box::pin(self.0.handle(request, load))
     }
 
     fn refuse_host(&self, request: &Request<Body>) -> Option<ApiResponse> {
@@ -273,13 +278,14 @@ impl Handler for ClientHandler {
 
     /// A gRPC client spreads its calls over all endpoints that have answered its handshake, and does not retry
     /// a write. So a member that is not ready must not answer: the client then uses the other members.
-    async fn accepts_http2(&self) -> bool {
-        self.0.router_if_soon_ready().await.is_some()
+    fn accepts_http2(&self) -> HandlerFuture<'_, bool> {
+        Box::pin(async { self.0.router_if_soon_ready().await.is_some() })
     }
 
-    async fn threads_ended(&self) {
-        if let Some(router) = self.0.router.get() {
-            router.threads_ended().await;
+    fn threads_ended(&self) -> HandlerFuture<'_, ()> {
+        match self.0.router.get() {
+            Some(router) => router.threads_ended(),
+            None => Box::pin(async {}),
         }
     }
 }
@@ -289,12 +295,12 @@ impl Handler for ClientHandler {
 struct MonitoringHandler(Arc<StartupGate>);
 
 impl Handler for MonitoringHandler {
-    async fn handle(&self, request: Request<Body>, _: Load) -> ApiResponse {
+    fn handle(&self, request: Request<Body>, _: Load) -> HandlerFuture<'_, ApiResponse> {
         match Route::of(request.method(), request.uri().path().as_bytes()) {
             Route::Status(StatusRoute::Health) | Route::Probe(..) | Route::Metrics => {
-                self.0.handle(request, Load::Shared).await
+                Box::pin(self.0.handle(request, Load::Shared))
             }
-            _ => response::not_found(),
+            _ => Box::pin(async { response::not_found() }),
         }
     }
 }

@@ -45,7 +45,7 @@ use super::cors::Cors;
 use super::metrics::{self, MetricsText, RequestMetrics};
 use super::server::BoundServer;
 use super::transport::busy_poll::Load;
-use super::transport::connection::Handler;
+use super::transport::connection::{Handler, HandlerFuture};
 use super::transport::hosts::HostWhitelist;
 use super::transport::limits::Limits;
 use super::transport::listener::Listener;
@@ -140,7 +140,7 @@ pub(crate) async fn run(
         certificates,
     };
 
-    let server = BoundServer::new(listeners, proxy, limits, stopped, 1)?;
+    let server = BoundServer::new(listeners, Arc::new(proxy), limits, stopped, 1)?;
     let tasks = [tokio::spawn(updates), tokio::spawn(reports)];
     server.run(stop, until).await;
     for task in &tasks {
@@ -150,7 +150,17 @@ pub(crate) async fn run(
 }
 
 impl Handler for Proxy {
-    async fn handle(&self, request: Request<Body>, _: Load) -> ApiResponse {
+    fn handle(&self, request: Request<Body>, _: Load) -> HandlerFuture<'_, ApiResponse> {
+        Box::pin(self.handle_request(request))
+    }
+
+    fn refuse_host(&self, request: &Request<Body>) -> Option<ApiResponse> {
+        self.hosts.refusal(request, || "--host-whitelist".to_owned())
+    }
+}
+
+impl Proxy {
+    async fn handle_request(&self, request: Request<Body>) -> ApiResponse {
         let (mut parts, mut body) = request.into_parts();
         let tunnel = Tunnel::of(&parts);
         remove_hop_by_hop(&mut parts.headers);
@@ -167,12 +177,6 @@ impl Handler for Proxy {
         response
     }
 
-    fn refuse_host(&self, request: &Request<Body>) -> Option<ApiResponse> {
-        self.hosts.refusal(request, || "--host-whitelist".to_owned())
-    }
-}
-
-impl Proxy {
     /// Decides whether to refuse a request, answer it locally, or forward it to a member.
     async fn respond(&self, parts: &Parts, body: Body, tunnel: Option<Tunnel>) -> ApiResponse {
         if self.members.via_request.is_in(&parts.headers) {

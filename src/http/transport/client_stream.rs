@@ -43,13 +43,15 @@ const INVALID_HEAD_END: &[u8] = b"\0\r\n\r\n";
 
 /// A TCP stream, with or without TLS.
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
-    const IS_TLS: bool;
+    fn is_tls(&self) -> bool;
 
     fn socket(&self) -> &TcpStream;
 }
 
 impl Transport for TcpStream {
-    const IS_TLS: bool = false;
+    fn is_tls(&self) -> bool {
+        false
+    }
 
     fn socket(&self) -> &TcpStream {
         self
@@ -58,7 +60,9 @@ impl Transport for TcpStream {
 
 #[cfg(feature = "tls")]
 impl Transport for tokio_rustls::server::TlsStream<TcpStream> {
-    const IS_TLS: bool = true;
+    fn is_tls(&self) -> bool {
+        true
+    }
 
     fn socket(&self) -> &TcpStream {
         self.get_ref().0
@@ -170,8 +174,8 @@ impl ConnectionState {
 }
 
 /// Wraps a client's socket, and adjusts the bytes that hyper reads from it and writes to it.
-pub(crate) struct ClientStream<S: Transport> {
-    stream: WriteTimeout<S>,
+pub(crate) struct ClientStream {
+    stream: WriteTimeout<Box<dyn Transport>>,
     state: Arc<ConnectionState>,
     limits: Arc<Limits>,
     head: HeadMemory,
@@ -229,8 +233,13 @@ impl HeadMemory {
     }
 }
 
-impl<S: Transport> ClientStream<S> {
-    pub(crate) fn new(stream: S, state: Arc<ConnectionState>, limits: Arc<Limits>, heads: Pool) -> Self {
+impl ClientStream {
+    pub(crate) fn new(
+        stream: Box<dyn Transport>,
+        state: Arc<ConnectionState>,
+        limits: Arc<Limits>,
+        heads: Pool,
+    ) -> Self {
         Self {
             stream: WriteTimeout::new(stream, limits.write_timeout),
             state,
@@ -297,8 +306,12 @@ impl<S: Transport> ClientStream<S> {
         Poll::Ready(Ok(()))
     }
 
+    pub(crate) fn is_tls(&self) -> bool {
+        self.stream.get_ref().is_tls()
+    }
+
     /// Returns the stream, with the write timeout of the current response.
-    fn writer(&mut self) -> Pin<&mut WriteTimeout<S>> {
+    fn writer(&mut self) -> Pin<&mut WriteTimeout<Box<dyn Transport>>> {
         let is_urgent = self.state.is_urgent.load(Ordering::Relaxed);
         let urgent_response = if is_urgent { Some(self.state.requests()) } else { None };
         Pin::new(self.stream.share_deadline(urgent_response))
@@ -407,7 +420,7 @@ fn error_response(output: &[u8], limits: &Limits, is_refused: bool) -> Option<Ve
     Some(response.into_bytes())
 }
 
-impl<S: Transport> AsyncRead for ClientStream<S> {
+impl AsyncRead for ClientStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -463,7 +476,7 @@ impl<S: Transport> AsyncRead for ClientStream<S> {
     }
 }
 
-impl<S: Transport> AsyncWrite for ClientStream<S> {
+impl AsyncWrite for ClientStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -516,7 +529,7 @@ impl<S: Transport> AsyncWrite for ClientStream<S> {
     }
 }
 
-impl<S: Transport> Drop for ClientStream<S> {
+impl Drop for ClientStream {
     fn drop(&mut self) {
         if self.state.is_aborted.load(Ordering::Relaxed) {
             // A linger time of 0 resets the connection.

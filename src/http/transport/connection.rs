@@ -40,10 +40,16 @@ use super::upgrade::UpgradeSlot;
 use super::waiting::{WaitingBody, WaitsForEvents};
 use super::wake_batch::WakeBatch;
 
+/// A future that a [`Handler`] returns.
+pub(crate) type HandlerFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
 /// Handler of the requests of all connections.
+///
+/// The server uses its handler and its [`Transport`] as trait objects. With type parameters, all of hyper
+/// would be compiled once for each combination of the two.
 pub(crate) trait Handler: Send + Sync + 'static {
     /// Handles one request.
-    fn handle(&self, request: Request<Body>, load: Load) -> impl Future<Output = ApiResponse> + Send;
+    fn handle(&self, request: Request<Body>, load: Load) -> HandlerFuture<'_, ApiResponse>;
 
     /// Checks the host that a request without TLS names; see [`hosts`](super::hosts). Returns an error
     /// response if the host is not allowed, in which case [`handle`](Self::handle) is not called.
@@ -53,13 +59,13 @@ pub(crate) trait Handler: Send + Sync + 'static {
 
     /// Decides whether to answer the handshake of a new HTTP/2 connection. If not, the connection is closed.
     #[cfg(feature = "v3")]
-    fn accepts_http2(&self) -> impl Future<Output = bool> + Send {
-        async { true }
+    fn accepts_http2(&self) -> HandlerFuture<'_, bool> {
+        Box::pin(async { true })
     }
 
     /// Waits until all threads that were started for requests have dropped their handles to the store.
-    fn threads_ended(&self) -> impl Future<Output = ()> + Send {
-        async {}
+    fn threads_ended(&self) -> HandlerFuture<'_, ()> {
+        Box::pin(async {})
     }
 }
 
@@ -89,8 +95,9 @@ impl Shutdown {
 }
 
 /// State that all connections of a server share.
-pub(crate) struct ServerContext<H> {
-    pub(crate) handler: Arc<H>,
+#[derive(Clone)]
+pub(crate) struct ServerContext {
+    pub(crate) handler: Arc<dyn Handler>,
     pub(crate) limits: Arc<Limits>,
     /// The pool from which large request heads reserve their memory.
     pub(crate) heads: Pool,
@@ -98,20 +105,6 @@ pub(crate) struct ServerContext<H> {
     #[cfg(feature = "v3")]
     pub(crate) streams: Arc<tokio::sync::Semaphore>,
     pub(crate) stopped: watch::Receiver<bool>,
-}
-
-impl<H> Clone for ServerContext<H> {
-    fn clone(&self) -> Self {
-        let Self { handler, limits, heads, stopped, .. } = self;
-        Self {
-            handler: Arc::clone(handler),
-            limits: Arc::clone(limits),
-            heads: heads.clone(),
-            #[cfg(feature = "v3")]
-            streams: Arc::clone(&self.streams),
-            stopped: stopped.clone(),
-        }
-    }
 }
 
 /// The helpers for busy polling and batched wake-ups. They exist only if a worker runs on a dedicated thread.
@@ -123,27 +116,27 @@ pub(crate) async fn wait_for_stop(stopped: &mut watch::Receiver<bool>) {
 }
 
 /// Serves a connection until it ends.
-pub(super) async fn serve<H: Handler>(
+pub(super) async fn serve(
     connection: AcceptedConnection,
-    context: ServerContext<H>,
+    context: ServerContext,
     thread: Option<WorkerThread>,
 ) {
     let AcceptedConnection { stream, address, protocol, _permit } = connection;
     let Ok(stream) = TcpStream::from_std(stream) else { return };
     match protocol {
-        Protocol::Plain => serve_http(stream, address, None, context, thread).await,
+        Protocol::Plain => serve_http(Box::new(stream), address, None, context, thread).await,
         #[cfg(feature = "tls")]
         Protocol::Tls(tls) => {
             if let Some((stream, user)) = tls::accept(&tls, stream, &context).await {
-                serve_http(stream, address, user, context, thread).await;
+                serve_http(Box::new(stream), address, user, context, thread).await;
             }
         }
         #[cfg(feature = "tls")]
         Protocol::Either(tls) => {
             if !tls::begins_with_tls(&stream, &context).await {
-                serve_http(stream, address, None, context, thread).await;
+                serve_http(Box::new(stream), address, None, context, thread).await;
             } else if let Some((stream, user)) = tls::accept(&tls, stream, &context).await {
-                serve_http(stream, address, user, context, thread).await;
+                serve_http(Box::new(stream), address, user, context, thread).await;
             }
         }
     }
@@ -151,11 +144,11 @@ pub(super) async fn serve<H: Handler>(
 
 /// Serves HTTP on a stream whose TLS handshake, if any, is complete. `user` comes from the client's
 /// certificate.
-async fn serve_http<S: Transport, H: Handler>(
-    stream: S,
+async fn serve_http(
+    stream: Box<dyn Transport>,
     address: Option<IpAddr>,
     user: Option<CertificateUser>,
-    context: ServerContext<H>,
+    context: ServerContext,
     thread: Option<WorkerThread>,
 ) {
     let state = Arc::<ConnectionState>::default();
@@ -178,6 +171,7 @@ async fn serve_http<S: Transport, H: Handler>(
         () = shutdown.clone().begun() => return,
     }
 
+    let is_tls = stream.is_tls();
     let ServerContext { handler, limits, mut stopped, .. } = context;
     let busy_poll = thread.map(|(busy_poll, _)| (busy_poll.new_connection(), busy_poll));
     let upgrade_slot = UpgradeSlot::default();
@@ -201,7 +195,7 @@ async fn serve_http<S: Transport, H: Handler>(
             let is_chunked = request.version() > Version::HTTP_10;
 
             // Only plain TCP is exposed to DNS rebinding, so only there is the host checked.
-            if !S::IS_TLS
+            if !is_tls
                 && address.is_some()
                 && let Some(refusal) = handler.refuse_host(&request)
             {

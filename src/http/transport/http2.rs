@@ -37,8 +37,8 @@ use tokio::time::{sleep, timeout};
 use super::authority::FILLER;
 use super::busy_poll::Load;
 use super::certificate_user::CertificateUser;
-use super::client_stream::{ClientStream, Transport};
-use super::connection::{Client, Handler, ServerContext, Shutdown, WorkerThread, wait_for_stop};
+use super::client_stream::ClientStream;
+use super::connection::{Client, ServerContext, Shutdown, WorkerThread, wait_for_stop};
 use super::limits::Limits;
 use super::memory::{Holding, SMALL_BYTES_MAX, Urgent};
 use super::response::{self, ApiResponse};
@@ -72,11 +72,11 @@ pub(crate) fn stream_permits(limits: &Limits) -> Arc<Semaphore> {
 }
 
 /// Serves an HTTP/2 connection until it closes, and then cancels the tasks of its streams.
-pub(super) async fn serve<S: Transport, H: Handler>(
-    stream: ClientStream<S>,
+pub(super) async fn serve(
+    stream: ClientStream,
     client: Client,
     user: Option<CertificateUser>,
-    context: ServerContext<H>,
+    context: ServerContext,
     thread: Option<WorkerThread>,
 ) {
     let ServerContext { handler, limits, streams, mut stopped, .. } = context;
@@ -84,6 +84,7 @@ pub(super) async fn serve<S: Transport, H: Handler>(
         return;
     }
 
+    let is_tls = stream.is_tls();
     let shutdown = Shutdown(stopped.clone());
     let activity = Arc::<ConnectionActivity>::default();
     let (busy_poll, wake_batch) = thread.unzip();
@@ -104,7 +105,7 @@ pub(super) async fn serve<S: Transport, H: Handler>(
 
         // A host that `AuthorityFilter` has overwritten cannot come from a browser, so it needs no check.
         let is_overwritten = request.uri().host().is_some_and(|host| host.bytes().all(|byte| byte == FILLER));
-        let checks_host = !S::IS_TLS && client.address.is_some() && !is_overwritten;
+        let checks_host = !is_tls && client.address.is_some() && !is_overwritten;
         activity.requests.fetch_add(1, Ordering::Relaxed);
 
         async move {

@@ -180,11 +180,7 @@ impl AcceptedConnection {
 }
 
 /// Accepts connections at all listeners until the server stops, and assigns them to workers.
-pub(crate) async fn accept_all<H>(
-    listeners: Vec<BoundListener>,
-    context: ServerContext<H>,
-    workers: WorkerPool,
-) {
+pub(crate) async fn accept_all(listeners: Vec<BoundListener>, context: ServerContext, workers: WorkerPool) {
     let permits = Semaphore::new(context.limits.connections.clamp(1, Semaphore::MAX_PERMITS));
     let permits = Arc::new(permits);
     let workers = Arc::new(workers);

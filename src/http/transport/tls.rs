@@ -276,10 +276,10 @@ impl TlsFiles {
 
 /// Runs the TLS handshake with a client. Returns the stream, and the user that the client's certificate
 /// identifies, if any. Returns `None` if the handshake fails or the server stops.
-pub(crate) async fn accept<H>(
+pub(crate) async fn accept(
     tls: &Tls,
     stream: TcpStream,
-    context: &ServerContext<H>,
+    context: &ServerContext,
 ) -> Option<(TlsStream<TcpStream>, Option<CertificateUser>)> {
     let client = stream.peer_addr().ok()?;
     let mut stopped = context.stopped.clone();
@@ -304,7 +304,7 @@ pub(crate) async fn accept<H>(
 }
 
 /// Whether the client speaks TLS. False if the client sends nothing before the timeout.
-pub(crate) async fn begins_with_tls<H>(stream: &TcpStream, context: &ServerContext<H>) -> bool {
+pub(crate) async fn begins_with_tls(stream: &TcpStream, context: &ServerContext) -> bool {
     let mut stopped = context.stopped.clone();
     tokio::select! {
         () = wait_for_stop(&mut stopped) => false,

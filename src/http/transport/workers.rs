@@ -18,7 +18,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 
 use super::busy_poll::BusyPoll;
-use super::connection::{self, Handler, ServerContext};
+use super::connection::{self, ServerContext};
 use super::listener::AcceptedConnection;
 use super::wake_batch::WakeBatch;
 
@@ -115,7 +115,7 @@ pub(crate) struct Worker {
 impl Worker {
     /// Runs the worker until the pool is dropped and the connections have ended. Pass `busy_poll` only if the
     /// worker has the current thread to itself.
-    pub(crate) async fn run<H: Handler>(mut self, context: ServerContext<H>, busy_poll: Option<BusyPoll>) {
+    pub(crate) async fn run(mut self, context: ServerContext, busy_poll: Option<BusyPoll>) {
         let busy_poll = busy_poll.map(Arc::new);
         let mut background = JoinSet::new();
         let mut wake_batch = None;

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::http::Version;
 use axum::http::request::Parts;
 use tokio::time::sleep;
@@ -37,6 +37,10 @@ const LEADER_CHECKS: u32 = 3;
 
 /// Future of the response to a call.
 pub(super) type ResponseFuture = Pin<Box<dyn Future<Output = Result<ApiResponse, Status>> + Send>>;
+
+/// Decodes a request, and runs the handler of a method that has a single response.
+type UnaryHandler = Box<dyn FnOnce(Call, Bytes) -> MessageFuture + Send>;
+type MessageFuture = Pin<Box<dyn Future<Output = Result<Box<dyn Message>, Status>> + Send>>;
 
 /// What a handler needs besides the request message: the server's state and the head of the HTTP request.
 #[derive(Clone)]
@@ -132,11 +136,22 @@ impl IncomingCall {
         R: Message + 'static,
         F: Future<Output = Result<R, Status>> + Send,
     {
+        let encoding = self.encoding;
+        self.serve_unary(Box::new(move |call, input| {
+            Box::pin(async move {
+                let mut request = Q::default();
+                encoding.decode(&mut request, input)?;
+                Ok(Box::new(handler(call, request).await?) as Box<dyn Message>)
+            })
+        }))
+    }
+
+    /// The part of [`unary`](Self::unary) that all methods share. It is not generic, so that it is compiled
+    /// only once.
+    fn serve_unary(self, handler: UnaryHandler) -> ResponseFuture {
         let Self { call, encoding, mut body, waits } = self;
         Box::pin(async move {
             let context = Arc::clone(&call.context);
-            let mut request = Q::default();
-
             let _account = context.memory().meter(&mut body, encoding.expansion());
             let mut limits = context.limits().clone();
             if waits {
@@ -149,10 +164,9 @@ impl IncomingCall {
                     Status::new(Code::InvalidArgument, error)
                 }
             })?;
-            encoding.decode(&mut request, input)?;
 
             let prepaid = call.prepaid.clone();
-            let message = Box::new(handler(call, request).await?);
+            let message = handler(call, input).await?;
             let mut response = respond(&context, encoding, message).await?;
             response.extensions_mut().insert(prepaid);
             Ok(response)

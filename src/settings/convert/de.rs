@@ -275,6 +275,12 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     }
 }
 
+/// Sorts `children` by the priority of their source. A flattened enum takes the first key that names one of its
+/// variants, so this lets a variant in the store win over one in the settings file, for example.
+fn sort_by_priority(children: &mut [(&str, Source<'_>)]) {
+    children.sort_by_key(|(_, child)| child.layer());
+}
+
 /// Hands the children of a directory to serde, as map entries or list items.
 struct ChildAccess<'de, 'h> {
     rest: std::vec::IntoIter<ChildEntry<'de, 'h>>,
@@ -414,10 +420,8 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
             return visitor.visit_map(self.access(children)?);
         }
 
-        // The target type is a struct, but serde reads it as a map, so it must use `#[serde(flatten)]`. A
-        // flattened enum takes the first key that names one of its variants. So sort the keys by the priority
-        // of their source, to let a variant in the store win over one in the settings file, for example.
-        children.sort_by_key(|(_, child)| child.layer());
+        // The target type is a struct, but serde reads it as a map, so it must use `#[serde(flatten)]`.
+        sort_by_priority(&mut children);
         visitor.visit_map(self.access_fields(children)?)
     }
 
