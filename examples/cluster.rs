@@ -2,7 +2,7 @@
 //! expire on all of them, and stops the leader during writes. No acknowledged write is lost.
 //!
 //! ```text
-//!   cargo run --release --example cluster
+//!   cargo run --example cluster
 //! ```
 
 #![allow(clippy::disallowed_methods, reason = "an example may read the clock")]

@@ -1,7 +1,7 @@
 //! Three members of a cluster elect a leader for their own work. When it leaves, the next one takes over.
 //!
 //! ```text
-//!   cargo run --release --example election
+//!   cargo run --example election
 //! ```
 
 use std::error::Error;

@@ -1,7 +1,7 @@
 //! Turns a store into a cluster of three members, while a thread writes to it.
 //!
 //! ```text
-//!   cargo run --release --example grow
+//!   cargo run --example grow
 //! ```
 
 use std::error::Error;

@@ -2,7 +2,7 @@
 //! its lock, and its late write is refused. For work that should happen once per period, see `Store::job`.
 //!
 //! ```text
-//!   cargo run --release --example lock
+//!   cargo run --example lock
 //! ```
 
 use std::thread;

@@ -1,7 +1,7 @@
 //! A member of a cluster, with a prompt for commands. Run three members in three terminals, and kill one.
 //!
 //! ```text
-//!   cargo run --release --example member n1      and n2, n3 in other terminals
+//!   cargo run --example member n1      and n2, n3 in other terminals
 //!   > set /message1 Book1
 //!   > members
 //! ```

@@ -1,7 +1,7 @@
 //! Replicas that know each other: each registers its address, and the others see it come and go.
 //!
 //! ```text
-//!   cargo run --release --example register
+//!   cargo run --example register
 //! ```
 
 use std::error::Error;

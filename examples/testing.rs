@@ -2,7 +2,7 @@
 //! lock, and the first one learns that it has lost it.
 //!
 //! ```text
-//!   cargo run --release --features testing --example testing
+//!   cargo run --features testing --example testing
 //! ```
 
 use std::time::Duration;
