@@ -135,6 +135,7 @@ fn a_lone_store_grows_into_a_cluster_that_survives_the_shutdown_of_all() {
     // It cannot write a first value, though, and says which key it lacks.
     let message = member.settings("/retries").first_values(3).start().wait().unwrap_err().to_string();
     assert!(message.contains("/retries") && message.contains("#[serde(default)]"), "{message}");
+    member.close();
 
     for (n, store) in all_at_once(&urls, |url| open(url)).iter().enumerate() {
         wait_until("the data is back", || store.get("/kept").is_ok());

@@ -1,7 +1,6 @@
 //! A mirror does not receive the reports of other replicas, so it has to ask its member about them. This
 //! module contains both sides of those requests.
 
-use crate::base::model::key::Key;
 use crate::engine::mirror::protocol::{MemberState, ReportedSettings};
 use crate::error::Error;
 use crate::settings::Applied;
@@ -13,7 +12,10 @@ use {
     crate::settings::{Live, Problem},
 };
 #[cfg(feature = "http")]
-use {crate::base::model::settings_fallback::SavedState, crate::engine::mirror::protocol::Reply};
+use {
+    crate::base::model::key::Key, crate::base::model::settings_fallback::SavedState,
+    crate::engine::mirror::protocol::Reply,
+};
 
 /// Runs on a member, and answers a mirror's request for the status of all replicas that follow `dir`.
 #[cfg(feature = "http")]

@@ -142,7 +142,7 @@ fn a_key_that_one_type_knows_is_not_unknown() {
     let _app = start::<App>(&store, "/app");
     api.expect("unknown", json!({"/app/cache": null, "/app/inner": null}));
     let newer = start::<Newer>(&store, "/app");
-    api.expect("unknown", json!({"/app/cache/ulr": null, "/app/inner": null}));
+    api.expect("unknown", json!({"/app/cache/ulr": "/app/cache/url", "/app/inner": null}));
     let _inner = start::<Db>(&store, "/app/inner");
     drop(newer);
     api.expect("unknown", json!({"/app/cache": null}));
