@@ -276,7 +276,7 @@ fn hold(store: &Store, key: &str, name: &str) {
         while !matches!(write(), Err(Error::CompareFailed { .. })) {
             thread::sleep(PAUSE);
         }
-        eprintln!("lost {key} {work} {loss:?}");
+        eprintln!("lost {key} {work} {loss}");
     }
 }
 
@@ -324,7 +324,8 @@ fn frozen_and_killed_processes_are_replaced_and_fenced() {
         let (name, _) = holder(key).unwrap();
         let held = CONTESTED.into_iter().filter_map(|key| Some((key, holder(key)?)));
         let held = held.filter(|(_, (holder, _))| *holder == name);
-        let lost: Vec<String> = held.map(|(key, (_, work))| format!("{key} {work} Expired")).collect();
+        let lost: Vec<String> =
+            held.map(|(key, (_, work))| format!("{key} {work} {}", Loss::Expired)).collect();
         let n = if name == "n2" { 1 } else { 2 };
         contenders[n - 1].signal(signal);
         wait_until("the other process holds all", || {

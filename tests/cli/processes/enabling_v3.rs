@@ -36,14 +36,15 @@ fn an_existing_store_gets_v3_only_by_the_flag_and_keeps_it() {
     }
 }
 
+/// A cluster that this version creates refuses earlier ones, so it need not ask an absent member for its version.
 #[test]
 #[ignore = "long"]
-fn a_new_cluster_gets_v3_when_its_last_member_starts() {
+fn a_new_cluster_gets_v3_before_its_last_member_starts() {
     let mut cluster = Cluster::prepared(3, &[]);
     (0..2).for_each(|member| cluster.start(member, "new"));
     cluster.wait_until_well();
-    wait_until("a write", || cluster.set(0, "/a", "1"));
-    assert!(!has_v3(&cluster, 0));
+    wait_until("v3 with two members", || has_v3(&cluster, 0));
+
     cluster.start(2, "new");
     (0..3).for_each(|member| wait_until("v3", || has_v3(&cluster, member)));
 }
