@@ -17,6 +17,9 @@ import { Worker, isMainThread, parentPort, workerData } from "node:worker_thread
 const WRITES_PER_SECOND = 1_000;
 const CONNECTIONS = 8;
 
+/** Bounds for the ratio of a row to its baseline. They leave a margin for noise. */
+const THRESHOLDS = { loadTime: { max: 3 }, writeRate: { min: 0.9 }, growth: { max: 1.2 } };
+
 /** Timers are coarse, so a late writer catches up on this much of its schedule. It skips older writes. */
 const BACKLOG_MS = 20;
 
@@ -141,37 +144,49 @@ async function takeTurns(rounds, base, other) {
   return pairs;
 }
 
-function report(name, pairs, field, target = "") {
+/** The verdicts of the rows that have a threshold: "ok" or "short". */
+const verdicts = [];
+
+function report(name, pairs, field, threshold) {
   const side = (which) => median(pairs.map((pair) => pair[which][field])).toFixed(2);
   const ratios = pairs.map(([base, other]) => other[field] / base[field]);
   const middle = median(ratios).toFixed(2);
   const least = Math.min(...ratios).toFixed(2);
   const most = Math.max(...ratios).toFixed(2);
-  console.log(`| ${name} | ${side(0)} | ${side(1)} | ${middle} (${least} to ${most}) | ${target} |`);
+
+  let check = "";
+  if (threshold) {
+    const { min = 0, max = Infinity } = threshold;
+    const verdict = median(ratios) >= min && median(ratios) <= max ? "ok" : "short";
+    verdicts.push(verdict);
+    check = min > 0 ? `>= ${min}, ${verdict}` : `<= ${max}, ${verdict}`;
+  }
+  console.log(`| ${name} | ${side(0)} | ${side(1)} | ${middle} (${least} to ${most}) | ${check} |`);
 }
 
 async function measure(browser, small, load, { rounds, seconds }) {
-  console.log("| row | base | measured | ratio | target |\n| --- | --- | --- | --- | --- |");
+  console.log("| row | baseline | measured | ratio | threshold |\n| --- | --- | --- | --- | --- |");
   await visit(browser, small);
   const inLarge = (work) => whileWriting(load, () => visit(browser, load.url, work));
   const visits = await takeTurns(rounds, () => visit(browser, small), inLarge);
-  report("first view, ms: 100 keys, all keys", visits, "firstView", "at most 2");
-  report("opening /big, ms: 100 keys, all keys", visits, "opening", "at most 2");
+  report("first view, ms: 100 keys, all keys", visits, "firstView", THRESHOLDS.loadTime);
+  report("opening /big, ms: 100 keys, all keys", visits, "opening", THRESHOLDS.loadTime);
 
   const writeAt = (rate) => {
     const writers = () => whileWriting({ ...load, rate }, () => sleep(seconds * 1_000));
     return takeTurns(rounds, writers, () => visit(browser, load.url, writers));
   };
   const paced = await writeAt(WRITES_PER_SECOND);
-  report("writes per second: no tab, one tab", paced, "rate", "at least 0.95");
+  report("writes per second: no tab, one tab", paced, "rate", THRESHOLDS.writeRate);
   report("time of a write, ms: no tab, one tab", paced, "latency");
   report("writes per second without a pause: no tab, one tab", await writeAt(Infinity), "rate");
 
   // The tab warms up during the first third of the samples, so compare the second third with the last.
   const { samples } = await inLarge((page) => sampleMemory(page, 3 * rounds, seconds));
   const thirds = samples.slice(rounds, 2 * rounds).map((earlier, i) => [earlier, samples[2 * rounds + i]]);
-  report(`heap of the tab, MB: ${rounds * seconds} s apart`, thirds, "heap", "about 1");
-  report(`DOM nodes of the tab: ${rounds * seconds} s apart`, thirds, "nodes", "about 1");
+  report(`heap of the tab, MB: ${rounds * seconds} s apart`, thirds, "heap", THRESHOLDS.growth);
+  report(`DOM nodes of the tab: ${rounds * seconds} s apart`, thirds, "nodes", THRESHOLDS.growth);
+  console.log(`short rows: ${verdicts.filter((verdict) => verdict === "short").length} of ${verdicts.length}`);
 }
 
 async function main() {

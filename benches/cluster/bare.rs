@@ -12,7 +12,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use parking_lot::Mutex;
 
 use crate::Result;
-use crate::raw_log::{RECORD, RawLog};
+use crate::shared::raw_log::{RECORD, RawLog};
 
 /// A replicated log without Raft.
 pub(crate) struct Bare {

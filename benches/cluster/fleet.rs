@@ -1,21 +1,19 @@
 //! Rows about a fleet: many clients that wait for one key, behind two proxies or without them.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::process::Stdio;
 
 use crate::shared::launcher::{Launch as _, Process, spinney};
 use crate::shared::load::{Connection, is_healthy};
 use crate::shared::servers::{Contestant, free_port, own_bytes};
+use crate::shared::table::{Table, Unit};
+use crate::shared::turns::in_turns;
 use crate::shared::waiting::{told, waiting};
-use crate::table::{Reach, Row, Table, Unit};
-use crate::turns::in_turns;
-use crate::{Options, Result};
+use crate::{Bench, Result, thresholds};
 
 const CLIENTS: usize = 10_000;
 const PROXIES: usize = 2;
 
-const FLEET: &str = "10000 clients wait behind 2 proxies: the last has the event; without proxies";
 const KEY: &str = "/fleet";
 
 /// A running `spinney proxy`. Dropping this ends it.
@@ -37,11 +35,8 @@ impl Proxy {
     }
 }
 
-pub(crate) fn measure(options: &Options, scratch: &Path, table: &mut Table) -> Result<()> {
-    if !options.wants(FLEET) {
-        return Ok(());
-    }
-    let member = Contestant::spinney(&scratch.join("fleet"))?;
+pub(crate) fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let member = Contestant::spinney(&bench.scratch.join("fleet"))?;
     let own_sockets = member.sockets()?;
     let connections = || member.sockets().map(|sockets| sockets - own_sockets);
     let proxies = (0..PROXIES).map(|_| Proxy::start(member.address)).collect::<Result<Vec<_>>>()?;
@@ -65,21 +60,21 @@ pub(crate) fn measure(options: &Options, scratch: &Path, table: &mut Table) -> R
         let connections = connections()?;
         Ok([told(clients, member.address, KEY)?, connections, each, each])
     };
-    // Memory counts in the first round only: later ones use what the allocator has kept.
-    let [behind, direct] = in_turns(options.rounds, [Box::new(behind), Box::new(direct)])?;
-    let names = [
-        FLEET,
-        "the same: connections of the member",
-        "the same: memory of the member, a client",
-        "the same: memory of the proxies, a client",
-    ];
-    let units = [Unit::Milliseconds, Unit::Plain, Unit::Bytes, Unit::Bytes];
-    for (((what, unit), spinney), limit) in names.into_iter().zip(units).zip(behind).zip(direct) {
-        let [spinney, limit] = match unit {
-            Unit::Bytes => [spinney.worst(), limit.worst()],
-            _ => [spinney, limit],
-        };
-        table.add(Row { what: what.to_owned(), unit, spinney, limit: Some(limit), reach: Reach::ToCompare });
-    }
+    let [[time, sockets, member_bytes, proxy_bytes], [direct_time, direct_sockets, direct_bytes, _]] =
+        in_turns(bench.rounds, [Box::new(behind), Box::new(direct)])?;
+
+    let fleet = format!("{CLIENTS} clients of {PROXIES} proxies");
+    table
+        .add(format!("{fleet}: until the last has the event"), Unit::Milliseconds, &time)
+        .baseline("without proxies", &direct_time)
+        .threshold(thresholds::EVENT_THROUGH_PROXIES);
+    table
+        .add(format!("{fleet}: connections of the member"), Unit::Plain, &sockets)
+        .baseline("without proxies", &direct_sockets);
+    // Only the first round shows the memory, because later ones reuse what the allocator has kept.
+    table
+        .add(format!("{fleet}: memory of the member per client"), Unit::Bytes, &member_bytes.worst())
+        .baseline("without proxies", &direct_bytes.worst());
+    table.add(format!("{fleet}: memory of the proxies per client"), Unit::Bytes, &proxy_bytes.worst());
     Ok(())
 }

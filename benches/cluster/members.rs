@@ -9,8 +9,6 @@ use std::time::{Duration, Instant};
 use spinney::Store;
 
 use crate::Result;
-use crate::table::{Reach, Row, Unit};
-use crate::turns::in_turns;
 
 /// Value of all keys.
 pub(crate) const VALUE: [u8; 64] = [b'x'; 64];
@@ -39,6 +37,12 @@ pub(crate) fn set(store: &Store, key: &str) -> Result<()> {
     Ok(())
 }
 
+/// Submits a write for each key, and then waits for all of them.
+fn set_all(store: &Store, keys: &[String]) -> Result<()> {
+    let writes: Vec<_> = keys.iter().map(|key| store.put(key).value(VALUE).submit()).collect();
+    Ok(writes.into_iter().try_for_each(|write| write.wait().map(drop))?)
+}
+
 impl Members {
     pub(crate) fn start(directory: &Path) -> Result<Self> {
         Self::found(directory, false)
@@ -62,10 +66,7 @@ impl Members {
             members.open(n)?;
         }
         // All keys exist before the measurement, so that each write does the same work.
-        let leader = members.leader()?;
-        for key in keys() {
-            leader.set(key, VALUE)?;
-        }
+        set_all(&members.leader()?, &keys())?;
         Ok(members)
     }
 
@@ -97,15 +98,17 @@ impl Members {
         self.stores.borrow()[leader].clone().ok_or_else(|| "it was closed".into())
     }
 
-    /// Closes a follower, writes without it, and opens it again. Returns the time until it has caught up, and that of
-    /// the longest write in this time, both in milliseconds.
-    pub(crate) fn catch_up(&self) -> Result<[f64; 2]> {
+    /// Closes a follower, writes without it, and opens it again. Returns three times in milliseconds: that of
+    /// the missed writes, that of catching up, and that of the longest write while the follower catches up.
+    pub(crate) fn catch_up(&self) -> Result<[f64; 3]> {
         let (leader, follower, keys) = (self.leader()?, (self.leading()? + 1) % 3, keys());
         self.stores.borrow_mut()[follower] = None;
+        let began = Instant::now();
         for _ in 0..MISSED_ENTRIES / keys.len() {
-            let writes: Vec<_> = keys.iter().map(|key| leader.put(key).value(VALUE).submit()).collect();
-            writes.into_iter().try_for_each(|write| write.wait().map(drop))?;
+            set_all(&leader, &keys)?;
         }
+        let writing = began.elapsed();
+
         let has_caught_up = AtomicBool::new(false);
         let write = || -> Result<Duration> {
             let mut longest = Duration::ZERO;
@@ -121,35 +124,29 @@ impl Members {
             let took = self.open(follower).map(|()| began.elapsed());
             has_caught_up.store(true, Ordering::Relaxed);
             let longest = writer.join().map_err(|_| "the writer has panicked")?;
-            Ok([took?, longest?].map(|time| time.as_secs_f64() * 1e3))
+            Ok([writing, took?, longest?].map(|time| time.as_secs_f64() * 1e3))
         })
     }
 
-    /// Measures the time from closing a leader until another member has written. A closing leader transfers
-    /// its leadership. `processes` measures leaders that are killed.
-    pub(crate) fn failovers(&self, what: &str, count: usize) -> Result<Row> {
-        let failover = || {
-            let leader = self.leading()?;
-            let other = (leader + 1) % 3;
-            let lost = self.stores.borrow_mut()[leader].take();
-            let survivor = self.stores.borrow()[other].clone().ok_or("it was closed")?;
-            let began = Instant::now();
-            let closing = std::thread::spawn(move || drop(lost));
-            survivor.set("/failover", "x")?;
-            let took = began.elapsed();
-            closing.join().map_err(|_| "closing failed")?;
-            self.open(leader)?;
-            // The member has to catch up before the next leader is closed.
-            self.stores.borrow()[leader].as_ref().ok_or("it was closed")?.get_latest("/failover")?;
-            Ok([took.as_secs_f64() * 1e3])
-        };
-        let [[spinney]] = in_turns(count, [Box::new(failover)])?;
-        Ok(Row {
-            what: what.to_owned(),
-            unit: Unit::Milliseconds,
-            spinney,
-            limit: None,
-            reach: Reach::AtMost(150.0),
-        })
+    /// Closes the leader, which transfers its leadership, and opens it again. Returns the milliseconds until another
+    /// member has written, and those of an ordinary write by that member.
+    pub(crate) fn close_leader(&self) -> Result<[f64; 2]> {
+        let leader = self.leading()?;
+        let survivor = self.stores.borrow()[(leader + 1) % 3].clone().ok_or("it was closed")?;
+        let began = Instant::now();
+        survivor.set("/failover", "before")?;
+        let ordinary = began.elapsed();
+
+        let lost = self.stores.borrow_mut()[leader].take();
+        let began = Instant::now();
+        let closing = std::thread::spawn(move || drop(lost));
+        survivor.set("/failover", "after")?;
+        let took = began.elapsed();
+        closing.join().map_err(|_| "closing failed")?;
+
+        // The member has to catch up before the next leader is closed.
+        self.open(leader)?;
+        self.stores.borrow()[leader].as_ref().ok_or("it was closed")?.get_latest("/failover")?;
+        Ok([took, ordinary].map(|time| time.as_secs_f64() * 1e3))
     }
 }

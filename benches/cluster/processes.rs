@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::Result;
-use crate::shared::launcher::{Launch as _, Process, clean_command, etcd, signal_process, spinney};
+use crate::shared::launcher::{Launch as _, Process, etcd, signal_process, spinney};
 use crate::shared::load::{self, Connection, request};
 use crate::shared::servers::{free_port, own_bytes};
 
@@ -23,8 +23,6 @@ const REST: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Spinney,
-    /// The version of Spinney that `SPINNEY_EARLIER` names.
-    Earlier,
     Etcd,
 }
 
@@ -43,22 +41,12 @@ struct Member {
 }
 
 impl Kind {
-    /// The program that Spinney is compared with, and its name in the table.
-    pub(crate) fn baseline() -> (Self, &'static str) {
-        if std::env::var_os("SPINNEY_EARLIER").is_some() {
-            (Self::Earlier, "earlier")
-        } else {
-            (Self::Etcd, "etcd")
-        }
-    }
-
     /// Returns the command that starts a server, or `None` if the program is not available.
     fn command(self) -> Option<Command> {
-        let mut command = match self {
-            Self::Spinney => spinney(),
-            Self::Earlier => clean_command(std::env::var_os("SPINNEY_EARLIER")?),
-            Self::Etcd => return etcd(),
-        };
+        if self == Self::Etcd {
+            return etcd();
+        }
+        let mut command = spinney();
         command.arg("serve");
         Some(command)
     }

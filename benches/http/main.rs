@@ -1,92 +1,57 @@
 //! Benchmark of the HTTP server. It is compared with etcd 3.4, if that is installed.
 //!
-//! ```text
-//!   cargo bench --features http --bench http                 every row
-//!   cargo bench --features http --bench http -- get put      only the rows whose name contains one of these
-//!   cargo bench --features http --bench http -- --quick      fewer and shorter rounds, fewer keys
-//!   cargo bench --features v3 --bench http -- v3:            the rows of the v3 API, which need that feature
-//!   cargo bench --features v3 --bench http -- "paging through 25000"    a single row
-//! ```
-//!
-//! With `--earlier=PROGRAM`, a build of this benchmark from another commit takes the place of etcd, and each ratio
-//! comes with its spread over the rounds. `cargo bench --no-run` prints the path of that program. With `--enable-v3`,
-//! this build's store has v3 enabled in the rows of the v2 API, too.
+//! Run it with `cargo bench --features http --bench http`, or with `--features v3` to include the v3 API.
+//! [`shared::harness`] describes the options, and [`shared::table`] the output.
 //!
 //! Each server is a process. All use the same disk, and sync every write. The servers get the same load in
-//! turns, from one thread of this process over keep-alive connections. The table has medians over the rounds;
-//! a ratio is the median of the ratios of each round.
+//! turns, from one thread of this process over keep-alive connections.
 //!
-//! Clients and servers share the machine, so the clients do as little work as possible. The server `bare`
-//! only receives, syncs and responds: it is the limit of this machine and these clients.
+//! Clients and servers share the machine, so the clients do as little work as possible. The server [`bare`]
+//! only receives, syncs and responds. It shows the best that this machine and these clients can do.
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
 mod bare;
-mod rows;
+mod contestants;
 #[path = "../shared/mod.rs"]
 mod shared;
+mod thresholds;
+mod v2;
 #[cfg(feature = "v3")]
 mod v3;
 
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use shared::{Result, servers};
+use shared::Result;
+use shared::harness::{Bench, Effort, Group, Suite};
 
-/// Options of the command line.
-struct Options {
-    rounds: usize,
-    slice: Duration,
-    /// Number of keys in the row about memory.
-    keys: usize,
-    wanted: Vec<String>,
-    /// Build of this benchmark from another commit.
-    earlier: Option<PathBuf>,
-    enables_v3: bool,
-}
+const GROUPS: &[(&str, Group)] = &[
+    ("v2-get", v2::gets),
+    ("v2-put", v2::puts),
+    ("v2-watch", v2::event),
+    ("v2-idle", v2::idle_clients),
+    ("v2-memory", v2::memory),
+    #[cfg(feature = "v3")]
+    ("v3-range", v3::ranges),
+    #[cfg(feature = "v3")]
+    ("v3-put", v3::puts),
+    #[cfg(feature = "v3")]
+    ("v3-watch", v3::event),
+    #[cfg(feature = "v3")]
+    ("v3-paging", v3::paging::measure),
+    #[cfg(feature = "v3")]
+    ("v3-memory", v3::memory),
+    #[cfg(feature = "v3")]
+    ("v3-overhead", v2::puts_with_v3),
+];
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let outcome = match arguments.first().map(String::as_str) {
-        Some(servers::FLAG) => servers::serve(&arguments[1..]),
-        Some(bare::FLAG) => bare::serve(&arguments[1..]),
-        // Only `cargo bench` passes `--bench`. `cargo test --all-targets` starts this program too.
-        _ if arguments.iter().all(|argument| argument != "--bench") => {
-            println!("nothing is measured except by `cargo bench`");
-            Ok(())
-        }
-        _ => rows::measure(&Options::parse(&arguments), &scratch()),
+    let suite = Suite {
+        groups: GROUPS,
+        children: &[(shared::servers::FLAG, shared::servers::serve), (bare::FLAG, bare::serve)],
+        full: Effort { rounds: 7, slice: Duration::from_secs(2) },
+        quick: Effort { rounds: 3, slice: Duration::from_millis(500) },
     };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("{error}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-impl Options {
-    fn parse(arguments: &[String]) -> Self {
-        let is_quick = arguments.iter().any(|argument| argument == "--quick");
-        let wanted = arguments.iter().filter(|argument| !argument.starts_with("--")).cloned().collect();
-        let earlier =
-            arguments.iter().find_map(|argument| argument.strip_prefix("--earlier=")).map(PathBuf::from);
-        let enables_v3 = arguments.iter().any(|argument| argument == servers::ENABLE_V3);
-        if is_quick {
-            Self { rounds: 3, slice: Duration::from_millis(500), keys: 50_000, wanted, earlier, enables_v3 }
-        } else {
-            Self { rounds: 7, slice: Duration::from_secs(2), keys: 1_000_000, wanted, earlier, enables_v3 }
-        }
-    }
-
-    fn wants(&self, row: &str) -> bool {
-        self.wanted.is_empty() || self.wanted.iter().any(|part| row.contains(part.as_str()))
-    }
-}
-
-/// Returns the directory of this run, on the disk of the build directory.
-fn scratch() -> PathBuf {
-    Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("http-{}", std::process::id()))
+    suite.main()
 }

@@ -64,6 +64,11 @@ pub(crate) fn rate(
     Ok(f64::from(answered) / elapsed.as_secs_f64())
 }
 
+/// Formats a number of connections for the title of a row.
+pub(crate) fn connections(count: usize) -> String {
+    format!("{count} connection{}", if count == 1 { "" } else { "s" })
+}
+
 /// Writes `keys` keys.
 pub(crate) fn fill(server: SocketAddr, keys: usize) -> Result<()> {
     const CLIENTS: usize = 64;

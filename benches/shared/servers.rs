@@ -42,15 +42,7 @@ impl Contestant {
         name: &'static str,
         arguments: impl IntoIterator<Item = &'a OsStr>,
     ) -> Result<Self> {
-        Self::of_program(name, &std::env::current_exe()?, arguments)
-    }
-
-    /// Like [`Contestant::of_this_program`], but runs `program`, which is another build of this benchmark.
-    pub(crate) fn of_program<'a>(
-        name: &'static str,
-        program: &Path,
-        arguments: impl IntoIterator<Item = &'a OsStr>,
-    ) -> Result<Self> {
+        let program = std::env::current_exe()?;
         let mut process =
             Command::new(program).args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).launch();
         let mut line = String::new();
@@ -94,8 +86,13 @@ impl Contestant {
 pub(crate) fn serve(arguments: &[String]) -> Result<()> {
     let [directory, flags @ ..] = arguments else { return Err("a server wants its directory".into()) };
     let store = Store::open(directory)?;
-    if flags == [ENABLE_V3] {
-        store.enable_v3()?;
+    match flags {
+        [] => {}
+        #[cfg(feature = "v3")]
+        [flag] if flag == ENABLE_V3 => {
+            store.enable_v3()?;
+        }
+        _ => return Err(format!("this build of the server does not accept {flags:?}").into()),
     }
     let running = Server::new(store).listen(TcpListener::bind("127.0.0.1:0")?).start()?;
     println!("{}", running.addresses()[0]);

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::Result;
-use crate::machine;
+use crate::shared::machine;
 
 /// Unit of the kernel's statistics in bytes. It is the same for all devices.
 const SECTOR: u64 = 512;

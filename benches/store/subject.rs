@@ -48,6 +48,14 @@ impl Store {
         Self(spinney::Store::in_memory())
     }
 
+    /// Creates a store in memory that keeps the revisions of etcd's v3 API.
+    #[cfg(feature = "v3")]
+    pub(crate) fn with_v3() -> Result<Self> {
+        let store = spinney::Store::in_memory();
+        store.enable_v3()?;
+        Ok(Self(store))
+    }
+
     /// Creates a store in memory that allows transactions with hundreds of thousands of keys.
     pub(crate) fn for_large_transactions() -> Result<Self> {
         Ok(Self(

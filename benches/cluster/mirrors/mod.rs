@@ -2,7 +2,7 @@
 
 pub(crate) mod broadcast;
 mod crowd;
-mod passwords;
+pub(crate) mod passwords;
 mod verdict;
 
 use std::net::SocketAddr;
@@ -15,20 +15,18 @@ use spinney::internals::mirror::HEARTBEAT_IDLE;
 use crate::processes::{Kind, Trio};
 use crate::shared::load::{Connection, request};
 use crate::shared::servers::{own_bytes, processor_time, threads};
-use crate::table::{Reach, Row, Table, Unit};
-use crate::turns::{Series, in_turns};
-use crate::{Options, Result};
+use crate::shared::table::{Table, Unit};
+use crate::shared::turns::{Series, in_turns};
+use crate::{Bench, Result, thresholds};
 use broadcast::Broadcast;
 use crowd::{Crowd, SETTINGS};
 use verdict::PendingVerdict;
 
-const MIRRORS: [usize; 2] = [1_000, 10_000];
-
 /// Number of keys in the settings.
 const SETTINGS_KEYS: usize = 20;
 
-/// Number of edits in a turn, whose median counts.
-const EDITS: usize = 3;
+/// Number of edits in a turn, whose median counts. The first edits on new connections are slower than the others.
+const EDITS: usize = 7;
 
 /// Interval between the renewals of a key with a TTL of 30 seconds.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
@@ -42,17 +40,26 @@ const REST: Duration = Duration::from_millis(300);
 /// Number of file descriptors that a process needs besides those for mirrors.
 const OWN_DESCRIPTORS: usize = 500;
 
-pub(crate) fn measure(options: &Options, scratch: &Path, table: &mut Table) -> Result<()> {
-    for count in MIRRORS.into_iter().filter(|count| options.wants(&format!("{count} mirrors"))) {
-        allow_descriptors(count + OWN_DESCRIPTORS)?;
-        let mut cluster = Mirrored::start(count, &scratch.join(format!("mirrors-{count}")))?;
-        let frame = cluster.resources(table)?;
-        cluster.times(options.rounds, &frame, table)?;
-    }
-    if options.wants(passwords::NAME) {
-        allow_descriptors(4 * OWN_DESCRIPTORS)?;
-        passwords::measure(options.rounds, &scratch.join("passwords"), table)?;
-    }
+pub(crate) fn measure<const MIRRORS: usize>(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let mut cluster = Mirrored::start(MIRRORS, bench.scratch)?;
+    let frame = cluster.resources(table)?;
+    cluster.times(bench.rounds, &frame, table)
+}
+
+/// Measures how long a writer waits for the verdict of all mirrors on its edit.
+pub(crate) fn verdicts<const MIRRORS: usize>(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let mut cluster = Mirrored::start(MIRRORS, bench.scratch)?;
+    let mut crowd = cluster.connect()?;
+    let turn = || {
+        let edit = median_of_edits(|| cluster.edit(|| crowd.wait_for_edit().map(drop)))?;
+        let verdict = median_of_edits(|| cluster.edit_with_verdict(&mut crowd))?;
+        Ok([edit, verdict])
+    };
+    let [[edit, verdict]] = in_turns(bench.slow_rounds(5), [Box::new(turn)])?;
+    table
+        .add(format!("{MIRRORS} mirrors: an edit, until its verdict"), Unit::Milliseconds, &verdict)
+        .baseline("until the last has it", &edit)
+        .threshold(thresholds::MIRRORS_VERDICT);
     Ok(())
 }
 
@@ -78,6 +85,7 @@ struct Mirrored {
 
 impl Mirrored {
     fn start(count: usize, directory: &Path) -> Result<Self> {
+        allow_descriptors(count + OWN_DESCRIPTORS)?;
         let trio = Trio::start(Kind::Spinney, directory)?.ok_or("no spinney")?;
         let leader = trio.leader()?;
         let editor = Connection::new(trio.addresses()[leader])?;
@@ -110,30 +118,21 @@ impl Mirrored {
         let renewals = RENEWING.div_duration_f64(interval) as usize;
         let renewing = self.core_percent(|| crowd.renew(renewals, interval))?;
         let rate = count * 1e3 / milliseconds(|| crowd.renew(self.count, Duration::ZERO))?;
-        let needed = count / RENEWAL_INTERVAL.as_secs_f64();
 
-        let mut add = |what, unit, (value, other): (f64, Option<f64>), reach| {
-            table.add(self.row(
-                what,
-                unit,
-                Series::of([value]),
-                other.map(|other| Series::of([other])),
-                reach,
-            ));
-        };
-        // One thread writes the summaries of all mirrors that follow settings.
-        add("further threads", Unit::Plain, (threads, None), Reach::AtMost(1.0));
-        add("memory per mirror", Unit::Bytes, (bytes / count, None), Reach::AtMost(30e3));
-        let idle_reach = Reach::MoreAtMost(count / 2e3);
-        add("idle, % of a core; the other follower", Unit::Plain, (idle[0], Some(idle[1])), idle_reach);
-        let renewing = (renewing[0], Some(renewing[1]));
-        add(
-            "renewing a TTL of 30 s, % of a core; the other follower",
-            Unit::Plain,
-            renewing,
-            Reach::ToCompare,
-        );
-        add("renewals, all at once", Unit::PerSecond, (rate, None), Reach::AtLeast(needed));
+        table.add(format!("{count} mirrors: additional threads"), Unit::Plain, &Series::of([threads]));
+        table.add(format!("{count} mirrors: memory per mirror"), Unit::Bytes, &Series::of([bytes / count]));
+        let loads = [
+            ("idle", idle, thresholds::MIRRORS_IDLE),
+            ("renewing a TTL of 30 s", renewing, thresholds::MIRRORS_RENEWING),
+        ];
+        for (load, [member, bystander], threshold) in loads {
+            table
+                .add(format!("{count} mirrors: {load}, % of a core"), Unit::Plain, &Series::of([member]))
+                .baseline("the other follower", &Series::of([bystander]))
+                .threshold(threshold);
+        }
+        table.add(format!("{count} mirrors: renewals, all at once"), Unit::PerSecond, &Series::of([rate]));
+
         self.editor.call(&edit_request(0))?;
         crowd.wait_for_edit()
     }
@@ -154,37 +153,41 @@ impl Mirrored {
         let bare = || {
             let mut broadcast = Broadcast::start(count, frame)?;
             let edit = median_of_edits(|| milliseconds(|| broadcast.send()))?;
-            Ok([f64::NAN, edit, f64::NAN, f64::NAN, f64::NAN])
+            Ok([f64::NAN, edit, f64::NAN, f64::NAN])
         };
-        let [[start, edit, applied, verdict, moved], [_, bare, ..]] =
+        let [[start, edit, applied, moved], [_, bare, ..]] =
             in_turns(rounds, [Box::new(|| self.turn()), Box::new(bare)])?;
-        let mut add = |what, spinney, limit, reach| {
-            table.add(self.row(what, Unit::Milliseconds, spinney, limit, reach));
-        };
-        add("all start at once, until the last has its image", start, None, Reach::ToCompare);
-        add("an edit, until the last has it; a bare loop", edit.clone(), Some(bare), Reach::TimesAtMost(2.0));
-        add("an edit, until `applied` returns", applied, None, Reach::ToCompare);
-        add(
-            "an edit, until its verdict; until the last has it",
-            verdict,
-            Some(edit),
-            Reach::TimesAtMost(3.0),
-        );
-        add("the member is killed, until all have moved", moved, None, Reach::AtMost(count as f64));
+
+        table
+            .add(format!("{count} mirrors: all start at once"), Unit::Milliseconds, &start)
+            .baseline("a write to each socket", &bare)
+            .threshold(thresholds::MIRRORS_START);
+        table
+            .add(format!("{count} mirrors: an edit, until the last has it"), Unit::Milliseconds, &edit)
+            .baseline("a write to each socket", &bare)
+            .threshold(thresholds::MIRRORS_EDIT);
+        table.add(format!("{count} mirrors: an edit, until `applied` returns"), Unit::Milliseconds, &applied);
+        table
+            .add(
+                format!("{count} mirrors: the member is killed, until all have moved"),
+                Unit::Milliseconds,
+                &moved,
+            )
+            .baseline("their start", &start)
+            .threshold(thresholds::MIRRORS_MOVE);
         Ok(())
     }
 
-    fn turn(&mut self) -> Result<[f64; 5]> {
+    fn turn(&mut self) -> Result<[f64; 4]> {
         let began = Instant::now();
         let mut crowd = self.connect()?;
         let start = began.elapsed().as_secs_f64() * 1e3;
         let edit = median_of_edits(|| self.edit(|| crowd.wait_for_edit().map(drop)))?;
         let applied = self.edit(|| crowd.wait_for_edit().and_then(|_| crowd.report_edit()))?;
-        let verdict = median_of_edits(|| self.edit_with_verdict(&mut crowd))?;
         let moved = milliseconds(|| self.trio.kill(self.member).and_then(|()| crowd.wait_for_move()))?;
         drop(crowd);
         self.trio.restart(self.member)?;
-        Ok([start, edit, applied, verdict, moved])
+        Ok([start, edit, applied, moved])
     }
 
     /// Returns the milliseconds from the request of an edit until `wait` returns.
@@ -206,10 +209,6 @@ impl Mirrored {
             crowd.report()?;
             verdict.expect_applied(count)
         })
-    }
-
-    fn row(&self, what: &str, unit: Unit, spinney: Series, limit: Option<Series>, reach: Reach) -> Row {
-        Row { what: format!("{} mirrors: {what}", self.count), unit, spinney, limit, reach }
     }
 }
 

@@ -2,27 +2,26 @@
 //!
 //! A server that starts has no verified passwords in its cache, so each mirror costs it one Argon2 hash.
 
-use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use spinney::Store;
 
-use crate::Result;
+use super::{OWN_DESCRIPTORS, allow_descriptors};
 use crate::processes::{Kind, Trio, until};
 use crate::shared::load::Connection;
-use crate::table::{Reach, Row, Table, Unit};
-use crate::turns::Series;
-
-pub(super) const NAME: &str = "200 mirrors with their own passwords";
+use crate::shared::table::{Table, Unit};
+use crate::shared::turns::Series;
+use crate::{Bench, Result};
 
 const MIRRORS: usize = 200;
 
 /// The default TTL of a lock.
 const TTL: Duration = Duration::from_secs(10);
 
-pub(super) fn measure(rounds: usize, directory: &Path, table: &mut Table) -> Result<()> {
-    let mut trio = Trio::start(Kind::Spinney, directory)?.ok_or("no spinney")?;
+pub(crate) fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    allow_descriptors(4 * OWN_DESCRIPTORS)?;
+    let mut trio = Trio::start(Kind::Spinney, bench.scratch)?.ok_or("no spinney")?;
     add_users(&trio)?;
     let urls: Vec<_> = trio.addresses().iter().map(|address| format!("http://{address}")).collect();
     let began = Instant::now();
@@ -35,7 +34,7 @@ pub(super) fn measure(rounds: usize, directory: &Path, table: &mut Table) -> Res
 
     let mut times = Vec::new();
     let mut losses = Vec::new();
-    for round in 0..rounds {
+    for round in 0..bench.slow_rounds(5) {
         let mut locks = Vec::new();
         for (number, mirror) in mirrors.iter().enumerate() {
             locks.push(mirror.lock(format!("/jobs/{number}/{round}")).ttl(TTL).acquire().wait()?);
@@ -55,11 +54,10 @@ pub(super) fn measure(rounds: usize, directory: &Path, table: &mut Table) -> Res
 
     for (what, unit, values) in [
         ("all servers restart, until the last is back", Unit::Milliseconds, times),
-        ("locks that this costs", Unit::Plain, losses),
+        ("locks lost in a restart", Unit::Plain, losses),
         ("they connect one by one, with one hash each", Unit::Milliseconds, vec![first_start]),
     ] {
-        let what = format!("{NAME}: {what}");
-        table.add(Row { what, unit, spinney: Series::of(values), limit: None, reach: Reach::ToCompare });
+        table.add(format!("{MIRRORS} mirrors with their own passwords: {what}"), unit, &Series::of(values));
     }
     Ok(())
 }

@@ -1,17 +1,18 @@
 //! Rows about etcd's v3 API, by gRPC.
 
 mod grpc;
-mod paging;
+pub(crate) mod paging;
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use grpc::{Crowd, field};
 
-use crate::rows::{Contestants, Promise, Row, connections, show};
+use crate::contestants::Contestants;
+use crate::shared::load::connections;
 use crate::shared::servers::Contestant;
-use crate::{Options, Result};
+use crate::shared::table::{Table, Threshold, Unit};
+use crate::{Bench, Result, thresholds};
 
 /// Number of keys that are read, which is also the size of the long range.
 const KEYS: usize = 10_000;
@@ -24,73 +25,63 @@ const VALUE: &[u8] = b"a value of some thirty bytes or so";
 /// The field `serializable` of a range, set to true.
 const SERIALIZABLE: [u8; 2] = [7 << 3, 1];
 
-pub(crate) fn measure(options: &Options, scratch: &Path) -> Result<()> {
-    let start = |name: &str| -> Result<Contestants> {
-        let directory = scratch.join(name);
-        let spinney = Contestant::spinney_with_v3(&directory.with_extension("spinney"))?;
-        Ok(Contestants { spinney, peer: Contestant::etcd(&directory.with_extension("etcd"))?, bare: None })
-    };
-    let rows: Vec<Row> = rows(options.slice).into_iter().filter(|row| options.wants(&row.name)).collect();
-    if !rows.is_empty() {
-        let contestants = start("v3")?;
-        contestants.that_store().try_for_each(|contestant| fill(contestant.address, KEYS))?;
-        rows.iter().try_for_each(|row| show(row, options.rounds, &contestants, options))?;
-    }
-    for keys in paging::SIZES {
-        let row = paging::row(keys);
-        if options.wants(&row.name) {
-            let contestants = start(&format!("v3-paging-{keys}"))?;
-            contestants.that_store().try_for_each(|contestant| paging::fill(contestant.address, keys))?;
-            show(&row, options.rounds, &contestants, options)?;
-        }
-    }
-    let keys = options.keys;
-    let memory = Row {
-        name: format!("v3: resident memory with {keys} keys"),
-        unit: " MiB",
-        promise: Promise::AtMost(0.25),
-        turn: Box::new(move |contestant| {
-            fill(contestant.address, keys)?;
-            Ok(contestant.resident_bytes()? / f64::from(1 << 20))
-        }),
-    };
-    if options.wants(&memory.name) {
-        show(&memory, 1, &start("v3-memory")?, options)?;
+/// A row about throughput: its title, the number of connections, the gRPC method, a function that encodes the request
+/// for the n-th key, and the threshold.
+type RateRow = (&'static str, usize, &'static str, fn(usize) -> Vec<u8>, Threshold);
+
+pub(crate) fn ranges(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let get = |n| field(1, &key(n));
+    let local_get = |n| [field(1, &key(n)), SERIALIZABLE.to_vec()].concat();
+    let all = |_| [field(1, b"/bench/"), field(2, b"/bench0")].concat();
+    let rows: &[RateRow] = &[
+        ("linearizable range", 1, "KV/Range", get, thresholds::V3_RANGE_ONE),
+        ("linearizable range", 64, "KV/Range", get, thresholds::V3_RANGE_MANY),
+        ("serializable range", 1, "KV/Range", local_get, thresholds::V3_RANGE_ONE),
+        ("serializable range", 64, "KV/Range", local_get, thresholds::V3_RANGE_MANY),
+        ("range of 10,000 keys", 1, "KV/Range", all, thresholds::V3_LONG_RANGE),
+    ];
+    rates(rows, bench, table)
+}
+
+pub(crate) fn puts(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let rows: &[RateRow] = &[
+        ("durable put", 1, "KV/Put", put, thresholds::V3_PUT_ONE),
+        ("durable put", 16, "KV/Put", put, thresholds::V3_PUT_MANY),
+        ("durable put", 64, "KV/Put", put, thresholds::V3_PUT_MANY),
+        ("transaction", 64, "KV/Txn", transaction, thresholds::V3_TRANSACTION),
+    ];
+    rates(rows, bench, table)
+}
+
+fn rates(rows: &[RateRow], bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let servers = Contestants::start(bench, Contestant::spinney_with_v3)?;
+    servers.fill(|server| fill(server, KEYS))?;
+    for &(what, clients, method, request, threshold) in rows {
+        let title = format!("v3: {what}, {}", connections(clients));
+        let requests: Vec<_> = (0..KEYS).map(request).collect();
+        let measure = |server| rate(server, clients, method, bench.slice, &requests);
+        servers.add_rows(table, &title, Unit::PerSecond, threshold, measure)?;
     }
     Ok(())
 }
 
-fn rows(slice: Duration) -> Vec<Row> {
-    let speed = |what: &str, clients: usize, method: &'static str, request: fn(usize) -> Vec<u8>| {
-        let requests: Vec<_> = (0..KEYS).map(request).collect();
-        Row {
-            name: format!("v3: {what}, {}", connections(clients)),
-            unit: "/s",
-            promise: Promise::AtLeast(2.0),
-            turn: Box::new(move |contestant| rate(contestant.address, clients, method, slice, &requests)),
-        }
-    };
-    let get = |n| field(1, &key(n));
-    let local_get = |n| [field(1, &key(n)), SERIALIZABLE.to_vec()].concat();
-    let all = |_| [field(1, b"/bench/"), field(2, b"/bench0")].concat();
-    // The reads come first, so that they do not share the machine with snapshots of the writes.
-    vec![
-        speed("linearizable range", 1, "KV/Range", get),
-        speed("linearizable range", 64, "KV/Range", get),
-        speed("serializable range", 1, "KV/Range", local_get),
-        speed("serializable range", 64, "KV/Range", local_get),
-        speed(&format!("range of {KEYS} keys"), 1, "KV/Range", all),
-        speed("durable put", 1, "KV/Put", put),
-        speed("durable put", 16, "KV/Put", put),
-        speed("durable put", 64, "KV/Put", put),
-        speed("transaction", 64, "KV/Txn", transaction),
-        Row {
-            name: format!("v3: {WATCHERS} watchers of one key: the last has the event"),
-            unit: " ms",
-            promise: Promise::AtMost(0.5),
-            turn: Box::new(|contestant| watched(contestant.address)),
-        },
-    ]
+pub(crate) fn event(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let servers = Contestants::start(bench, Contestant::spinney_with_v3)?;
+    let title = format!("v3: {WATCHERS} watchers of one key: until the last has the event");
+    servers.add_rows(table, &title, Unit::Milliseconds, thresholds::V3_EVENT, watched)
+}
+
+pub(crate) fn memory(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let keys = bench.server_keys();
+    let [[spinney], [etcd]] = Contestants::start(bench, Contestant::spinney_with_v3)?.once(|server| {
+        fill(server.address, keys)?;
+        Ok([server.resident_bytes()?])
+    })?;
+    table
+        .add(format!("v3: resident memory with {keys} keys"), Unit::Bytes, &spinney)
+        .baseline("etcd", &etcd)
+        .threshold(thresholds::V3_MEMORY);
+    Ok(())
 }
 
 fn key(n: usize) -> Vec<u8> {

@@ -5,11 +5,13 @@ use std::time::Instant;
 
 use super::VALUE;
 use super::grpc::{Crowd, field, integer_field};
-use crate::Result;
-use crate::rows::{Promise, Row};
+use crate::contestants::Contestants;
+use crate::shared::servers::Contestant;
+use crate::shared::table::{Table, Unit};
+use crate::{Bench, Result, thresholds};
 
 /// The numbers of keys. If paging is linear, the second row takes four times as long as the first.
-pub(super) const SIZES: [usize; 2] = [25_000, 100_000];
+const SIZES: [usize; 2] = [25_000, 100_000];
 
 /// Number of keys in a page, which is the default of Kubernetes.
 const PAGE_KEYS: usize = 500;
@@ -17,13 +19,19 @@ const PAGE_KEYS: usize = 500;
 /// Number of puts in each transaction that fills the store.
 const PUTS_PER_TXN: usize = 100;
 
-pub(super) fn row(keys: usize) -> Row {
-    Row {
-        name: format!("v3: paging through {keys} keys at a fixed revision"),
-        unit: " ms",
-        promise: Promise::AtMost(0.5),
-        turn: Box::new(move |contestant| read_pages(contestant.address, keys)),
+pub(crate) fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    for keys in SIZES {
+        // Each size needs new servers, because `read_pages` computes the revision from the number of keys.
+        let directory = tempfile::tempdir_in(bench.scratch)?;
+        let bench = Bench { scratch: directory.path(), ..*bench };
+        let servers = Contestants::start(&bench, Contestant::spinney_with_v3)?;
+        servers.fill(|server| fill(server, keys))?;
+
+        let title = format!("v3: paging through {keys} keys at a fixed revision");
+        let measure = |server| read_pages(server, keys);
+        servers.add_rows(table, &title, Unit::Milliseconds, thresholds::V3_PAGING, measure)?;
     }
+    Ok(())
 }
 
 /// Returns a key that is alone in its directory, which is the worst case for a tree.
@@ -32,7 +40,7 @@ fn key(n: usize) -> Vec<u8> {
 }
 
 /// Writes `keys` keys to a new server. Then overwrites every hundredth, so that the pages need the history.
-pub(super) fn fill(server: SocketAddr, keys: usize) -> Result<()> {
+fn fill(server: SocketAddr, keys: usize) -> Result<()> {
     let put = |n: &usize| field(2, &field(2, &[field(1, &key(*n)), field(2, VALUE)].concat()));
     let written: Vec<usize> = (0..keys).chain((0..keys).step_by(100)).collect();
 

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use crate::Result;
 use crate::contestants::{Contestant, Kind, Sync};
-use crate::keys::{self, VALUE, Values};
-use crate::machine::Memory;
 use crate::report::Row;
-use crate::slice::per_second;
+use crate::shared::keys::{self, VALUE, Values};
+use crate::shared::machine::Memory;
+use crate::shared::throughput::per_second;
 
 /// Argument that starts this program as a child.
 pub const FLAG: &str = "--child";

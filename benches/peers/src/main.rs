@@ -33,24 +33,19 @@ mod bare;
 mod child;
 mod cluster;
 mod contestants;
-#[path = "../../store/keys.rs"]
-mod keys;
-#[path = "../../store/machine.rs"]
-mod machine;
 #[allow(dead_code, reason = "shared with benches/cluster")]
 #[path = "../../cluster/members.rs"]
 mod members;
-#[path = "../../store/limits/raw_log.rs"]
-mod raw_log;
 mod report;
-#[path = "../../store/slice.rs"]
-mod slice;
-#[allow(dead_code, reason = "shared with benches/cluster")]
-#[path = "../../store/table.rs"]
-mod table;
-#[allow(dead_code, reason = "shared with benches/cluster")]
-#[path = "../../store/turns.rs"]
-mod turns;
+#[allow(dead_code, reason = "each benchmark takes what it needs")]
+#[path = "../../shared"]
+mod shared {
+    pub(crate) mod keys;
+    pub(crate) mod machine;
+    pub(crate) mod raw_log;
+    pub(crate) mod throughput;
+    pub(crate) mod turns;
+}
 #[path = "../../cluster/usage.rs"]
 mod usage;
 
@@ -62,6 +57,7 @@ use std::process::{Command, ExitCode};
 use child::Task;
 use contestants::Kind;
 use report::Results;
+use shared::machine;
 
 /// Any error of a contestant ends the benchmark with its message.
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;

@@ -5,17 +5,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{MILLION, fill};
-use crate::keys::{self, VALUE};
+use crate::shared::keys::{self, VALUE};
+use crate::shared::table::{Table, Threshold, Unit};
+use crate::shared::turns::{Series, Turn, in_turns};
 use crate::subject::Store;
-use crate::table::{Reach, Row, Table, Unit};
-use crate::turns::{Series, Turn, in_turns};
-use crate::{Bench, Result};
+use crate::{Bench, Result, thresholds};
 
 /// Number of keys that expire at the same time. Several such times make a million keys.
 const CROWD: usize = MILLION / 4;
-
-/// Maximum increase, in milliseconds, of the longest read.
-const PAUSE_MS: f64 = 10.0;
 
 /// The key that is read.
 const KEPT: &str = "/kept";
@@ -37,10 +34,10 @@ pub(super) fn expiries(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         }
         let start = Instant::now();
         let during = longest_get(&store, |_| store.timers() > 0)?;
-        Ok([without, during, nanoseconds_each(start.elapsed())])
+        Ok([without, during, start.elapsed().as_secs_f64() * 1e3])
     });
-    let [measured] = in_turns(bench.rounds.min(3), [turn])?;
-    add(table, ["longest get while 1M keys expire at once", "1M keys expiring at once, each"], measured);
+    let [measured] = in_turns(bench.slow_rounds(3), [turn])?;
+    add(table, "1M keys expire at once", thresholds::PAUSE_IN_EXPIRY, measured);
     Ok(())
 }
 
@@ -61,32 +58,20 @@ pub(super) fn deletion(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
             let during = longest_get(&store, |_| !is_done.load(Ordering::Acquire))?;
             Ok((during, deletes.join().map_err(|_| "the delete panicked")??))
         })?;
-        Ok([without, during, nanoseconds_each(took)])
+        Ok([without, during, took.as_secs_f64() * 1e3])
     });
-    let [measured] = in_turns(bench.rounds.min(3), [turn])?;
-    add(table, ["longest get while 1M keys are deleted at once", "1M keys deleted at once, each"], measured);
+    let [measured] = in_turns(bench.slow_rounds(3), [turn])?;
+    add(table, "1M keys are deleted at once", thresholds::PAUSE_IN_DELETION, measured);
     Ok(())
 }
 
-fn add(table: &mut Table, [longest, each]: [&str; 2], [without, during, took]: [Series; 3]) {
-    table.add(Row {
-        what: format!("{longest}; spinney without"),
-        unit: Unit::Milliseconds,
-        spinney: during,
-        limit: Some(without),
-        reach: Reach::MoreAtMost(PAUSE_MS),
-    });
-    table.add(Row {
-        what: each.into(),
-        unit: Unit::Nanoseconds,
-        spinney: took,
-        limit: None,
-        reach: Reach::ToCompare,
-    });
-}
-
-fn nanoseconds_each(took: Duration) -> f64 {
-    took.as_secs_f64() * 1e9 / MILLION as f64
+fn add(table: &mut Table, removal: &str, threshold: Threshold, [without, during, took]: [Series; 3]) {
+    let title = format!("longest get while {removal}");
+    // If the removal locked readers out until its end, this ratio would be 1.
+    table.add(&title, Unit::Milliseconds, &during).baseline("the whole removal", &took).threshold(threshold);
+    // The longest read of an idle store depends on the scheduler alone, and varies too much for a threshold.
+    table.add(&title, Unit::Milliseconds, &during).baseline("an idle store", &without);
+    table.add(format!("{removal}: the whole removal"), Unit::Milliseconds, &took);
 }
 
 /// Returns the duration of the longest read in milliseconds.

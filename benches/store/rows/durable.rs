@@ -7,14 +7,15 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use super::{IN_FLIGHT, setter};
+use crate::baselines::{GroupCommit, Pipeline};
 use crate::device::Device;
-use crate::keys::{self, Values};
-use crate::limits::{GroupCommit, Pipeline, RECORD, RawLog};
-use crate::slice::per_second;
+use crate::shared::keys::{self, Values};
+use crate::shared::raw_log::{RECORD, RawLog};
+use crate::shared::table::{Table, Unit};
+use crate::shared::throughput::per_second;
+use crate::shared::turns::in_warm_turns;
 use crate::subject::{Durability, Pending, Store};
-use crate::table::{Reach, Row, Table, Unit};
-use crate::turns::in_turns;
-use crate::{Bench, Result};
+use crate::{Bench, Result, thresholds};
 
 const KEYS: usize = 100_000;
 
@@ -37,7 +38,7 @@ pub(super) fn sets(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         Ok([per_second(&keys, threads, bench.slice, 1, committer)?])
     };
     let store = |threads| Ok([per_second(&keys, threads, bench.slice, 1, || Ok(setter(&store)))?]);
-    let [[raw], [group_2], [group_16], [group_64], [one], [two], [sixteen], [sixty_four]] = in_turns(
+    let [[raw], [group_2], [group_16], [group_64], [one], [two], [sixteen], [sixty_four]] = in_warm_turns(
         bench.rounds,
         [
             Box::new(raw),
@@ -51,18 +52,15 @@ pub(super) fn sets(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         ],
     )?;
 
-    let raw = ("a bare loop", raw);
     let rows = [
-        ("1 thread", raw.clone(), one, Reach::TimesAtLeast(0.95)),
-        ("16 threads", raw.clone(), sixteen.clone(), Reach::TimesAtLeast(10.0)),
-        ("64 threads", raw, sixty_four.clone(), Reach::TimesAtLeast(22.0)),
-        ("2 threads", ("a bare group commit", group_2), two, Reach::ToCompare),
-        ("16 threads", ("a bare group commit", group_16), sixteen, Reach::ToCompare),
-        ("64 threads", ("a bare group commit", group_64), sixty_four, Reach::ToCompare),
+        ("1 thread", one, "write and sync in a loop", raw, thresholds::DURABLE_SET_1),
+        ("2 threads", two, "group commit", group_2, thresholds::DURABLE_SET_2),
+        ("16 threads", sixteen, "group commit", group_16, thresholds::DURABLE_SET_16),
+        ("64 threads", sixty_four, "group commit", group_64, thresholds::DURABLE_SET_64),
     ];
-    for (threads, (limit_name, limit), spinney, reach) in rows {
-        let what = format!("durable set, {threads}; {limit_name}");
-        table.add(Row { what, unit: Unit::PerSecond, spinney, limit: Some(limit), reach });
+    for (threads, spinney, name, baseline, threshold) in rows {
+        let title = format!("durable set, {threads}");
+        table.add(title, Unit::PerSecond, &spinney).baseline(name, &baseline).threshold(threshold);
     }
     Ok(())
 }
@@ -105,14 +103,11 @@ pub(super) fn submits(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         in_flight.into_iter().try_for_each(Pending::wait)?;
         Ok([count as f64 / start.elapsed().as_secs_f64()])
     };
-    let [[bare], [spinney]] = in_turns(bench.rounds, [Box::new(bare), Box::new(submit)])?;
-    table.add(Row {
-        what: format!("durable set, 1 thread, {IN_FLIGHT} in flight; a bare pipelined log"),
-        unit: Unit::PerSecond,
-        spinney,
-        limit: Some(bare),
-        reach: Reach::TimesAtLeast(0.4),
-    });
+    let [[bare], [spinney]] = in_warm_turns(bench.rounds, [Box::new(bare), Box::new(submit)])?;
+    table
+        .add(format!("durable set, 1 thread with {IN_FLIGHT} writes in flight"), Unit::PerSecond, &spinney)
+        .baseline("a pipelined log", &bare)
+        .threshold(thresholds::SUBMIT);
     Ok(())
 }
 
@@ -120,7 +115,6 @@ pub(super) fn submits(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
 /// the log in large folios.
 pub(super) fn device_bytes(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     const SETS: usize = 200;
-    const PAGE: f64 = 4096.0;
 
     let keys = keys::shuffled(SETS);
     let Some(device) = Device::of(bench.scratch)? else {
@@ -137,17 +131,14 @@ pub(super) fn device_bytes(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         let written = device.bytes_written()? - before;
         Ok([written as f64 / SETS as f64])
     };
-    let [[raw], [spinney]] = in_turns(
+    let [[raw], [spinney]] = in_warm_turns(
         bench.rounds,
         [Box::new(|| bytes_a_set(&mut raw_set(&raw))), Box::new(|| bytes_a_set(&mut setter(&store)))],
     )?;
-    table.add(Row {
-        what: "device bytes a lone small set; a bare loop".into(),
-        unit: Unit::Bytes,
-        spinney,
-        limit: Some(raw),
-        reach: Reach::AtMost(1.1 * PAGE),
-    });
+    table
+        .add("bytes written to the device for a small set", Unit::Bytes, &spinney)
+        .baseline("write and sync in a loop", &raw)
+        .threshold(thresholds::DEVICE_BYTES);
     Ok(())
 }
 

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::keys::{Random, VALUE};
-use crate::limits::TimedWait;
+use crate::baselines::TimedWait;
+use crate::shared::keys::{Random, VALUE};
+use crate::shared::table::{Table, Unit};
+use crate::shared::turns::{Turn, in_turns};
 use crate::subject::{Durability, Pending, Store};
-use crate::table::{Reach, Row, Table, Unit};
-use crate::turns::{Turn, in_turns};
-use crate::{Bench, Result};
+use crate::{Bench, Result, thresholds};
 
 /// Number of keys that expire in one turn, and the time in milliseconds over which they are spread.
 const KEYS: usize = 200;
@@ -24,14 +24,11 @@ pub(super) fn lateness(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let turns: [Turn<'_, 1>; 2] =
         [Box::new(|| Ok([p99(of_timed_waits(&ttls))])), Box::new(|| Ok([p99(of_events(&store, &ttls)?)]))];
     // A turn ends with the last deadline.
-    let [[limit], [spinney]] = in_turns(bench.rounds.min(5), turns)?;
-    table.add(Row {
-        what: "an expiry's event after its deadline, p99; a bare timed wait".into(),
-        unit: Unit::Milliseconds,
-        spinney,
-        limit: Some(limit),
-        reach: Reach::AtMost(10.0),
-    });
+    let [[waits], [spinney]] = in_turns(bench.slow_rounds(5), turns)?;
+    table
+        .add("delay of an expiry's event, 99th percentile", Unit::Milliseconds, &spinney)
+        .baseline("a timed wait", &waits)
+        .threshold(thresholds::EXPIRY_DELAY);
     Ok(())
 }
 

@@ -4,13 +4,13 @@
 //! into the processor's cache. Getting a node does not.
 
 use super::{MILLION, fill};
-use crate::keys;
-use crate::limits::Map;
-use crate::slice::per_second;
+use crate::baselines::Map;
+use crate::shared::keys;
+use crate::shared::table::{Table, Unit};
+use crate::shared::throughput::per_second;
+use crate::shared::turns::in_warm_turns;
 use crate::subject::Store;
-use crate::table::{Reach, Row, Table, Unit};
-use crate::turns::in_turns;
-use crate::{Bench, Result};
+use crate::{Bench, Result, thresholds};
 
 pub(super) fn gets(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     gets_of(100_000, "100k", bench, table)?;
@@ -33,7 +33,7 @@ fn gets_of(count: usize, label: &str, bench: &Bench<'_>, table: &mut Table) -> R
     };
     let from_store =
         |threads| Ok([per_second(&keys, threads, bench.slice, BATCH, || Ok(|key: &str| store.get(key)))?]);
-    let [[map_one], [map_two], [one], [two]] = in_turns(
+    let [[map_one], [map_two], [one], [two]] = in_warm_turns(
         bench.rounds,
         [
             Box::new(|| from_map(1)),
@@ -43,14 +43,12 @@ fn gets_of(count: usize, label: &str, bench: &Bench<'_>, table: &mut Table) -> R
         ],
     )?;
 
-    let rows = [
-        ("1 thread; a bare map", one.clone(), map_one, Reach::TimesAtLeast(0.7)),
-        ("2 threads; spinney by 1 thread", two.clone(), one, Reach::TimesAtLeast(1.0)),
-        ("2 threads; a bare map", two, map_two, Reach::ToCompare),
-    ];
-    for (what, spinney, limit, reach) in rows {
-        let what = format!("get of {label} keys, {what}");
-        table.add(Row { what, unit: Unit::PerSecond, spinney, limit: Some(limit), reach });
-    }
+    table
+        .add(format!("get of {label} keys, 1 thread"), Unit::PerSecond, &one)
+        .baseline("a locked map", &map_one)
+        .threshold(thresholds::GET_1);
+    let title = format!("get of {label} keys, 2 threads");
+    table.add(&title, Unit::PerSecond, &two).baseline("a locked map", &map_two).threshold(thresholds::GET_2);
+    table.add(&title, Unit::PerSecond, &two).baseline("1 thread", &one).threshold(thresholds::GET_2_BESIDE_1);
     Ok(())
 }

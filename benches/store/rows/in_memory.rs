@@ -1,24 +1,25 @@
 //! Writes to a store in memory.
 
-use std::time::Duration;
-
-use super::{fill, setter};
-use crate::keys::{self, Values};
-use crate::limits::TwoMaps;
-use crate::slice::per_second;
+use super::{fill, setter, ttl_setter};
+use crate::baselines::TwoMaps;
+use crate::shared::keys::{self, Values};
+use crate::shared::table::{Table, Unit};
+use crate::shared::throughput::per_second;
+use crate::shared::turns::in_warm_turns;
 use crate::subject::Store;
-use crate::table::{Reach, Row, Table, Unit};
-use crate::turns::in_turns;
-use crate::{Bench, Result};
-
-const KEYS: usize = 100_000;
+use crate::{Bench, Result, thresholds};
 
 /// Compares one thread that sets keys with one that does the same to the maps of the standard library.
 pub(super) fn sets(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
-    let keys = keys::shuffled(KEYS);
-    let maps = TwoMaps::filled(KEYS);
+    sets_of(1_000, "1,000", bench, table)?;
+    sets_of(100_000, "100k", bench, table)
+}
+
+fn sets_of(count: usize, label: &str, bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let keys = keys::shuffled(count);
+    let maps = TwoMaps::filled(count);
     let store = Store::in_memory();
-    fill(&store, KEYS)?;
+    fill(&store, count)?;
 
     let replace = || {
         let mut values = Values::new();
@@ -30,29 +31,39 @@ pub(super) fn sets(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     };
     let replaces = || Ok([per_second(&keys, 1, bench.slice, 64, replace)?]);
     let sets = || Ok([per_second(&keys, 1, bench.slice, 64, || Ok(setter(&store)))?]);
-    // These writes are no edits, so the edit log does not keep them.
-    let (expiring, ttl) = (Store::in_memory(), Duration::from_secs(3_600));
-    keys.iter().try_for_each(|key| expiring.set_with_ttl(key, &keys::VALUE, ttl))?;
-    let set_with_ttl = || {
-        let (mut values, expiring) = (Values::new(), &expiring);
-        Ok(move |key: &str| expiring.set_with_ttl(key, &values.next(), ttl))
-    };
-    let sets_with_ttl = || Ok([per_second(&keys, 1, bench.slice, 64, set_with_ttl)?]);
+    let expiring = Store::in_memory();
+    keys.iter().map(String::as_str).try_for_each(ttl_setter(&expiring))?;
+    let sets_with_ttl = || Ok([per_second(&keys, 1, bench.slice, 64, || Ok(ttl_setter(&expiring)))?]);
     let [[replaces], [sets], [sets_with_ttl]] =
-        in_turns(bench.rounds, [Box::new(replaces), Box::new(sets), Box::new(sets_with_ttl)])?;
-    table.add(Row {
-        what: "set in memory of 100k keys, 1 thread; two maps and a list".into(),
-        unit: Unit::PerSecond,
-        spinney: sets,
-        limit: Some(replaces.clone()),
-        reach: Reach::AtLeast(1e6 / 1.2),
-    });
-    table.add(Row {
-        what: "set with a TTL in memory of 100k keys, 1 thread; two maps and a list".into(),
-        unit: Unit::PerSecond,
-        spinney: sets_with_ttl,
-        limit: Some(replaces),
-        reach: Reach::ToCompare,
-    });
+        in_warm_turns(bench.rounds, [Box::new(replaces), Box::new(sets), Box::new(sets_with_ttl)])?;
+
+    table
+        .add(format!("set in memory, {label} keys"), Unit::PerSecond, &sets)
+        .baseline("two maps and a list", &replaces)
+        .threshold(thresholds::SET_IN_MEMORY);
+    table
+        .add(format!("set with a TTL in memory, {label} keys"), Unit::PerSecond, &sets_with_ttl)
+        .baseline("two maps and a list", &replaces);
+    Ok(())
+}
+
+/// Measures how much the revisions of the v3 API slow down an ordinary write.
+#[cfg(feature = "v3")]
+pub(super) fn sets_with_v3(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let keys = keys::shuffled(100_000);
+    let with_v3 = Store::with_v3()?;
+    let without = Store::in_memory();
+    for store in [&with_v3, &without] {
+        // The second pass fills the history, so that each measured write also has to drop an old revision.
+        fill(store, keys.len())?;
+        fill(store, keys.len())?;
+    }
+
+    let sets = |store| Ok([per_second(&keys, 1, bench.slice, 64, || Ok(setter(store)))?]);
+    let [[with_v3], [without]] =
+        in_warm_turns(bench.rounds, [Box::new(|| sets(&with_v3)), Box::new(|| sets(&without))])?;
+    table
+        .add("set in memory with v3 enabled, 100k keys", Unit::PerSecond, &with_v3)
+        .baseline("without v3", &without);
     Ok(())
 }

@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use super::{MILLION, fill};
+use crate::baselines::Map;
 use crate::child::ask;
-use crate::limits::Map;
-use crate::machine::Memory;
+use crate::shared::machine::Memory;
+use crate::shared::table::{Table, Unit};
+use crate::shared::turns::{Series, in_turns};
 use crate::subject::{Durability, Store};
-use crate::table::{Reach, Row, Table, Unit};
-use crate::turns::{Series, in_turns};
-use crate::{Bench, Result};
+use crate::{Bench, Result, thresholds};
 
 pub(super) fn a_key(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let mut fresh = 0;
@@ -21,18 +21,17 @@ pub(super) fn a_key(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         Ok(bytes)
     };
     // Rounds hardly differ, and each takes long.
-    let rounds = bench.rounds.min(3);
+    let rounds = bench.slow_rounds(3);
     let [[map_own, map_mapped], [own, mapped]] =
         in_turns(rounds, [Box::new(|| ask("memory-map", bench.scratch)), Box::new(store)])?;
     let sum = |own: &Series, mapped| own.with(mapped, |own, mapped| own + mapped);
-    let rows = [
-        ("all in", sum(&own, &mapped), sum(&map_own, &map_mapped), Reach::AtMost(350.0)),
-        ("without the mapped log", own, map_own, Reach::ToCompare),
-    ];
-    for (what, spinney, limit, reach) in rows {
-        let what = format!("memory a key at 1M keys, {what}; a bare map");
-        table.add(Row { what, unit: Unit::Bytes, spinney, limit: Some(limit), reach });
-    }
+    table
+        .add("memory per key, 1M keys", Unit::Bytes, &sum(&own, &mapped))
+        .baseline("a hash map", &sum(&map_own, &map_mapped))
+        .threshold(thresholds::MEMORY_PER_KEY);
+    table
+        .add("memory per key without mapped files, 1M keys", Unit::Bytes, &own)
+        .baseline("a hash map", &map_own);
     Ok(())
 }
 

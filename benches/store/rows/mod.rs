@@ -15,25 +15,25 @@ mod view;
 mod watch;
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 pub(crate) use ttl::Timers;
 
+use crate::Result;
 use crate::child::Task;
-use crate::keys::{self, VALUE, Values};
+use crate::shared::harness::Group;
+use crate::shared::keys::{self, VALUE, Values};
 use crate::subject::{Pending, Store};
-use crate::table::Table;
-use crate::{Bench, Result};
-
-/// A group runs related measurements, and adds their rows to the table.
-type Group = fn(&Bench<'_>, &mut Table) -> Result<()>;
 
 /// All groups, by their names on the command line.
-pub(crate) const GROUPS: [(&str, Group); 17] = [
+pub(crate) const GROUPS: &[(&str, Group)] = &[
     ("durable", durable::sets),
     ("submit", durable::submits),
     ("device", durable::device_bytes),
     ("process", process::sets),
     ("in-memory", in_memory::sets),
+    #[cfg(feature = "v3")]
+    ("revisions", in_memory::sets_with_v3),
     ("get", get::gets),
     ("watch", watch::events),
     ("ttl", ttl::timers),
@@ -49,11 +49,12 @@ pub(crate) const GROUPS: [(&str, Group); 17] = [
 ];
 
 /// Tasks of the child processes, by name.
-pub(crate) const CHILDREN: [(&str, Task); 6] = [
+pub(crate) const CHILDREN: [(&str, Task); 7] = [
     ("memory-map", memory::of_map),
     ("memory-store", memory::of_store),
     ("fill-with-snapshot", open::fill_with_snapshot),
     ("fill-without-snapshot", open::fill_without_snapshot),
+    ("build-map", open::build_map),
     ("open", open::open),
     ("open-without-snapshot", open::open_without_snapshot),
 ];
@@ -82,4 +83,10 @@ fn fill(store: &Store, count: usize) -> Result<()> {
 fn setter(store: &Store) -> impl FnMut(&str) -> Result<()> {
     let mut values = Values::new();
     move |key| store.set(key, &values.next())
+}
+
+/// Like [`setter`], but gives each key a TTL that outlasts the benchmark. The edit log does not keep such writes.
+fn ttl_setter(store: &Store) -> impl FnMut(&str) -> Result<()> {
+    let mut values = Values::new();
+    move |key| store.set_with_ttl(key, &values.next(), Duration::from_secs(3_600))
 }

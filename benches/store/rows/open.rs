@@ -4,45 +4,44 @@ use std::path::Path;
 use std::time::Instant;
 
 use super::{MILLION, fill};
+use crate::baselines::Map;
 use crate::child::ask;
-use crate::keys;
-use crate::limits::Map;
+use crate::shared::keys;
+use crate::shared::table::{Table, Unit};
+use crate::shared::turns::in_turns;
 use crate::subject::{Durability, Store};
-use crate::table::{Reach, Row, Table, Unit};
-use crate::turns::in_turns;
-use crate::{Bench, Result};
+use crate::{Bench, Result, thresholds};
 
 pub(super) fn a_million(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let with_snapshot = bench.scratch.join("with-snapshot");
     let log_alone = bench.scratch.join("log-alone");
     ask::<0>("fill-with-snapshot", &with_snapshot)?;
     ask::<0>("fill-without-snapshot", &log_alone)?;
-    let build_map = || {
-        let start = Instant::now();
-        let map = Map::filled(MILLION);
-        let spent = start.elapsed();
-        drop(map);
-        Ok([spent.as_secs_f64() * 1e3])
-    };
+
     let [[map], [snapshot], [log]] = in_turns(
-        bench.rounds.min(5),
+        bench.slow_rounds(5),
         [
-            Box::new(build_map),
+            Box::new(|| ask("build-map", bench.scratch)),
             Box::new(|| ask("open", &with_snapshot)),
             Box::new(|| ask("open-without-snapshot", &log_alone)),
         ],
     )?;
-    let rows = [("from a snapshot", snapshot, 1_000.0), ("from the log alone", log, 2_000.0)];
-    for (from, spinney, most) in rows {
-        table.add(Row {
-            what: format!("open with 1M keys, {from}; building a bare map"),
-            unit: Unit::Milliseconds,
-            spinney,
-            limit: Some(map.clone()),
-            reach: Reach::AtMost(most),
-        });
-    }
+    table
+        .add("open 1M keys from a snapshot", Unit::Milliseconds, &snapshot)
+        .baseline("building a hash map", &map)
+        .threshold(thresholds::OPEN_SNAPSHOT);
+    table
+        .add("open 1M keys from the log alone", Unit::Milliseconds, &log)
+        .baseline("building a hash map", &map)
+        .threshold(thresholds::OPEN_LOG);
     Ok(())
+}
+
+/// Task of a child: builds the baseline. Like the store, it has to get all its memory from the kernel first.
+pub(super) fn build_map(_: &Path) -> Result<Vec<f64>> {
+    let start = Instant::now();
+    let _map = std::hint::black_box(Map::filled(MILLION));
+    Ok(vec![start.elapsed().as_secs_f64() * 1e3])
 }
 
 /// Task of a child: creates a directory with a snapshot of all keys.

@@ -2,12 +2,12 @@
 
 use std::time::Instant;
 
-use crate::keys::Values;
-use crate::limits::Swap;
+use crate::baselines::Swap;
+use crate::shared::keys::Values;
+use crate::shared::table::{Table, Unit};
+use crate::shared::turns::{Turn, in_warm_turns};
 use crate::subject::Store;
-use crate::table::{Reach, Row, Table, Unit};
-use crate::turns::{Series, Turn, in_turns};
-use crate::{Bench, Result};
+use crate::{Bench, Result, thresholds};
 
 /// Number of reads per turn.
 const LOADS: usize = 1_000_000;
@@ -22,19 +22,18 @@ pub(super) fn loads(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let (store, swap) = (Store::in_memory(), Swap::new(7));
     store.set("/number", b"7")?;
     let settings = store.settings("/number")?;
-    let [[limit], [spinney]] = in_turns(
+    let [[baseline], [spinney]] = in_warm_turns(
         bench.rounds,
         [
             Box::new(|| Ok(nanoseconds_a_load(|| swap.load()))),
             Box::new(|| Ok(nanoseconds_a_load(|| settings.load()))),
         ],
     )?;
-    table.add(at_most_twice("load of settings; an `ArcSwap`".to_owned(), spinney, limit));
+    table
+        .add("load of settings", Unit::Nanoseconds, &spinney)
+        .baseline("an `ArcSwap`", &baseline)
+        .threshold(thresholds::SETTINGS_LOAD);
     Ok(())
-}
-
-fn at_most_twice(what: String, spinney: Series, limit: Series) -> Row {
-    Row { what, unit: Unit::Nanoseconds, spinney, limit: Some(limit), reach: Reach::TimesAtMost(2.0) }
 }
 
 fn nanoseconds_a_load(load: impl Fn() -> u64) -> [f64; 1] {
@@ -62,11 +61,15 @@ pub(super) fn guards(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
             Ok([start.elapsed().as_nanos() as f64 / transactions as f64])
         })
     };
-    let [[one], [one_free], [all], [all_free]] =
-        in_turns(bench.rounds, [turn(&guarded, 1), turn(&free, 1), turn(&guarded, KEYS), turn(&free, KEYS)])?;
-    for (count, spinney, limit) in [(1, one, one_free), (KEYS, all, all_free)] {
-        let what = format!("guarded transaction, {count} of 100 keys; without the guard");
-        table.add(at_most_twice(what, spinney, limit));
+    let [[one], [one_free], [all], [all_free]] = in_warm_turns(
+        bench.rounds,
+        [turn(&guarded, 1), turn(&free, 1), turn(&guarded, KEYS), turn(&free, KEYS)],
+    )?;
+    for (count, spinney, baseline) in [(1, one, one_free), (KEYS, all, all_free)] {
+        table
+            .add(format!("guarded transaction, {count} of {KEYS} keys"), Unit::Nanoseconds, &spinney)
+            .baseline("without the guard", &baseline)
+            .threshold(thresholds::GUARDED_TRANSACTION);
     }
     Ok(())
 }

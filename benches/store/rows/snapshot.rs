@@ -8,15 +8,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{MILLION, fill};
-use crate::keys::{self, Values};
-use crate::limits::{RECORD, RawLog};
+use crate::shared::keys::{self, Values};
+use crate::shared::raw_log::{RECORD, RawLog};
+use crate::shared::table::{Table, Unit};
+use crate::shared::turns::{Turn, in_turns};
 use crate::subject::Store;
-use crate::table::{Reach, Row, Table, Unit};
-use crate::turns::{Turn, in_turns};
-use crate::{Bench, Result};
-
-/// Maximum increase, in milliseconds, of the longest write.
-const PAUSE_MS: f64 = 10.0;
+use crate::{Bench, Result, thresholds};
 
 pub(super) fn pauses(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let mut raw = RawLog::create(&bench.scratch.join("raw"))?;
@@ -26,42 +23,37 @@ pub(super) fn pauses(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let mut walk = keys.iter().cycle();
     let mut values = Values::new();
 
-    let bare: Turn<'_, 2> = Box::new(|| {
+    let bare: Turn<'_, 3> = Box::new(|| {
         let set = || {
             raw.write(&[1; RECORD])?;
             raw.sync()
         };
         longest_sets(set, || write_file(&bench.scratch.join("file")))
     });
-    let spinney: Turn<'_, 2> = Box::new(|| {
+    let spinney: Turn<'_, 3> = Box::new(|| {
         let set = || walk.next().map_or(Ok(()), |key| store.set(key, &values.next()));
         longest_sets(set, || store.snapshot())
     });
-    let [[_, bare], [without, during]] = in_turns(bench.rounds.min(5), [bare, spinney])?;
+    let [[_, bare, _], [without, during, took]] = in_turns(bench.slow_rounds(5), [bare, spinney])?;
 
-    table.add(Row {
-        what: "longest set during a snapshot of 1M keys; spinney without one".into(),
-        unit: Unit::Milliseconds,
-        spinney: during.clone(),
-        limit: Some(without),
-        reach: Reach::MoreAtMost(PAUSE_MS),
-    });
-    table.add(Row {
-        what: "longest set during a snapshot of 1M keys; a bare loop beside a bare write".into(),
-        unit: Unit::Milliseconds,
-        spinney: during,
-        limit: Some(bare),
-        reach: Reach::ToCompare,
-    });
+    let title = "longest set during a snapshot of 1M keys";
+    // If a snapshot blocked writers until its end, this ratio would be 1.
+    table
+        .add(title, Unit::Milliseconds, &during)
+        .baseline("the whole snapshot", &took)
+        .threshold(thresholds::PAUSE_IN_SNAPSHOT);
+    // A single slow sync decides each of these baselines, so they vary too much for a threshold.
+    table.add(title, Unit::Milliseconds, &during).baseline("without a snapshot", &without);
+    table.add(title, Unit::Milliseconds, &during).baseline("a log while a large file is written", &bare);
     Ok(())
 }
 
-/// Returns the duration of the longest write in milliseconds: without `burden`, and while `burden` runs. The
-/// second is measured first, because it determines the duration of both.
+/// Returns three times in milliseconds: the longest write without `burden`, the longest write while `burden` runs,
+/// and the duration of `burden`. Both kinds of writes are measured for that duration.
 fn longest_sets(
     mut set: impl FnMut() -> Result<()>,
     burden: impl FnOnce() -> Result<()> + Send,
-) -> Result<[f64; 2]> {
+) -> Result<[f64; 3]> {
     let is_done = AtomicBool::new(false);
     let start = Instant::now();
     let during = thread::scope(|scope| {
@@ -77,7 +69,7 @@ fn longest_sets(
     let span = start.elapsed();
     let start = Instant::now();
     let without = longest_while(&mut set, || start.elapsed() < span)?;
-    Ok([without, during].map(|longest| longest.as_secs_f64() * 1e3))
+    Ok([without, during, span].map(|time| time.as_secs_f64() * 1e3))
 }
 
 fn longest_while(set: &mut impl FnMut() -> Result<()>, goes_on: impl Fn() -> bool) -> Result<Duration> {

@@ -3,11 +3,11 @@
 use std::time::Instant;
 
 use super::MILLION;
-use crate::keys::Random;
-use crate::limits::{Heap, Wheel};
-use crate::table::{Reach, Row, Table, Unit};
-use crate::turns::{Turn, in_turns};
-use crate::{Bench, Result, subject};
+use crate::baselines::{Heap, Wheel};
+use crate::shared::keys::Random;
+use crate::shared::table::{Table, Unit};
+use crate::shared::turns::{Turn, in_warm_turns};
+use crate::{Bench, Result, subject, thresholds};
 
 /// Deadlines are spread over this time, in milliseconds.
 const SPAN_MS: u64 = 600_000;
@@ -71,32 +71,24 @@ pub(super) fn timers(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         Box::new(|| deadlines.play(&mut Heap::default())),
         Box::new(|| deadlines.play(&mut subject::timer_wheel())),
     ];
-    let [wheel, heap, spinney] = in_turns(bench.rounds, turns)?;
+    let [wheel, heap, spinney] = in_warm_turns(bench.rounds, turns)?;
 
     for (place, doing) in ["insert", "move", "expire"].into_iter().enumerate() {
-        table.add(Row {
-            what: format!("1M TTLs, {doing}, each; a bare wheel"),
-            unit: Unit::Nanoseconds,
-            spinney: spinney[place].clone(),
-            limit: Some(wheel[place].clone()),
-            reach: Reach::TimesAtMost(2.0),
-        });
+        table
+            .add(format!("1M TTLs: {doing}, each"), Unit::Nanoseconds, &spinney[place])
+            .baseline("a minimal wheel", &wheel[place])
+            .threshold(thresholds::TIMER_BESIDE_WHEEL);
     }
-    let ([.., sum, entries], [.., heap_sum, heap_entries]) = (spinney, heap);
-    table.add(Row {
-        what: "1M TTLs, insert + move + expire; a binary heap".into(),
-        unit: Unit::Nanoseconds,
-        spinney: sum,
-        limit: Some(heap_sum),
-        reach: Reach::TimesAtMost(1.0),
-    });
-    table.add(Row {
-        what: "1M TTLs, entries kept a TTL after a refresh; a binary heap".into(),
-        unit: Unit::Plain,
-        spinney: entries,
-        limit: Some(heap_entries),
-        reach: Reach::AtMost(1.0),
-    });
+    let [.., sum, entries] = spinney;
+    let [.., heap_sum, heap_entries] = heap;
+    table
+        .add("1M TTLs: insert, move and expire, each", Unit::Nanoseconds, &sum)
+        .baseline("a binary heap", &heap_sum)
+        .threshold(thresholds::TIMER_BESIDE_HEAP);
+    table
+        .add("1M TTLs: entries per TTL after a refresh", Unit::Plain, &entries)
+        .baseline("a binary heap", &heap_entries)
+        .threshold(thresholds::TIMER_ENTRIES);
     Ok(())
 }
 

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use super::{MILLION, fill};
-use crate::keys::{self, VALUE, Values};
-use crate::subject::Store;
-use crate::table::{Reach, Row, Table, Unit};
-use crate::turns::{Turn, in_turns};
-use crate::{Bench, Result};
+use crate::shared::keys::{self, VALUE, Values};
+use crate::shared::table::{Table, Unit};
+use crate::shared::turns::{Turn, in_warm_turns};
+use crate::subject::{Store, View};
+use crate::{Bench, Result, thresholds};
 
 /// Number of views per turn.
 const VIEWS: usize = 10_000;
@@ -25,21 +25,22 @@ pub(super) fn views(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     for number in 0..WIDE {
         wide.set(&wide_key(number), &VALUE)?;
     }
-    let turns: [Turn<'_, 1>; 3] = [
+    let turns: [Turn<'_, 1>; 4] = [
         Box::new(|| Ok(nanoseconds_a_view(&small))),
         Box::new(|| Ok(nanoseconds_a_view(&large))),
-        Box::new(|| nanoseconds_a_first_change(&wide)),
+        Box::new(|| nanoseconds_per_set(&wide, || Some(wide.view()))),
+        Box::new(|| nanoseconds_per_set(&wide, || None)),
     ];
-    let [[small], [large], [first_change]] = in_turns(bench.rounds, turns)?;
+    let [[small], [large], [after_view], [without_view]] = in_warm_turns(bench.rounds, turns)?;
 
-    let rows = [
-        ("view of 1M keys", large.clone(), None, Reach::AtMost(1_000.0)),
-        ("view of 1M keys; spinney's of 1,000", large, Some(small), Reach::TimesAtMost(2.0)),
-        ("first set after a view into 100k siblings", first_change, None, Reach::AtMost(100_000.0)),
-    ];
-    for (what, spinney, limit, reach) in rows {
-        table.add(Row { what: what.into(), unit: Unit::Nanoseconds, spinney, limit, reach });
-    }
+    table
+        .add("view of 1M keys", Unit::Nanoseconds, &large)
+        .baseline("a view of 1,000 keys", &small)
+        .threshold(thresholds::VIEW);
+    table
+        .add("first set after a view, among 100k siblings", Unit::Nanoseconds, &after_view)
+        .baseline("without a view", &without_view)
+        .threshold(thresholds::SET_AFTER_VIEW);
     Ok(())
 }
 
@@ -56,14 +57,14 @@ fn nanoseconds_a_view(store: &Store) -> [f64; 1] {
     [start.elapsed().as_nanos() as f64 / VIEWS as f64]
 }
 
-/// Measures the first write while a view exists. Shared nodes have to be copied for it.
-fn nanoseconds_a_first_change(store: &Store) -> Result<[f64; 1]> {
+/// Measures a write while the result of `take_view` exists. The write has to copy the nodes that a view shares.
+fn nanoseconds_per_set(store: &Store, take_view: impl Fn() -> Option<View>) -> Result<[f64; 1]> {
     let mut values = Values::new();
     let mut random = keys::Random::new(2);
     let mut spent = Duration::ZERO;
     for _ in 0..CHANGES {
         let key = wide_key(random.below(WIDE as u64) as usize);
-        let view = store.view();
+        let view = take_view();
         let start = Instant::now();
         store.set(&key, &values.next())?;
         spent += start.elapsed();

@@ -30,10 +30,10 @@ use spinney::Store;
 
 use crate::Result;
 use crate::bare::Bare;
-use crate::machine;
 use crate::members::{self, Members};
-use crate::slice::per_second;
-use crate::turns::{Series, in_turns};
+use crate::shared::machine;
+use crate::shared::throughput::per_second;
+use crate::shared::turns::{Series, in_warm_turns};
 use crate::usage::Usage;
 use raft_rs::{Group, State};
 
@@ -110,7 +110,7 @@ pub fn compare(arguments: &[String]) -> Result<()> {
             };
             measure(|| per_second(&keys, callers, options.slice, 1, commit))
         };
-        let measured = in_turns(
+        let measured = in_warm_turns(
             options.rounds,
             [
                 Box::new(spinney),

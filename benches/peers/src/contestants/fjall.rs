@@ -7,7 +7,7 @@ use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
 use super::{Contestant, Reader, Sync, look_at};
 use crate::Result;
-use crate::keys::VALUE;
+use crate::shared::keys::VALUE;
 
 pub struct Fjall {
     database: Database,

@@ -11,7 +11,7 @@ use heed::{Database, Env, EnvFlags, EnvOpenOptions, WithTls};
 
 use super::{Contestant, Reader, Sync, look_at};
 use crate::Result;
-use crate::keys::VALUE;
+use crate::shared::keys::VALUE;
 
 /// Size of the address space in bytes, not of the memory. A million keys need a fraction of it.
 const MAP_BYTES: usize = 4 << 30;

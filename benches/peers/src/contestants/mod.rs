@@ -28,7 +28,7 @@ pub enum Sync {
 
 /// An open store. Threads share it, and dropping it closes it.
 pub trait Contestant: Send + std::marker::Sync {
-    /// Writes all keys with [`VALUE`](crate::keys::VALUE), in the fastest way that the store has. They are
+    /// Writes all keys with [`VALUE`](crate::shared::keys::VALUE), in the fastest way that the store has. They are
     /// durable at the latest when the store is dropped.
     fn load(&self, keys: &mut dyn Iterator<Item = String>) -> Result<()>;
 

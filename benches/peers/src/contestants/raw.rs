@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, RwLock};
 
 use super::{Contestant, Reader, Sync, look_at};
 use crate::Result;
-use crate::keys::VALUE;
+use crate::shared::keys::VALUE;
 
 const RECORD: usize = 128;
 const LOG_BYTES: usize = 4 << 20;

@@ -9,7 +9,7 @@ use redb::{Database, Durability, ReadableDatabase, TableDefinition};
 
 use super::{Contestant, Reader, Sync, look_at};
 use crate::Result;
-use crate::keys::VALUE;
+use crate::shared::keys::VALUE;
 
 const TABLE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("kv");
 

@@ -9,7 +9,7 @@ use rocksdb::{BlockBasedOptions, Cache, DB, Options, WriteBatch, WriteOptions};
 
 use super::{Contestant, Reader, Sync, look_at};
 use crate::Result;
-use crate::keys::VALUE;
+use crate::shared::keys::VALUE;
 
 pub struct Rocksdb {
     database: DB,

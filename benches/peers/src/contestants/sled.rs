@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::{Contestant, Reader, Sync, look_at};
 use crate::Result;
-use crate::keys::VALUE;
+use crate::shared::keys::VALUE;
 
 pub struct Sled {
     database: sled::Db,

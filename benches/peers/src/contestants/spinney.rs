@@ -9,7 +9,7 @@ use spinney::{Change, Durability, Pending, Store};
 
 use super::{Contestant, Reader, Sync, look_at};
 use crate::Result;
-use crate::keys::VALUE;
+use crate::shared::keys::VALUE;
 
 /// Maximum number of writes in progress while loading.
 const LOAD_IN_FLIGHT: usize = 1_000;

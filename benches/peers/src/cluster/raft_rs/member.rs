@@ -16,7 +16,7 @@ use spinney::Store;
 use super::inbox::{Caller, Inbox, Proposal, Waiting};
 use super::wire;
 use crate::Result;
-use crate::raw_log::RawLog;
+use crate::shared::raw_log::RawLog;
 
 const TICK: Duration = Duration::from_millis(10);
 

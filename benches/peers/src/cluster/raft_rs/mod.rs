@@ -30,7 +30,7 @@ use member::{Member, Shared};
 
 use crate::Result;
 use crate::members::VALUE;
-use crate::raw_log::RawLog;
+use crate::shared::raw_log::RawLog;
 
 const IDS: [u64; 3] = [1, 2, 3];
 

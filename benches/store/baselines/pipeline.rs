@@ -8,8 +8,8 @@ use std::thread::{self, JoinHandle, Thread};
 
 use parking_lot::Mutex;
 
-use super::{RECORD, RawLog};
 use crate::Result;
+use crate::shared::raw_log::{RECORD, RawLog};
 
 /// The log and its thread. Only the thread that created it may wait.
 pub(crate) struct Pipeline {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::keys::{self, VALUE};
+use crate::shared::keys::{self, VALUE};
 
 /// Number of changes that are kept, as by a store.
 const HISTORY: usize = 1_000;

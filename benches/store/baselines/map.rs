@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-use crate::keys::{self, VALUE};
+use crate::shared::keys::{self, VALUE};
 
 /// Values by path.
 pub(crate) struct Map(RwLock<HashMap<String, Arc<[u8]>>>);

@@ -1,4 +1,7 @@
 //! Runs contestants in turns, and collects their results.
+//!
+//! In each round, each contestant runs for a short time. The order rotates, so that other load on the machine
+//! affects all of them alike.
 
 use crate::Result;
 
@@ -22,8 +25,21 @@ pub(crate) fn in_turns<const TURNS: usize, const VALUES: usize>(
     }))
 }
 
-/// A value for each round.
-#[derive(Clone)]
+/// Like [`in_turns`], but starts with a round that does not count.
+///
+/// A first turn creates keys, grows buffers and touches new memory. With few rounds, that would shift the median.
+pub(crate) fn in_warm_turns<const TURNS: usize, const VALUES: usize>(
+    rounds: usize,
+    mut turns: [Turn<'_, VALUES>; TURNS],
+) -> Result<[[Series; VALUES]; TURNS]> {
+    for turn in &mut turns {
+        turn()?;
+    }
+    in_turns(rounds, turns)
+}
+
+/// A value for each round. A contestant that is not available reports NaN.
+#[derive(Clone, Default)]
 pub(crate) struct Series(Vec<f64>);
 
 impl Series {
@@ -37,7 +53,6 @@ impl Series {
     }
 
     /// Returns only the maximum.
-    #[allow(dead_code, reason = "benches/cluster wants it")]
     pub(crate) fn worst(&self) -> Self {
         Self(self.sorted().last().copied().into_iter().collect())
     }

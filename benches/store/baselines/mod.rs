@@ -1,11 +1,10 @@
-//! Limits of the machine. Each module has the least code that does one job.
+//! The baselines. Each module contains the least code that does one job.
 
 mod callbacks;
 mod group_commit;
 mod heap;
 mod map;
 mod pipeline;
-mod raw_log;
 mod swap;
 mod timed_wait;
 mod two_maps;
@@ -16,7 +15,6 @@ pub(crate) use group_commit::GroupCommit;
 pub(crate) use heap::Heap;
 pub(crate) use map::Map;
 pub(crate) use pipeline::Pipeline;
-pub(crate) use raw_log::{RECORD, RawLog};
 pub(crate) use swap::Swap;
 pub(crate) use timed_wait::TimedWait;
 pub(crate) use two_maps::TwoMaps;

@@ -1,0 +1,45 @@
+//! The thresholds of this benchmark. Each bounds the ratio of Spinney to the baseline of its row.
+//!
+//! They are not goals. They leave a margin for noise around the ratios in `docs/reference/performance.md`, so that a
+//! healthy run shows no short row.
+
+use crate::shared::table::Threshold::{self, AtLeast, AtMost};
+
+// Writes per second. A number in a name counts threads.
+pub(crate) const DURABLE_SET_1: Threshold = AtLeast(0.55);
+pub(crate) const DURABLE_SET_2: Threshold = AtLeast(0.6);
+pub(crate) const DURABLE_SET_16: Threshold = AtLeast(0.45);
+pub(crate) const DURABLE_SET_64: Threshold = AtLeast(0.45);
+pub(crate) const SUBMIT: Threshold = AtLeast(0.22);
+pub(crate) const SET_WITHOUT_SYNC: Threshold = AtLeast(0.1);
+pub(crate) const SET_IN_MEMORY: Threshold = AtLeast(0.3);
+
+// Reads per second.
+pub(crate) const GET_1: Threshold = AtLeast(0.8);
+pub(crate) const GET_2: Threshold = AtLeast(0.9);
+pub(crate) const GET_2_BESIDE_1: Threshold = AtLeast(0.9);
+
+// Time of watches and timers.
+pub(crate) const WATCH_1_000: Threshold = AtMost(2.5);
+pub(crate) const WATCH_10_000: Threshold = AtMost(6.0);
+pub(crate) const TIMER_BESIDE_WHEEL: Threshold = AtMost(3.0);
+pub(crate) const TIMER_BESIDE_HEAP: Threshold = AtMost(0.6);
+pub(crate) const EXPIRY_DELAY: Threshold = AtMost(40.0);
+
+// The longest pause of a caller, as a share of the long operation that runs meanwhile.
+pub(crate) const PAUSE_IN_EXPIRY: Threshold = AtMost(0.1);
+pub(crate) const PAUSE_IN_DELETION: Threshold = AtMost(0.25);
+pub(crate) const PAUSE_IN_SNAPSHOT: Threshold = AtMost(0.25);
+
+// Time of other calls.
+pub(crate) const OPEN_SNAPSHOT: Threshold = AtMost(2.0);
+pub(crate) const OPEN_LOG: Threshold = AtMost(4.5);
+pub(crate) const VIEW: Threshold = AtMost(2.0);
+pub(crate) const SET_AFTER_VIEW: Threshold = AtMost(20.0);
+pub(crate) const SETTINGS_LOAD: Threshold = AtMost(1.5);
+pub(crate) const GUARDED_TRANSACTION: Threshold = AtMost(4.0);
+
+// Space.
+pub(crate) const MEMORY_PER_KEY: Threshold = AtMost(1.1);
+pub(crate) const DEVICE_BYTES: Threshold = AtMost(1.2);
+pub(crate) const TIMER_ENTRIES: Threshold = AtMost(0.55);
