@@ -11,7 +11,7 @@ use super::key::Key;
 use super::stamp::Revision;
 use crate::base::node::Node;
 
-/// How many changes or nodes are prefetched into the CPU cache as a group, before they are read or dropped
+/// How many changes, nodes or watchers are prefetched into the CPU cache as a group, before they are handled
 /// one by one. This lets their cache misses overlap.
 pub(crate) const PREFETCHED: usize = 32;
 

@@ -87,7 +87,8 @@ impl HubState {
     /// Sends a `Resync` to a lagging watcher, unless the watcher is gone.
     fn resync(&mut self, waiting: &SlowWatcher, resync: Resync, wakers: &mut Vec<Waker>) {
         let watcher = self.watchers.get_mut(waiting.id, &waiting.filter);
-        if watcher.is_some_and(|watcher| watcher.send(Event::Resync(Arc::new(resync)), wakers)) {
+        let index = resync.index;
+        if watcher.is_some_and(|watcher| watcher.send(Event::Resync(Arc::new(resync)), index, wakers)) {
             self.resyncs += 1;
         }
     }

@@ -179,10 +179,11 @@ impl Hub {
             state.history.add_removed(node.clone(), bytes);
         }
 
+        let index = change.index();
         let mut wakers = Vec::new();
         let HubState { watchers, lagging, to_catch_up, .. } = &mut *state;
         watchers.visit(change, removed, |watcher| {
-            if !watcher.offer(change, &mut wakers) {
+            if !watcher.offer(change, index, &mut wakers) {
                 *lagging += 1;
                 hand_to_catch_up(watcher, to_catch_up);
             }

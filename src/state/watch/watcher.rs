@@ -1,5 +1,6 @@
 //! [`Watcher`]: the hub's side of a watch.
 
+use std::hint::black_box;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -55,18 +56,31 @@ pub(super) enum CatchUpProgress {
 }
 
 impl Watcher {
+    /// Loads the state of the channel into the CPU cache, so that sending to it soon afterwards is faster.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        black_box(self.sender.is_full());
+    }
+
     /// Sends a newly published `change` that matches the filter, unless the watcher is lagging or already
     /// past it. If a task waits for the event, adds its waker to `wakers`.
     ///
+    /// `index` is the index of the change. The caller reads it once for all watchers, because it lies beside
+    /// the change's reference count, and reading there would wait for each increment of that count.
+    ///
     /// Returns false only if this call finds the channel full. The watcher is then marked as lagging, and
     /// will resume at this change.
-    pub(super) fn offer(&mut self, change: &Arc<Change>, wakers: &mut Vec<Waker>) -> bool {
-        if self.lagging || change.index() < self.next {
+    #[inline]
+    pub(super) fn offer(&mut self, change: &Arc<Change>, index: Index, wakers: &mut Vec<Waker>) -> bool {
+        if self.lagging || index < self.next {
             return true;
         }
-        self.next = change.index();
-        self.lagging = !self.send(Event::Change(Arc::clone(change)), wakers);
-        !self.lagging
+        if self.send(Event::Change(Arc::clone(change)), index, wakers) {
+            return true;
+        }
+        self.next = index;
+        self.lagging = true;
+        false
     }
 
     /// Sends changes from the history, starting with `next`, until the channel is full.
@@ -90,11 +104,12 @@ impl Watcher {
         let mut scanned = 0;
         for change in history.from(self.next).take(SCAN_MAX) {
             scanned += 1;
-            self.next = change.index();
-            if self.filter.matches(change) && !self.send(Event::Change(Arc::clone(change)), wakers) {
+            let index = change.index();
+            self.next = index;
+            if self.filter.matches(change) && !self.send(Event::Change(Arc::clone(change)), index, wakers) {
                 return CatchUpProgress::Full;
             }
-            self.next = change.index().next();
+            self.next = index.next();
         }
         if scanned == SCAN_MAX && self.next <= history.last_index() {
             return CatchUpProgress::More;
@@ -106,14 +121,14 @@ impl Watcher {
         CatchUpProgress::Live
     }
 
-    /// Sends `event` and sets `next` to the index after it. Returns false if the channel is full.
-    pub(super) fn send(&mut self, event: Event, wakers: &mut Vec<Waker>) -> bool {
-        let next = event.index().next();
+    /// Sends `event`, whose index is `index`, and moves `next` past it. Returns false if the channel is full.
+    #[inline]
+    pub(super) fn send(&mut self, event: Event, index: Index, wakers: &mut Vec<Waker>) -> bool {
         match self.sender.try_send(event) {
             Err(TrySendError::Full(_)) => false,
             // The subscriber is dropping the watch, so the event is discarded.
             Ok(()) | Err(TrySendError::Disconnected(_)) => {
-                self.next = next;
+                self.next = index.next();
                 if self.is_polled {
                     wakers.extend(self.waker.take());
                 }

@@ -3,9 +3,11 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::ops::Bound;
 
+use foldhash::fast::RandomState;
+
 use super::filter::{Filter, is_hidden, removes_directory};
 use super::watcher::{Watcher, WatcherId};
-use crate::base::model::event::Change;
+use crate::base::model::event::{Change, PREFETCHED};
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 
@@ -18,7 +20,7 @@ use crate::base::node::Node;
 /// of watchers is sorted by id, which is also the order of registration.
 #[derive(Debug, Default)]
 pub(super) struct WatcherIndex {
-    by_key: HashMap<Key, KeyWatchers>,
+    by_key: HashMap<Key, KeyWatchers, RandomState>,
     sorted: BTreeSet<Key>,
     /// Number of watchers.
     count: usize,
@@ -102,7 +104,8 @@ impl WatcherIndex {
         }
         let path = change.key().as_str();
         if let Some(watchers) = self.by_key.get_mut(path) {
-            watchers.all().for_each(&mut visitor);
+            visit_list(&mut watchers.plain, &mut visitor);
+            visit_list(&mut watchers.recursive, &mut visitor);
         }
         self.visit_above(path, &mut visitor);
         if removes_directory(change) {
@@ -118,11 +121,11 @@ impl WatcherIndex {
         while let Some(directory) = key::parent(child) {
             hidden |= is_hidden(key::name(child));
             if let Some(watchers) = self.by_key.get_mut(directory) {
-                for watcher in &mut watchers.recursive {
+                visit_list(&mut watchers.recursive, &mut |watcher| {
                     if !hidden || watcher.filter.hidden {
                         visitor(watcher);
                     }
-                }
+                });
             }
             child = directory;
         }
@@ -151,6 +154,22 @@ impl WatcherIndex {
             {
                 watchers.all().for_each(&mut *visitor);
             }
+        }
+    }
+}
+
+/// Calls `visitor`, which is about to send an event, for each watcher in `list`.
+///
+/// In a program that has run for a while, the channels are scattered over the heap, and sending to each one
+/// mostly waits for memory. A long list is therefore loaded in groups, so that those waits overlap.
+fn visit_list(list: &mut VecDeque<Watcher>, visitor: &mut impl FnMut(&mut Watcher)) {
+    let (front, back) = list.as_mut_slices();
+    for group in front.chunks_mut(PREFETCHED).chain(back.chunks_mut(PREFETCHED)) {
+        if group.len() == PREFETCHED {
+            group.iter().for_each(Watcher::prefetch);
+        }
+        for watcher in group {
+            visitor(watcher);
         }
     }
 }

@@ -26,6 +26,22 @@ fn a_change_reaches_its_key_and_recursive_watches_above() {
 }
 
 #[test]
+fn each_of_many_watches_gets_a_change_once_while_they_come_and_go() {
+    for request in [watch("/a/b"), recursive("/a/b"), recursive("/a")] {
+        let hub = hub(10);
+        let mut watches: Vec<Watch> = (0..100).map(|_| begin(&hub, request.clone())).collect();
+
+        // Replacing the oldest watch again and again makes the hub's ring buffer wrap around.
+        for index in 1..=130 {
+            drop(watches.remove(0));
+            watches.push(begin(&hub, request.clone()));
+            assert_eq!(publish(&hub, "/a/b", index), CatchUp::NotNeeded);
+            assert!(watches.iter().all(|watch| queued(watch) == [index]));
+        }
+    }
+}
+
+#[test]
 fn a_deleted_directory_reaches_watches_of_existing_keys_below() {
     let hub = hub(10);
     let there = [recursive("/"), watch("/a"), watch("/a/b"), recursive("/a/b"), watch("/a/b/_c")];
