@@ -388,9 +388,16 @@ impl Wal {
     /// Syncs the log and appends an end marker, a record which proves that all earlier records were durable.
     /// If the last records are damaged later, recovery then reports an error instead of discarding them as an
     /// incomplete write.
+    ///
+    /// This also removes the segments that were released, because the next start would otherwise read them all.
     pub fn close(mut self) -> Result<(), WalError> {
         self.sync()?;
-        self.add_end_marker()
+        self.add_end_marker()?;
+
+        // The log is complete by now. A segment that cannot be removed only costs time and space.
+        self.release_segments();
+        let _ = self.pool.remove_released();
+        Ok(())
     }
 
     /// Appends and syncs an end marker, an empty record which proves that all earlier records were durable.

@@ -366,6 +366,17 @@ impl SegmentPool {
         Ok(())
     }
 
+    /// Deletes the segments that the log no longer needs, on this thread. Stops at the first error, so that the
+    /// sequence numbers on disk have no gap.
+    pub(super) fn remove_released(&mut self) -> Result<(), WalError> {
+        self.collect_job(WaitMode::Blocking);
+        while let Some(oldest) = self.released.front() {
+            self.allocator.run(SpareTask::Remove { released: oldest.sequence })?;
+            self.released.pop_front();
+        }
+        Ok(())
+    }
+
     /// Builds the error to return when a spare segment is needed but none is available.
     pub(super) fn no_space(&self) -> WalError {
         let why = self.failed.clone().unwrap_or_else(|| "no spare segment is ready".to_owned());

@@ -186,6 +186,29 @@ fn released_segments_are_recycled() {
 }
 
 #[test]
+fn closing_removes_the_released_segments_that_no_job_has_reached() {
+    let disk = SimulatedDisk::new();
+    let mut wal = create(&disk);
+    for index in 1..=100 {
+        wal.append(&append_of(index, 500)).unwrap();
+    }
+    wal.append(&mark(id(1, 90))).unwrap();
+    wal.sync().unwrap();
+    wal.release(LogIndex::new(90));
+    let late_job = wal.next_spare_job().unwrap();
+    wal.close().unwrap();
+
+    let names = disk.names().unwrap();
+    late_job.run().unwrap();
+    assert_eq!(disk.names().unwrap(), names, "closing has cancelled the job");
+
+    let recovery = scan(&disk.power_loss(1)).unwrap();
+    let first = recovery.first_index().get();
+    assert!((60..=91).contains(&first), "the log begins at {first}");
+    assert_eq!(entries_of(&recovery, 0), (first..=100).collect::<Vec<_>>());
+}
+
+#[test]
 fn segments_are_kept_until_the_snapshot_mark_is_durable() {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
