@@ -253,16 +253,24 @@ impl Store {
     /// assert_eq!(store.get("/none/of/these").unwrap_err().cause(), "/none");
     /// # Ok::<(), spinney::Error>(())
     /// ```
+    #[inline]
     pub fn get(&self, key: impl AsRef<str>) -> Result<Node, Error> {
         let text = key.as_ref();
-        let tree = self.engine().tree();
-
-        // Fast path: files can be looked up by their full key. A hit proves that `text` is a valid key in
-        // canonical form, so most reads skip the checks below.
-        if let Some(file) = tree.file(text) {
-            return Ok(file.clone());
+        match self.indexed_file(text) {
+            Some(file) => Ok(file),
+            None => self.check_key_and_get(text),
         }
+    }
 
+    /// The fast path of [`Store::get`], which looks a file up by its full key. A hit proves that `text` is a
+    /// valid key in canonical form, so nothing has to be checked.
+    fn indexed_file(&self, text: &str) -> Option<Node> {
+        self.engine().tree().file(text).cloned()
+    }
+
+    /// The general path of [`Store::get`], for directories, missing keys and other spellings of a key.
+    fn check_key_and_get(&self, text: &str) -> Result<Node, Error> {
+        let tree = self.engine().tree();
         let path = canonical(text)?;
         self.engine().check_mirrored(&path)?;
         Ok(tree.get(&path)?.clone())

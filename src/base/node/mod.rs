@@ -222,6 +222,7 @@ impl Node {
 
     /// Returns the value of a file as bytes. It is empty for a directory.
     #[must_use]
+    #[inline]
     pub fn value(&self) -> &[u8] {
         match &self.0.content {
             Content::File(value) => value,

@@ -60,6 +60,7 @@ impl StateMachine {
     /// # Panics
     ///
     /// If a command has panicked in the tree.
+    #[inline]
     pub fn tree(&self) -> ShardedLockReadGuard<'_, Tree> {
         self.tree.read()
     }

@@ -22,10 +22,16 @@ impl TreeLock {
         Self { tree: ShardedLock::new(tree), waiting: AtomicUsize::new(0) }
     }
 
+    #[inline]
     pub(crate) fn read(&self) -> ShardedLockReadGuard<'_, Tree> {
         if let Ok(tree) = self.tree.try_read() {
             return tree;
         }
+        self.wait_to_read()
+    }
+
+    #[cold]
+    fn wait_to_read(&self) -> ShardedLockReadGuard<'_, Tree> {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let tree = self.tree.read();
         self.waiting.fetch_sub(1, Ordering::Relaxed);
