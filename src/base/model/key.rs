@@ -170,7 +170,7 @@ impl Key {
             return Err(KeyError::EmptyPart);
         }
         let above = if self.is_root() { "" } else { self.as_str() };
-        Self::parse(&format!("{above}/{name}"))
+        Self::parse(&[above, "/", name].concat())
     }
 
     /// Iterates over the parts, from the top down. The root has none.
@@ -219,9 +219,11 @@ pub(crate) fn parts(path: &str) -> impl Iterator<Item = &str> {
 /// Iterates over the prefixes of the canonical `path`, each with its last part. For `/a/b`, it yields `("/a",
 /// "a")` and `("/a/b", "b")`. The root is not included.
 pub(crate) fn prefixes(path: &str) -> impl Iterator<Item = (&str, &str)> {
-    let ends = path.bytes().enumerate().skip(1).filter(|&(_, byte)| byte == b'/').map(|(at, _)| at);
-    let last = if path.len() > 1 { Some(path.len()) } else { None };
-    ends.chain(last).map(|end| (&path[..end], name(&path[..end])))
+    let mut end = 0;
+    parts(path).map(move |name| {
+        end += "/".len() + name.len();
+        (&path[..end], name)
+    })
 }
 
 /// Returns the last part of the canonical `path`.
@@ -299,6 +301,11 @@ fn check_parts(path: &str) -> Result<(), KeyError> {
     check_part(&bytes[start..])
 }
 
+/// Whether `name` can be one part of a key.
+pub(crate) fn is_valid_name(name: &str) -> bool {
+    check_part(name.as_bytes()).is_ok() && !name.bytes().any(|byte| byte == b'/' || byte == 0)
+}
+
 fn check_part(part: &[u8]) -> Result<(), KeyError> {
     match part {
         b"" => Err(KeyError::EmptyPart),
@@ -317,18 +324,21 @@ impl Deref for Key {
 }
 
 impl Borrow<str> for Key {
+    #[inline]
     fn borrow(&self) -> &str {
         self.as_str()
     }
 }
 
 impl AsRef<str> for Key {
+    #[inline]
     fn as_ref(&self) -> &str {
         self.as_str()
     }
 }
 
 impl PartialEq for Key {
+    #[inline]
     fn eq(&self, other: &Self) -> bool {
         self.as_str() == other.as_str()
     }

@@ -205,6 +205,7 @@ impl Replica {
         config.raft.noop_command = codec::encode(&Command::Expire).into();
         let Recovered { raft_state, mut tree, history, revisions, edits, replicated, snapshot } = recovered;
         tree.set_default_lineage(identity.cluster);
+        tree.build_path_index();
         let state = Arc::new(StateMachine::new(tree, history, edits));
         state.revisions().replace(revisions);
         let raft = Raft::new(identity.member, config.raft.clone(), raft_state, seed);
@@ -300,7 +301,7 @@ impl Recovered {
         let revisions = RevisionLog::restore(config.history, 0, Vec::new());
         Self {
             raft_state,
-            tree: Tree::new(),
+            tree: Tree::without_path_index(),
             history,
             revisions,
             edits,

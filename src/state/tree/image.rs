@@ -18,7 +18,7 @@ use super::nodes::Nodes;
 use super::v3::REVISION_MAX;
 use crate::base::model::codec::{self, DecodeError, Slice};
 use crate::base::model::ids::{Index, Timestamp};
-use crate::base::model::key::{Key, SHARED_BYTES_MIN};
+use crate::base::model::key::{KEY_PARTS_MAX, Key, SHARED_BYTES_MIN, is_valid_name};
 use crate::base::model::stamp::Stamp;
 use crate::base::node::{Children, Content, Node};
 
@@ -152,6 +152,8 @@ pub struct Loader {
     /// The directories that are still being loaded, from the root down to the current one. A directory is
     /// added to its parent only after all its children have been read.
     path: Vec<Node>,
+    /// Each node's key is put together here, so that a short key needs no allocation.
+    key_buffer: String,
     files: usize,
     /// If this is `Some((from, to))`, all deadlines are shifted: a node's remaining TTL at the time `to` is
     /// what it was at the time `from`.
@@ -171,7 +173,7 @@ impl Loader {
     /// Creates a loader.
     pub fn new() -> Self {
         let root = Node::directory(Key::root(), Index::default(), Index::default(), None);
-        Self { path: vec![root], files: 0, time_shift: None, only_counts: false }
+        Self { path: vec![root], key_buffer: String::new(), files: 0, time_shift: None, only_counts: false }
     }
 
     /// Creates a loader that moves all deadlines by the difference between `from` and `to`, so that the
@@ -217,18 +219,26 @@ impl Loader {
         }
 
         // Find the node's parent. All deeper directories are now complete.
-        if depth == 0 || depth > self.path.len() {
+        if depth == 0 || depth > self.path.len() || depth > KEY_PARTS_MAX {
             return Err(misplaced());
         }
         self.shorten_path_to(depth);
         let directory = self.path.last().expect("the path contains the root");
-        let key = directory.key().join(image.name).map_err(|_| misplaced())?;
 
         // The name must be a single part, and sort after the names before it.
         let last = directory.entries().and_then(|children| children.last());
-        if key.name() != image.name || last.is_some_and(|last| last.name() >= image.name) {
+        if !is_valid_name(image.name) || last.is_some_and(|last| last.name() >= image.name) {
             return Err(misplaced());
         }
+
+        // The directory's key is valid, so the whole key does not have to be checked again.
+        self.key_buffer.clear();
+        if !directory.key().is_root() {
+            self.key_buffer.push_str(directory.key());
+        }
+        self.key_buffer.push('/');
+        self.key_buffer.push_str(image.name);
+        let key = Key::from_canonical(&self.key_buffer);
 
         let deadline = image.deadline.map(|deadline| match self.time_shift {
             Some((from, to)) => to.after(deadline.since(from)),
@@ -288,23 +298,21 @@ impl Loader {
     /// Finishes loading, and returns the tree. `index` is the index of its last change, and `time` is the
     /// time of the last log entry that was applied to it.
     pub fn finish(self, index: Index, time: Timestamp) -> Tree {
-        let files = self.files;
-        Tree::from_root(self.into_root(), files, index, time)
+        Tree::from_root(self.into_root(), index, time)
     }
 }
 
 impl Tree {
-    /// Creates a tree from existing nodes, and builds its path index and timers. `files` is the expected
-    /// number of files, which is used to allocate the path index up front.
-    pub(crate) fn from_root(root: Node, files: usize, index: Index, time: Timestamp) -> Self {
-        let mut tree = Self::new();
-        tree.path_index.reserve(files);
+    /// Creates a tree from existing nodes, and builds its path index and timers.
+    pub(crate) fn from_root(root: Node, index: Index, time: Timestamp) -> Self {
+        let mut tree = Self::without_path_index();
         for node in root.descendants_with_hidden() {
             tree.track(node);
         }
         tree.nodes = Nodes::new(root);
         tree.index = index;
         tree.time = time;
+        tree.build_path_index();
         tree
     }
 }

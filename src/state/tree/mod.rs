@@ -28,6 +28,7 @@
 //! - `time` never goes back. A log entry with an earlier time is applied at the latest time seen so far.
 //! - Once [`Tree::process_edits`] has caught up, `path_index` contains exactly the tree's files, and `timers`
 //!   exactly the nodes with a deadline. Until then both are stale, and reads walk down from the root instead.
+//!   They also do so while a tree is being loaded, because its path index is built last.
 //!
 //! The semantics are etcd v2's, including every peculiarity that clients can see. [`v3`] shows the same nodes to
 //! clients of etcd's v3 API.
@@ -95,7 +96,9 @@ const DUE_CAPACITY: usize = 64;
 pub struct Tree {
     // The path index is declared first, so that it is dropped before `nodes`. The files are then freed
     // directory by directory rather than in hash order, which is three times as fast for a million keys.
-    path_index: PathIndex,
+    //
+    // It is `None` while the tree is being loaded: see `Tree::without_path_index`.
+    path_index: Option<PathIndex>,
     nodes: Nodes,
     timers: Timers,
     protected: ProtectedFiles,
@@ -108,6 +111,8 @@ pub struct Tree {
     due: BinaryHeap<Reverse<DueNode>>,
     index: Index,
     time: Timestamp,
+    /// Number of files.
+    files: usize,
     /// Approximate size of all nodes in bytes.
     bytes: usize,
     lineage: Lineage,
@@ -131,8 +136,25 @@ impl Default for Tree {
 impl Tree {
     /// Creates an empty tree at index 0.
     pub fn new() -> Self {
+        Self { path_index: Some(PathIndex::default()), ..Self::without_path_index() }
+    }
+
+    /// Creates an empty tree into which many keys will be loaded before anyone reads it. It gives the same
+    /// results as any tree, but its reads walk down from the root until [`Tree::build_path_index`] is called.
+    ///
+    /// Building the index at the end is faster than updating it with each key, because the table
+    /// never has to grow.
+    pub(crate) fn without_path_index() -> Self {
         let root = Node::directory(Key::root(), Index::default(), Index::default(), None);
         Self { timers: Timers::new(), ..Self::scratch(root, Index::default(), Timestamp::default()) }
+    }
+
+    /// Builds the path index, unless the tree already has one.
+    pub(crate) fn build_path_index(&mut self) {
+        if self.path_index.is_none() {
+            self.process_edits(usize::MAX);
+            self.path_index = Some(PathIndex::of(self.root(), self.files));
+        }
     }
 
     /// Creates a temporary tree on which to try out a command. Its path index and timers are not built, so
@@ -140,7 +162,7 @@ impl Tree {
     fn scratch(root: Node, index: Index, time: Timestamp) -> Self {
         Self {
             nodes: Nodes::new(root),
-            path_index: PathIndex::default(),
+            path_index: None,
             timers: Timers::unused(),
             protected: ProtectedFiles::default(),
             attachments: v3::Attachments::default(),
@@ -148,6 +170,7 @@ impl Tree {
             due: BinaryHeap::new(),
             index,
             time,
+            files: 0,
             bytes: 0,
             lineage: Lineage::default(),
         }
@@ -342,7 +365,7 @@ impl Tree {
 
     /// Number of files.
     pub fn file_count(&self) -> usize {
-        self.path_index.len()
+        self.files
     }
 
     /// Approximate size of all nodes in bytes: keys, values and a constant for each node.
@@ -371,10 +394,11 @@ impl Tree {
     }
 
     /// Looks up the file at the canonical `path` in the hash index of paths. Returns `None` if there is no
-    /// such file, but also while the hash index is stale, as it is during a transaction or just after a large
-    /// directory was removed. [`Tree::get`] works in either case.
+    /// such file, but also while the hash index is not built yet or stale, as it is during a transaction or
+    /// just after a large directory was removed. [`Tree::get`] works in every case.
+    #[inline]
     pub fn file(&self, path: &str) -> Option<&Node> {
-        if self.nodes.has_no_edits() { self.path_index.get(path) } else { None }
+        if self.nodes.has_no_edits() { self.path_index.as_ref()?.get(path) } else { None }
     }
 
     /// Returns the node at the canonical `path`.
@@ -394,7 +418,7 @@ impl Tree {
         for command in commands {
             // A single write with conditions or an author is a transaction, so look at the first operation.
             if let Some(operation) = command.operations().next() {
-                black_box(self.path_index.get(operation.key()).map(|file| file.value().len()));
+                black_box(self.file(operation.key()).map(|file| file.value().len()));
             }
         }
     }
@@ -428,7 +452,9 @@ impl Tree {
                     self.bytes = self.bytes + new.value().len() - old.value().len();
                     self.attachments.remove(&old);
                     self.attachments.insert(&new);
-                    self.path_index.insert(new);
+                    if let Some(index) = &mut self.path_index {
+                        index.insert(new);
+                    }
                 }
                 NodeEdit::DeadlineChanged(key, deadline) => self.timers.set(&key, deadline),
                 NodeEdit::Protected(file, protection) => self.track_protection(&file, protection),
@@ -474,7 +500,10 @@ impl Tree {
         }
         if !node.is_dir() {
             self.attachments.insert(node);
-            self.path_index.insert(node.clone());
+            self.files += 1;
+            if let Some(index) = &mut self.path_index {
+                index.insert(node.clone());
+            }
         }
     }
 
@@ -488,7 +517,10 @@ impl Tree {
         }
         if !node.is_dir() {
             self.attachments.remove(node);
-            self.path_index.remove(node.key());
+            self.files -= 1;
+            if let Some(index) = &mut self.path_index {
+                index.remove(node.key());
+            }
         }
     }
 }

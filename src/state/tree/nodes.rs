@@ -89,6 +89,16 @@ impl Nodes {
     /// directory.
     pub(super) fn insert_with(&mut self, node: Node, make_directory: impl Fn(Key) -> Node) {
         let above = key::parent(node.key()).expect("the root is always there");
+        match self.find_mut(above) {
+            Some(directory) => children_of(directory).insert(node.clone()),
+            None => children_of(self.create_parents(node.key(), make_directory)).insert(node.clone()),
+        };
+        self.edits.push_back(NodeEdit::Inserted(node));
+    }
+
+    /// Creates the missing directories above `child`, and returns its parent.
+    fn create_parents(&mut self, child: &Key, make_directory: impl Fn(Key) -> Node) -> &mut Node {
+        let above = key::parent(child).expect("the root is always there");
         let mut directory = &mut self.root;
 
         // The keys of the missing directories, deepest first. Each is derived from its child's key, so that
@@ -98,7 +108,7 @@ impl Nodes {
             let children = children_of(directory);
             if children.get(name).is_none() {
                 if missing.is_empty() {
-                    let upwards = std::iter::successors(node.key().parent(), Key::parent);
+                    let upwards = std::iter::successors(child.parent(), Key::parent);
                     missing.extend(upwards.take_while(|key| key.len() >= path.len()));
                 }
                 let key = missing.pop().expect("all directories below a missing one are missing");
@@ -108,9 +118,7 @@ impl Nodes {
             }
             directory = children.get_mut(name).expect("the directory exists or was just created");
         }
-
-        children_of(directory).insert(node.clone());
-        self.edits.push_back(NodeEdit::Inserted(node));
+        directory
     }
 
     /// Replaces the file at the key of `node`. The file must exist.
@@ -157,11 +165,16 @@ impl Nodes {
     /// Returns mutable access to the node at `path`, which must exist. Shared directories above it are copied
     /// first.
     fn existing_mut(&mut self, path: &str) -> &mut Node {
+        self.find_mut(path).expect("the caller has checked the path")
+    }
+
+    /// Like [`Nodes::existing_mut`], but the node may be missing. The path must not lead through a file.
+    fn find_mut(&mut self, path: &str) -> Option<&mut Node> {
         let mut node = &mut self.root;
         for name in key::parts(path) {
-            node = children_of(node).get_mut(name).expect("the caller has checked the path");
+            node = children_of(node).get_mut(name)?;
         }
-        node
+        Some(node)
     }
 }
 

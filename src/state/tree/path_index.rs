@@ -7,6 +7,7 @@ use std::hash::{Hash, Hasher};
 
 use foldhash::fast::RandomState;
 
+use crate::base::model::event::PREFETCHED;
 use crate::base::node::Node;
 
 /// A hash set of all files, looked up by path. It shares the nodes with the tree, so it costs one pointer per
@@ -20,6 +21,24 @@ pub(super) struct PathIndex(HashSet<NodeByKey, RandomState>);
 struct NodeByKey(Node);
 
 impl PathIndex {
+    /// Creates the index of all files below `root`. `files` is their number.
+    pub(super) fn of(root: &Node, files: usize) -> Self {
+        let mut index = HashSet::with_capacity_and_hasher(files, RandomState::default());
+
+        // In a large table, each insertion misses the CPU cache. These misses overlap only if no atomic
+        // operation comes between them, so clone a group of nodes first, and then insert the whole group.
+        let mut group = Vec::with_capacity(PREFETCHED);
+        for file in root.descendants_with_hidden().filter(|node| !node.is_dir()) {
+            group.push(NodeByKey(file.clone()));
+            if group.len() == PREFETCHED {
+                index.extend(group.drain(..));
+            }
+        }
+        index.extend(group);
+        Self(index)
+    }
+
+    #[inline]
     pub(super) fn get(&self, path: &str) -> Option<&Node> {
         self.0.get(path).map(|found| &found.0)
     }
@@ -36,14 +55,6 @@ impl PathIndex {
         if self.0.capacity() > 1024 && self.0.len() < self.0.capacity() / 32 {
             self.0.shrink_to(self.0.len() * 2);
         }
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    pub(super) fn reserve(&mut self, files: usize) {
-        self.0.reserve(files);
     }
 }
 

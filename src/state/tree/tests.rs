@@ -118,6 +118,40 @@ proptest! {
         prop_assert_eq!(run(&mut parts, end, Command::Expire, Some(budget)), expected);
         prop_assert_eq!((parts.timer_count(), parts.file_count(), parts.due.len()), (0, whole.file_count(), 0));
     }
+
+    /// A tree gives the same results, and ends with the same path index, whenever that index is built.
+    #[test]
+    fn the_path_index_can_be_built_at_any_time(
+        commands in vec((0..3, 0..40, 0..40), 1..200),
+        built_at in 0_u64..220,
+    ) {
+        let mut early = Tree::new();
+        let mut late = Tree::without_path_index();
+        for (time, &(directory, name, kind)) in (0..).zip(&commands) {
+            if time == built_at {
+                late.build_path_index();
+            }
+            let path = format!("/{directory}/{name}");
+            let delete = |path: &str| {
+                let key = Key::parse(path).unwrap();
+                Command::Delete(Delete { key, dir: true, recursive: true, condition: None })
+            };
+            let command = match kind {
+                0 => delete(&format!("/{directory}")),
+                1..5 => delete(&path),
+                5..10 => Command::Put(put(&path, Some(20), false)),
+                _ => Command::Put(put(&path, None, false)),
+            };
+            prop_assert_eq!(run(&mut late, time, command.clone(), None), run(&mut early, time, command, None));
+        }
+
+        late.build_path_index();
+        for (directory, name, _) in commands {
+            let path = format!("/{directory}/{name}");
+            prop_assert_eq!(late.file(&path), early.root().descendant(&path));
+        }
+        prop_assert_eq!(late.file_count(), late.root().descendants().filter(|node| !node.is_dir()).count());
+    }
 }
 
 /// If expiry is interrupted, only some of the due nodes are gone. The next command removes the others before
@@ -196,6 +230,13 @@ fn a_serialised_tree_is_loaded() {
     let tree = load(&[directory(1, "a"), file(2, "b"), file(1, "a!")]).unwrap();
     let keys: Vec<&str> = tree.root().descendants().map(|node| node.key().as_str()).collect();
     assert_eq!(keys, ["/a", "/a/b", "/a!"]);
+}
+
+#[test]
+fn an_image_may_be_as_deep_as_a_key() {
+    let nested: Vec<_> = (1..).take(KEY_PARTS_MAX + 1).map(|depth| directory(depth, "d")).collect();
+    assert!(load(&nested[..KEY_PARTS_MAX]).is_ok());
+    assert!(matches!(load(&nested), Err(ImageError::Misplaced { .. })));
 }
 
 #[test]

@@ -199,7 +199,7 @@ impl MirrorEngine {
         }
         history.pass_to(position.index);
 
-        let tree = Tree::from_root(self.config.prefixes.select(&root), 0, position.index, time);
+        let tree = Tree::from_root(self.config.prefixes.select(&root), position.index, time);
         // Record the new cluster id and index before replacing the tree. If the new data comes from another
         // cluster, this process's locks and leases then notice the new id and end before they can see that
         // data.
