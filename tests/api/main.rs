@@ -6,6 +6,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod bench_comparison;
 mod errors;
 mod expiry;
 mod first_version;
