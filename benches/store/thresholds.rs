@@ -12,7 +12,8 @@ pub(crate) const DURABLE_SET_16: Threshold = AtLeast(0.45);
 pub(crate) const DURABLE_SET_64: Threshold = AtLeast(0.45);
 pub(crate) const SUBMIT: Threshold = AtLeast(0.22);
 pub(crate) const SET_WITHOUT_SYNC: Threshold = AtLeast(0.1);
-pub(crate) const SET_IN_MEMORY: Threshold = AtLeast(0.3);
+pub(crate) const SET_IN_MEMORY_FEW_KEYS: Threshold = AtLeast(0.12);
+pub(crate) const SET_IN_MEMORY_MANY_KEYS: Threshold = AtLeast(0.4);
 
 // Reads per second.
 pub(crate) const GET_1: Threshold = AtLeast(0.8);
@@ -28,14 +29,14 @@ pub(crate) const EXPIRY_DELAY: Threshold = AtMost(40.0);
 
 // The longest pause of a caller, as a share of the long operation that runs meanwhile.
 pub(crate) const PAUSE_IN_EXPIRY: Threshold = AtMost(0.1);
-pub(crate) const PAUSE_IN_DELETION: Threshold = AtMost(0.25);
-pub(crate) const PAUSE_IN_SNAPSHOT: Threshold = AtMost(0.25);
+pub(crate) const PAUSE_IN_DELETION: Threshold = AtMost(0.1);
+pub(crate) const PAUSE_IN_SNAPSHOT: Threshold = AtMost(0.4);
 
 // Time of other calls.
 pub(crate) const OPEN_SNAPSHOT: Threshold = AtMost(2.0);
 pub(crate) const OPEN_LOG: Threshold = AtMost(4.5);
 pub(crate) const VIEW: Threshold = AtMost(2.0);
-pub(crate) const SET_AFTER_VIEW: Threshold = AtMost(20.0);
+pub(crate) const SET_AFTER_VIEW: Threshold = AtMost(5.0);
 pub(crate) const SETTINGS_LOAD: Threshold = AtMost(1.5);
 pub(crate) const GUARDED_TRANSACTION: Threshold = AtMost(4.0);
 

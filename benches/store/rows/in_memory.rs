@@ -3,7 +3,7 @@
 use super::{fill, setter, ttl_setter};
 use crate::baselines::TwoMaps;
 use crate::shared::keys::{self, Values};
-use crate::shared::table::{Table, Unit};
+use crate::shared::table::{Table, Threshold, Unit};
 use crate::shared::throughput::per_second;
 use crate::shared::turns::in_warm_turns;
 use crate::subject::Store;
@@ -11,11 +11,17 @@ use crate::{Bench, Result, thresholds};
 
 /// Compares one thread that sets keys with one that does the same to the maps of the standard library.
 pub(super) fn sets(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
-    sets_of(1_000, "1,000", bench, table)?;
-    sets_of(100_000, "100k", bench, table)
+    sets_of(1_000, "1,000", thresholds::SET_IN_MEMORY_FEW_KEYS, bench, table)?;
+    sets_of(100_000, "100k", thresholds::SET_IN_MEMORY_MANY_KEYS, bench, table)
 }
 
-fn sets_of(count: usize, label: &str, bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+fn sets_of(
+    count: usize,
+    label: &str,
+    threshold: Threshold,
+    bench: &Bench<'_>,
+    table: &mut Table,
+) -> Result<()> {
     let keys = keys::shuffled(count);
     let maps = TwoMaps::filled(count);
     let store = Store::in_memory();
@@ -40,7 +46,7 @@ fn sets_of(count: usize, label: &str, bench: &Bench<'_>, table: &mut Table) -> R
     table
         .add(format!("set in memory, {label} keys"), Unit::PerSecond, &sets)
         .baseline("two maps and a list", &replaces)
-        .threshold(thresholds::SET_IN_MEMORY);
+        .threshold(threshold);
     table
         .add(format!("set with a TTL in memory, {label} keys"), Unit::PerSecond, &sets_with_ttl)
         .baseline("two maps and a list", &replaces);
