@@ -329,6 +329,24 @@ impl Engine {
         self.submit_with(command, deadline, CallerWork::Driver)
     }
 
+    /// Queues one of several writes that should share a sync. With [`Engine::submit_until`], an idle member
+    /// would replicate the first write alone, and the others would have to wait for it.
+    ///
+    /// Call [`Engine::start_deferred`] after the last one. Otherwise they may wait until the member's next tick.
+    #[cfg(feature = "http")]
+    pub(crate) fn submit_deferred<T: Outcome>(&self, command: Command, deadline: Deadline) -> Pending<T> {
+        self.submit_with(command, deadline, CallerWork::Deferred)
+    }
+
+    /// Starts the writes that [`Engine::submit_deferred`] has queued. Only a member of a cluster defers any.
+    #[cfg(feature = "http")]
+    pub(crate) fn start_deferred(&self) {
+        #[cfg(feature = "cluster")]
+        if let Some(engine) = self.cluster() {
+            engine.start_deferred();
+        }
+    }
+
     /// Queues a write, and leaves all work to the store's threads. Use this while holding a lock.
     ///
     /// [`Engine::submit`] may run the member's event loop on the calling thread. That wakes other callers,

@@ -26,6 +26,10 @@ pub(crate) type Deadline = Option<Instant>;
 pub(super) enum CallerWork {
     /// The calling thread only queues the write.
     None,
+    /// In a cluster, the calling thread queues the write and wakes no other thread, because it will run the
+    /// member's event loop itself once it has queued further writes.
+    #[cfg(feature = "http")]
+    Deferred,
     /// In a cluster, the calling thread may run the member's event loop (the driver).
     Driver,
     /// The calling thread may run a member's event loop, and in a standalone store it may even write and sync

@@ -186,8 +186,19 @@ impl ClusterEngine {
                 let is_open = self.event_queue.post(DriverEvent::Request(request));
                 if is_open { Ok(()) } else { Err(Error::Closed) }
             }
+            #[cfg(feature = "http")]
+            CallerWork::Deferred => {
+                let is_open = self.event_queue.defer(DriverEvent::Request(request));
+                if is_open { Ok(()) } else { Err(Error::Closed) }
+            }
             _ => self.send(request),
         }
+    }
+
+    /// Runs the member's event loop, so that it starts the writes that are only queued so far.
+    #[cfg(feature = "http")]
+    pub(super) fn start_deferred(&self) {
+        self.event_queue.run_pending();
     }
 
     /// Checks that all members understand the commands that were introduced in this `version` of the

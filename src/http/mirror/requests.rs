@@ -53,6 +53,8 @@ pub(super) struct MirrorRequests<'a> {
     catching_up: Option<(Pending<()>, u64)>,
     /// This many requests had arrived before this member last caught up. Refusing one of them is final.
     caught_up_arrivals: u64,
+    /// Whether writes are queued in the store's engine that it has not been told to start yet.
+    has_deferred_writes: bool,
 }
 
 type ReplyFuture<'a> = Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send + 'a>>;
@@ -112,6 +114,7 @@ impl<'a> MirrorRequests<'a> {
             conditions: Vec::new(),
             catching_up: None,
             caught_up_arrivals: 0,
+            has_deferred_writes: false,
         }
     }
 
@@ -133,7 +136,21 @@ impl<'a> MirrorRequests<'a> {
         self.running.iter().any(|running| running.request.is_write())
     }
 
+    /// Whether several requests have started and are unanswered, including a write that is still running.
+    pub(super) fn has_incomplete_batch(&self) -> bool {
+        self.running.len() + self.finished.len() > 1 && self.has_running_writes()
+    }
+
+    /// Has the store replicate the writes that were started since the last call, as one batch.
+    pub(super) fn flush_writes(&mut self) {
+        if std::mem::take(&mut self.has_deferred_writes) {
+            self.context.store().engine().start_deferred();
+        }
+    }
+
     /// Starts a request, unless it has to wait. `bytes` is the size of the frame in which it arrived.
+    ///
+    /// After the last request that has arrived, call [`Self::flush_writes`] or [`Self::poll_finished`].
     pub(super) fn start(&mut self, number: u64, ask: Ask, bytes: usize, timing: TimeLimit, rights: &Rights) {
         self.arrivals += 1;
         self.bytes += bytes;
@@ -200,7 +217,7 @@ impl<'a> MirrorRequests<'a> {
 
     /// Checks the deadline of a request, and returns the future that produces its reply. A write is submitted
     /// before this returns.
-    fn prepare(&self, ask: Ask, timing: TimeLimit, rights: &Rights) -> Result<ReplyFuture<'a>, Error> {
+    fn prepare(&mut self, ask: Ask, timing: TimeLimit, rights: &Rights) -> Result<ReplyFuture<'a>, Error> {
         if timing.left.is_zero() {
             return Err(not_applied(Error::TimedOut));
         }
@@ -219,7 +236,8 @@ impl<'a> MirrorRequests<'a> {
         Ok(match ask {
             Ask::Write(command) => {
                 store.check_foreign_limits(&command)?;
-                reply_with_changes(writer.submit(command))
+                self.has_deferred_writes = true;
+                reply_with_changes(writer.defer(command))
             }
             Ask::Revert(directory, index, note) => {
                 let revert =
@@ -262,6 +280,7 @@ impl<'a> MirrorRequests<'a> {
     /// results to take.
     pub(super) fn poll_finished(&mut self, context: &mut Context<'_>, rights: &Rights) -> Poll<()> {
         loop {
+            self.flush_writes();
             self.poll_running(context);
             self.poll_catching_up(context);
             if !self.start_waiting(rights) {
@@ -398,15 +417,24 @@ struct FencedWriter {
 }
 
 impl FencedWriter {
-    /// Submits `command` with an added condition: the fence key of this connection must not exist. A mirror
-    /// that has lost the connection uses that key to keep its unanswered writes from being applied late.
+    /// Queues `command` like [`FencedWriter::defer`], and starts it at once.
     fn submit(&self, command: Command) -> Waiter<Vec<Arc<Change>>> {
+        let waiter = self.defer(command);
+        self.store.engine().start_deferred();
+        waiter
+    }
+
+    /// Queues `command` with an added condition: the fence key of this connection must not exist. A mirror
+    /// that has lost the connection uses that key to keep its unanswered writes from being applied late.
+    ///
+    /// The caller has to start the engine's deferred writes afterwards.
+    fn defer(&self, command: Command) -> Waiter<Vec<Arc<Change>>> {
         let fence = self.connection.fence_key();
         let mut signed = Signed::from(command);
         signed.transaction.checks.insert(0, Check { key: fence.clone(), expect: Expect::Absent });
         let command = self.store.sign(signed.into(), Some(self.author.clone()), None);
         let pending =
-            self.store.engine().submit_until(command.only_if(self.conditions.clone()), self.deadline);
+            self.store.engine().submit_deferred(command.only_if(self.conditions.clone()), self.deadline);
         Waiter::new(async move {
             pending.await.map_err(|error| match error {
                 // The fence exists, so the mirror has abandoned this connection. Report a timeout, because

@@ -228,11 +228,18 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         }
 
         let is_due = self.heartbeat.as_mut().poll(task).is_ready();
-        if is_interrupted || has_answers || feed.has_updates() || is_due {
-            Poll::Ready(Ok(()))
-        } else {
-            Poll::Pending
+        if !(is_interrupted || has_answers || feed.has_updates() || is_due) {
+            return Poll::Pending;
         }
+
+        // The first change or result of a batch of writes wakes this thread, which often interrupts the thread
+        // that produces the others. Let that one finish, so that the mirror receives the results together. Its
+        // callers' next writes then form one batch again.
+        if self.requests.has_incomplete_batch() {
+            std::thread::yield_now();
+            let _ = self.requests.poll_finished(task, self.login.rights());
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn is_serving(&self) -> bool {
@@ -378,6 +385,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             }
             self.check_rights().await?;
             poll_fn(|task| Poll::Ready(self.receive_frames(task))).await?;
+            self.requests.flush_writes();
             self.end_if_drained()?;
             if !self.requests.is_empty() {
                 return Ok(None);

@@ -49,6 +49,13 @@ impl EventQueue {
         is_open
     }
 
+    /// Queues an event, which then waits for the next call of [`EventQueue::run_pending`] or the next tick.
+    /// Returns false if the member has shut down.
+    #[cfg(feature = "http")]
+    pub(crate) fn defer(&self, event: DriverEvent) -> bool {
+        self.events.send(event).is_ok()
+    }
+
     /// Handles the queued local and network events on this thread. If another thread is already running the
     /// event loop, leaves them to that thread.
     pub(crate) fn run_pending(&self) {
