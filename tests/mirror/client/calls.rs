@@ -50,6 +50,25 @@ fn writes_keep_their_order_and_are_visible_when_they_return() {
     assert_eq!(current, member.store.get("/n").ok());
 }
 
+/// The callers stop one after the other, so the mirror repeatedly waits for a request that never comes.
+#[test]
+fn concurrent_callers_read_their_own_writes_while_others_stop() {
+    let cluster = spinney::testing::Cluster::start(1).unwrap();
+    let mirror = cluster.mirror().unwrap();
+    std::thread::scope(|scope| {
+        for caller in 1..=8 {
+            let store = mirror.store();
+            scope.spawn(move || {
+                let key = format!("/callers/{caller}");
+                for value in 0..5 * caller {
+                    store.set(&key, value).unwrap();
+                    assert_eq!(text(&store, &key), Some(value.to_string()));
+                }
+            });
+        }
+    });
+}
+
 #[test]
 fn a_key_outside_the_prefixes_is_never_reported_as_missing() {
     let member = Member::start();

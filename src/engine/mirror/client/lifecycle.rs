@@ -8,6 +8,7 @@ use std::time::Duration;
 use crossbeam_channel::bounded;
 use parking_lot::{Condvar, Mutex};
 
+use super::next_batch::NextBatch;
 use super::remembered::RememberedSettings;
 use super::{Cache, LONG_WAIT, MirrorConfig, MirrorEngine, MirrorState, Session, content_bytes_max};
 use crate::base::model::ids::{ClusterId, Index, MemberId, Timestamp};
@@ -81,6 +82,7 @@ impl MirrorEngine {
                 session,
                 socket: None,
                 wake_at: None,
+                next_batch: NextBatch::default(),
                 accepted: None,
                 dialers: Vec::new(),
                 to_cache: None,

@@ -21,6 +21,7 @@ mod calls;
 mod connection;
 mod dialing;
 mod lifecycle;
+mod next_batch;
 mod progress;
 mod provenance;
 mod remembered;
@@ -61,6 +62,7 @@ use crate::state::tree::{Command, Expect};
 use crate::state::watch::{CatchUp, Watch, WatchRequest};
 use connection::{Connection, Socket};
 use dialing::Dialer;
+use next_batch::NextBatch;
 use remembered::RememberedSettings;
 
 /// Extra time, on top of `request_timeout`, for two operations that can be slow: downloading the initial copy
@@ -114,6 +116,7 @@ struct MirrorState {
     /// When the writer thread will next wake up by itself, measured from the start of the mirror. `None` if
     /// it sleeps until it is notified.
     wake_at: Option<Duration>,
+    next_batch: NextBatch,
     /// A newly accepted connection, which waits here until the reader thread takes it over.
     accepted: Option<(ConnectionId, Connection)>,
     dialers: Vec<Dialer>,
@@ -122,6 +125,22 @@ struct MirrorState {
     settings: RememberedSettings,
     cache_failure: Option<String>,
 }
+
+impl MirrorState {
+    /// Lets the session do its work that depends on time. Returns when the writer thread has to run next,
+    /// either for the session's timers or to send bytes. `None` if it has nothing to do.
+    fn tick(&mut self, now: Duration) -> Option<Duration> {
+        let next_tick = self.session.tick(now);
+        if !self.session.needs_writer() {
+            return next_tick;
+        }
+        let send_at = self.next_batch.held_until(now).unwrap_or(now);
+        Some(next_tick.map_or(send_at, |next| next.min(send_at)))
+    }
+}
+
+/// The result of a request, and where to deliver it.
+type Delivery = (ReplyTarget, Result<Reply, Error>);
 
 /// Where the result of a request is delivered.
 enum ReplyTarget {
@@ -180,17 +199,17 @@ impl MirrorEngine {
 
         // The writer thread enforces timeouts, and sleeps until the next one. Wake it if `action` has set an
         // earlier deadline, or has queued bytes to send.
-        let next_tick = inner.session.tick(now);
+        let next_tick = inner.tick(now);
         let would_oversleep = next_tick.is_some_and(|next| inner.wake_at.is_none_or(|wake| next < wake));
         inner.close_unwanted_sockets();
-        if would_oversleep || inner.session.needs_writer() {
+        if would_oversleep {
             self.wake_writer.notify_one();
         }
         self.changed.notify_all();
         result
     }
 
-    fn deliver(&self, done: Vec<(ReplyTarget, Result<Reply, Error>)>) {
+    fn deliver(&self, done: Vec<Delivery>) {
         for (caller, result) in done {
             match caller {
                 ReplyTarget::Ask(responder) => responder.send(result),
@@ -209,6 +228,7 @@ impl MirrorEngine {
         let deadline =
             deadline.unwrap_or_else(|| self.request_deadline()).saturating_duration_since(self.started);
         let mut inner = self.inner.lock();
+        inner.next_batch.add_request();
         let queued =
             self.step_locked(&mut inner, |inner, now| inner.session.submit(now, ask, deadline, caller));
         if !inner.session.requests().done.is_empty() {

@@ -3,12 +3,13 @@
 
 use std::io::{self, Write};
 use std::net::Shutdown;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 
 use super::connection::Connection;
-use super::{ConnectError, MirrorEngine, content_bytes_max};
+use super::{ConnectError, Delivery, MirrorEngine, content_bytes_max};
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::engine::mirror::protocol::{
@@ -58,24 +59,12 @@ impl MirrorEngine {
         let image = ImageLoader::within(self.shared.config.history);
         let mut incoming = Incoming { changes: Vec::new(), image, bytes: 0 };
         loop {
-            while let Some(frame) = connection.next_frame(FRAME_BYTES_MAX)? {
-                match frame {
-                    ToMirror::Changes(changes) => self.handle_changes(changes, &mut incoming)?,
-                    ToMirror::Image(part) => self.handle_image_part(part, &mut incoming)?,
-                    ToMirror::Answer(answer) => {
-                        self.step(|inner, now| inner.session.handle_answer(now, answer))?
-                    }
-                    ToMirror::Goodbye(reason) => {
-                        self.step(|inner, now| inner.session.handle_goodbye(now, reason));
-                        return Ok(());
-                    }
-                    ToMirror::Lineage(lineage) => {
-                        self.inner.lock().session.set_member_lineage(lineage);
-                    }
-                    ToMirror::Welcome(_) => {
-                        return Err(ConnectError::Invalid("it has sent a second welcome".to_owned()));
-                    }
-                }
+            // Deliver the results that have arrived even if a later frame ends the connection.
+            let mut results = Vec::new();
+            let handled = self.handle_frames(connection, &mut incoming, &mut results);
+            self.deliver_batch(results);
+            if handled?.is_break() {
+                return Ok(());
             }
 
             let is_in_transfer = connection.has_partial_frame() || !incoming.changes.is_empty();
@@ -89,6 +78,52 @@ impl MirrorEngine {
             }
             inner.session.mark_received(self.running(), is_in_transfer);
         }
+    }
+
+    /// Handles all complete frames that have arrived, and adds the results of requests to `results`. Returns
+    /// `Break` if the member has said goodbye.
+    fn handle_frames(
+        self: &Arc<Self>,
+        connection: &mut Connection,
+        incoming: &mut Incoming,
+        results: &mut Vec<Delivery>,
+    ) -> Result<ControlFlow<()>, ConnectError> {
+        while let Some(frame) = connection.next_frame(FRAME_BYTES_MAX)? {
+            match frame {
+                ToMirror::Changes(changes) => self.handle_changes(changes, incoming)?,
+                ToMirror::Image(part) => self.handle_image_part(part, incoming)?,
+                ToMirror::Answer(answer) => {
+                    let mut inner = self.inner.lock();
+                    inner.session.handle_answer(self.running(), answer)?;
+                    results.extend(inner.session.take_done());
+                }
+                ToMirror::Goodbye(reason) => {
+                    self.step(|inner, now| inner.session.handle_goodbye(now, reason));
+                    return Ok(ControlFlow::Break(()));
+                }
+                ToMirror::Lineage(lineage) => {
+                    self.inner.lock().session.set_member_lineage(lineage);
+                }
+                ToMirror::Welcome(_) => {
+                    return Err(ConnectError::Invalid("it has sent a second welcome".to_owned()));
+                }
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Delivers results that have arrived together, and prepares to send their callers' next requests together.
+    fn deliver_batch(&self, results: Vec<Delivery>) {
+        let mut inner = self.inner.lock();
+        let now = self.running();
+        // Requests that are ready to be sent must not be held back a second time.
+        let is_send_due = inner.session.needs_writer() && inner.next_batch.held_until(now).is_none();
+        if !is_send_due {
+            inner.next_batch.expect(now, results.len());
+        }
+        drop(inner);
+
+        self.deliver(results);
     }
 
     fn handle_changes(
@@ -217,11 +252,12 @@ impl MirrorEngine {
         loop {
             let now = self.running();
             self.start_attempts(&mut inner, now);
-            inner.wake_at = inner.session.tick(now);
+            inner.wake_at = inner.tick(now);
             inner.close_unwanted_sockets();
 
             let done = inner.session.take_done();
-            let bytes = inner.session.take_outbox();
+            let is_held = inner.next_batch.held_until(now).is_some();
+            let bytes = if is_held { Vec::new() } else { inner.session.take_outbox() };
             if !done.is_empty() || !bytes.is_empty() {
                 let socket = inner.socket.clone();
                 MutexGuard::unlocked(&mut inner, || {
