@@ -20,7 +20,7 @@
 //! writes to memory. Work that waits for the disk is handed to the owner: a [`SyncJob`] runs on the sync
 //! thread, and a [`BackgroundJob`] on another thread. Their results come back as inputs.
 //!
-//! A *standalone* store, which belongs to no cluster, also uses a replica. Its owner runs the syncs on the
+//! A *standalone* store, which belongs to no cluster, also uses a replica. Its owner runs most syncs on the
 //! thread that writes. Three more things differ ([`ReplicaConfig::is_standalone`]):
 //!
 //! - A step may block until a new log segment is ready, because there are no heartbeats that this could
@@ -100,6 +100,7 @@ pub use log_space::LOG_SIZES_MAX;
 pub use open::{OpenError, StartMode, UnopenedReplica};
 pub(crate) use open::{Recovered, recover};
 pub use state_machine::StateMachine;
+pub(crate) use step::OVERLAPPED_ENTRIES_MIN;
 
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::{Entry, EntryId, LogAppend};
