@@ -303,7 +303,6 @@ fn a_caller_at_a_latch_does_not_wait_for_the_write_of_another(orders: usize) {
         || {
             let next_latch = NextLatch::default();
             let ((latch, opener), (_, of_stalled_write)) = (next_latch.join(), next_latch.join());
-            assert_eq!(next_latch.callers(), 2);
             let caller = shuttle::thread::spawn(move || latch.wait());
             drop(opener);
             caller.join().unwrap();

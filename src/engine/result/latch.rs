@@ -36,13 +36,6 @@ impl NextLatch {
         (latch.clone(), Opener(latch))
     }
 
-    /// Returns roughly how many callers wait for the next batch.
-    pub(crate) fn callers(&self) -> usize {
-        // Each caller accounts for two references: its latch and its opener.
-        let Latch(open) = &*self.0.lock();
-        Arc::strong_count(open) / 2
-    }
-
     /// Installs a fresh latch for later callers. The engine calls this whenever it takes a batch from the
     /// queue.
     pub(crate) fn renew(&self) {

@@ -14,7 +14,7 @@
 //! | a caller's | its own write, if there is no concurrent one ([`write_queue`]) |
 //! | `spinney` | batches of queued writes, and expiry when a key is due |
 //! | `spinney-log` | two threads for new segments and snapshots ([`disk_threads`]) |
-//! | `spinney-sync` | delayed syncs, with `Durability::Process`; otherwise syncs under heavy load ([`overlap`]) |
+//! | `spinney-sync` | delayed syncs, with `Durability::Process` |
 //! | `spinney-watch` | slow watchers, while there are any |
 //!
 //! Lock order: the writer lock, then the queue lock, then the tree lock. The lock of the watch hub is taken
@@ -29,7 +29,6 @@
 
 mod disk_threads;
 mod open;
-mod overlap;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -45,6 +44,7 @@ use std::time::Instant;
 use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::{Condvar, Mutex};
 
+use super::QUEUED_WRITE_BYTES;
 use super::admission::WriteReservations;
 use super::offline::backup::{self, BackupSummary};
 use super::result::latch::NextLatch;
@@ -53,14 +53,12 @@ use super::result::pending::{self, Queued, WriteAnswer};
 use super::result::pending::{Outcome, Pending};
 use super::shared::Shared;
 use super::sync_primitives;
-use super::{Durability, QUEUED_WRITE_BYTES};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::ids::{LogIndex, Term};
 use crate::base::os::threads::spawn;
 use crate::error::Error;
 use crate::state::tree::{Command, Tree};
 use crate::state::watch::{CatchUp, Watch, WatchRequest};
-use overlap::SyncThread;
 use status::PublishedStatus;
 use write_batch::{DirectWrite, QueuedWrite, Writer};
 use write_queue::{Closed, WriteQueue};
@@ -185,9 +183,8 @@ impl StandaloneEngine {
 
     /// Runs the worker thread: writes a batch whenever writes are queued or keys are due to expire.
     fn run_worker(&self) {
-        let mut sync_thread = None;
         while self.queue.wait_for_work(|| self.next_expiry()) {
-            self.write_queued(&mut sync_thread);
+            self.write_queued();
             // Callers that have just received a result often write again right away. Yield, so that those
             // writes can join the next batch.
             thread::yield_now();
@@ -203,38 +200,22 @@ impl StandaloneEngine {
         Some(self.shared.clock.instant_of(wake.max(after)))
     }
 
-    /// Writes one batch from the queue, or several if their syncs are worth passing to `sync_thread`, which is
-    /// started if necessary. If the queue is empty, expires the keys that are due.
-    fn write_queued(&self, sync_thread: &mut Option<SyncThread>) {
+    /// Writes one batch from the queue. If the queue is empty, expires the keys that are due.
+    fn write_queued(&self) {
         let mut writer = self.queue.lock_writer();
         self.wait_for_log_space(&mut writer);
 
-        // Blocking callers do not count. They share a latch, so splitting their batch would wake half of them
-        // too early.
-        let submitted = self.queue.len().saturating_sub(self.next_latch.callers());
-        if self.shared.config.durability == Durability::Disk
-            && writer.batch_times.favour_overlap(submitted)
-            && let Some(thread) = sync_thread.take().or_else(|| SyncThread::start(self).ok())
-        {
-            *sync_thread = self.write_overlapped(&mut writer, thread);
-            return;
-        }
+        let mut batch = std::mem::take(&mut writer.batch);
+        let bytes_max = BATCH_BYTES_MAX.min(self.shared.config.segment_bytes as usize / 4);
+        self.queue.pop_batch(&mut writer, BATCH_WRITES_MAX, bytes_max, &mut batch);
+        self.next_latch.renew();
+        writer.batch = batch;
 
-        self.take_batch(&mut writer, BATCH_WRITES_MAX);
         if !writer.batch.is_empty() {
             self.write_batch(&mut writer);
         } else if self.shared.state.is_anything_due(self.now()) {
             self.expire(&mut writer);
         }
-    }
-
-    /// Moves up to `writes_max` writes from the queue to `writer.batch`.
-    fn take_batch(&self, writer: &mut Writer, writes_max: usize) {
-        let mut batch = std::mem::take(&mut writer.batch);
-        let bytes_max = BATCH_BYTES_MAX.min(self.shared.config.segment_bytes as usize / 4);
-        self.queue.pop_batch(writer, writes_max, bytes_max, &mut batch);
-        self.next_latch.renew();
-        writer.batch = batch;
     }
 
     /// Returns the log index and the term of the last applied entry.

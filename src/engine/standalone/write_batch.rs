@@ -6,7 +6,6 @@
 //!     └── disk or log full: `Error::NoSpace`
 //! ```
 //! All of this runs on the thread that holds the writer lock: see [`write_queue`](super::write_queue).
-//! Under heavy load, another thread runs the sync: see [`overlap`](super::overlap).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +15,6 @@ use std::time::Duration;
 use parking_lot::MutexGuard;
 
 use super::disk_threads::DiskThreads;
-use super::overlap::{BatchTimes, SyncThread, TimedSync};
 use crate::base::model::codec;
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::Timestamp;
@@ -59,10 +57,7 @@ pub(super) struct Writer {
     pub(super) failure: Option<Arc<Error>>,
     /// The background disk threads. `None` for a store in memory, and while the threads are not running.
     pub(super) threads: Option<DiskThreads>,
-    /// While this is set, syncs run on that thread instead of the one that holds the writer lock.
-    pub(super) sync_thread: Option<SyncThread>,
     pub(super) syncs: SyncTimes,
-    pub(super) batch_times: BatchTimes,
     /// The result of the most recent snapshot, for the caller of `take_snapshot` that is waiting for it.
     pub(super) snapshot_result: Option<Result<(), String>>,
     /// The store's problems, such as a full disk, that have already been logged, so that each is logged only
@@ -185,16 +180,12 @@ struct StepOutputs<'a> {
     engine: &'a StandaloneEngine,
     callers: &'a mut WaitingCallers,
     outputs: &'a mut VecDeque<Output>,
-    sync_thread: &'a mut Option<SyncThread>,
     openers: Vec<Opener>,
 }
 
 impl Outputs for StepOutputs<'_> {
     fn push(&mut self, output: Output) {
-        match (output, &mut self.sync_thread) {
-            (Output::Sync(job), Some(thread)) => thread.begin(job),
-            (output, _) => self.outputs.push_back(output),
-        }
+        self.outputs.push_back(output);
     }
 
     fn observer(&mut self) -> Option<&mut dyn ApplyObserver> {
@@ -238,9 +229,7 @@ impl Writer {
             outputs: VecDeque::new(),
             failure: None,
             threads: None,
-            sync_thread: None,
             syncs: SyncTimes::default(),
-            batch_times: BatchTimes::default(),
             snapshot_result: None,
             #[cfg(feature = "tracing")]
             reported: crate::base::problem::ReportedProblems::default(),
@@ -255,8 +244,8 @@ impl Writer {
         engine: &StandaloneEngine,
         call: impl FnOnce(&mut Replica, ClockReading, &mut dyn Outputs),
     ) {
-        let Self { replica, now, callers, outputs, sync_thread, .. } = self;
-        call(replica, *now, &mut StepOutputs { engine, callers, outputs, sync_thread, openers: Vec::new() });
+        let Self { replica, now, callers, outputs, .. } = self;
+        call(replica, *now, &mut StepOutputs { engine, callers, outputs, openers: Vec::new() });
     }
 
     /// Refreshes the time that is passed to the replica, and marks the writer as busy. The caller must call
@@ -289,7 +278,7 @@ impl StandaloneEngine {
         writer.callers.take_own_result(ticket)
     }
 
-    /// Writes the batch with one sync. If `writer.sync_thread` is set, returns without waiting for that sync.
+    /// Writes the batch with one sync.
     pub(super) fn write_batch(&self, writer: &mut Writer) {
         let is_synced = self.shared.config.durability == Durability::Disk && writer.replica.has_log();
         let began = if is_synced { Some(Clock::instant()) } else { None };
@@ -319,18 +308,13 @@ impl StandaloneEngine {
         }
 
         #[cfg(feature = "tracing")]
-        self.report_problems(writer);
-        if let Some(began) = began {
-            let is_quick = writer.sync_thread.is_none() && Clock::since(began) <= QUICK_BATCH_MAX;
-            self.is_quick.store(is_quick, Ordering::Relaxed);
+        {
+            let (_, problems) = self.log_status_of(writer);
+            writer.reported.update(problems);
         }
-    }
-
-    /// Logs the store's problems that have appeared or ended since the last call.
-    #[cfg(feature = "tracing")]
-    pub(super) fn report_problems(&self, writer: &mut Writer) {
-        let (_, problems) = self.log_status_of(writer);
-        writer.reported.update(problems);
+        if let Some(began) = began {
+            self.is_quick.store(Clock::since(began) <= QUICK_BATCH_MAX, Ordering::Relaxed);
+        }
     }
 
     /// Expires the keys that are due. If the log has no space for that, tries again later.
@@ -421,8 +405,11 @@ impl StandaloneEngine {
     fn execute(&self, writer: &mut Writer, output: Output) {
         match output {
             Output::Sync(job) => {
-                let sync = self.while_published(writer, || TimedSync::run(job));
-                self.apply_synced(writer, sync);
+                let began = Clock::instant();
+                let synced = self.while_published(writer, || job.run(|_| {}));
+                writer.syncs.add(Clock::since(began));
+                writer.read_clock(self);
+                writer.call(self, |replica, now, outputs| replica.step(now, Input::Synced(synced), outputs));
             }
             Output::Run(job) => {
                 if let Some(threads) = &writer.threads {
@@ -451,21 +438,6 @@ impl StandaloneEngine {
             | Output::Stopped(_)
             | Output::Fault { .. } => debug_assert!(false, "unexpected without a cluster"),
         }
-    }
-
-    /// Reports a finished sync to the replica, which applies the writes that are now durable and sends their
-    /// results.
-    pub(super) fn apply_synced(&self, writer: &mut Writer, sync: TimedSync) {
-        let TimedSync { result, duration } = sync;
-        writer.syncs.add(duration);
-
-        let waiting = writer.replica.waiting();
-        let began = Clock::instant();
-        writer.read_clock(self);
-        writer.call(self, |replica, now, outputs| replica.step(now, Input::Synced(result), outputs));
-
-        let applied = waiting.saturating_sub(writer.replica.waiting());
-        writer.batch_times.record(applied, duration, Clock::since(began));
     }
 
     /// If the log is full, blocks until a snapshot has freed space in it. This applies backpressure to new

@@ -17,10 +17,7 @@ use crate::state::tree::{Command, Effect, Signature, Tree, TreeError, is_edit, v
 use crate::state::watch::CatchUp;
 
 /// Maximum number of commands that run before the tree's write lock is released to let readers in.
-///
-/// The callers receive their results at the same point. With a larger number, more of their next writes would
-/// arrive too late for the next sync.
-const COMMANDS_PER_LOCK: usize = 32;
+const COMMANDS_PER_LOCK: usize = 64;
 
 /// Maximum number of small steps, such as checking one timer or removing one node, that run before the tree's
 /// write lock is released to let readers in.

@@ -100,7 +100,6 @@ pub use log_space::LOG_SIZES_MAX;
 pub use open::{OpenError, StartMode, UnopenedReplica};
 pub(crate) use open::{Recovered, recover};
 pub use state_machine::StateMachine;
-pub(crate) use step::OVERLAPPED_ENTRIES_MIN;
 
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::{Entry, EntryId, LogAppend};

@@ -134,12 +134,6 @@ impl Replica {
         self.snapshots.is_checking
     }
 
-    /// Whether no background job prepares a segment, or writes or checks a snapshot.
-    #[cfg(test)]
-    pub(crate) fn has_no_jobs(&self) -> bool {
-        self.snapshots.is_idle()
-    }
-
     /// Reason why the last snapshot failed.
     #[must_use]
     pub fn snapshot_error(&self) -> Option<&str> {

@@ -19,7 +19,7 @@ const APPLIED_BYTES: u64 = 1 << 20;
 /// Before it applies at least this many entries, the replica asks for a sync of newer appends, so that the
 /// disk can work in the meantime. Fewer entries are applied so quickly that the sync can wait for
 /// [`Replica::flush`], where it may cover more appends.
-pub(crate) const OVERLAPPED_ENTRIES_MIN: usize = 32;
+const OVERLAPPED_ENTRIES_MIN: usize = 32;
 
 /// The log time that a leader has attached to an append or a heartbeat.
 struct LeaderTime {
