@@ -7,7 +7,7 @@ use spinney::Error;
 use spinney::testing::Cluster;
 
 use crate::start_cluster;
-use crate::support::{is_alone, now, threads, wait_until};
+use crate::support::{is_alone, now, threads, transfer_to, wait_until};
 
 /// Timeout of requests, for tests in which some must fail.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -88,6 +88,33 @@ fn syncs_of_a_slow_disk_take_longer_also_after_a_restart() {
     assert!(write() >= DELAY);
     cluster.slow_disk(0, Duration::ZERO);
     wait_until("writes are quick again", || write() < DELAY);
+}
+
+#[test]
+fn a_follower_that_never_stops_syncing_still_forwards_its_own_writes() {
+    let cluster = start_cluster(3, |builder| builder.request_timeout(Duration::from_secs(60)));
+    let leader = cluster.store(0);
+    let follower = cluster.store(1);
+    transfer_to(&leader);
+    cluster.slow_disk(1, Duration::from_millis(300));
+
+    // The other two members commit so many entries that each sync of the follower finds new ones.
+    let write_batch = || {
+        let writes: Vec<_> = (0..64).map(|number| leader.put("/load").value(number).submit()).collect();
+        for write in writes {
+            write.wait().unwrap();
+        }
+    };
+    wait_until("the follower is under load", || {
+        write_batch();
+        follower.get("/load").is_ok()
+    });
+
+    let _write = follower.put("/own").value("1").submit();
+    wait_until("the follower's write arrives", || {
+        write_batch();
+        leader.get("/own").is_ok()
+    });
 }
 
 #[test]

@@ -88,6 +88,8 @@ pub(super) struct Driver {
     pub(super) publisher: Publisher,
     /// The latch on which the callers of the next batch of writes wait for their results.
     pub(super) next_latch: Arc<NextLatch>,
+    /// Whether a sync of the log has ended since the queued writes were last considered.
+    pub(super) has_sync_ended: bool,
     /// Callers that wait for a snapshot to be on disk.
     pub(super) snapshot_waiters: Vec<Responder<Result<(), String>>>,
     /// Whether this member has asked another one to lead, because it is closing.
@@ -162,8 +164,8 @@ impl Driver {
             has_more |= self.handle_events();
         }
 
-        // Start the queued requests, and then flush, so that one sync covers all that this iteration of the
-        // event loop has appended to the log.
+        // Start the queued requests, and then flush, so that their entries share a sync with all others that
+        // are not being synced yet.
         self.begin_requests();
         self.execute_outputs();
         let now = self.local.clock.read();
@@ -337,6 +339,7 @@ impl Driver {
         match event {
             DriverEvent::Synced(result) => {
                 self.local.health.sync_ended(self.local.clock.read().running);
+                self.has_sync_ended = true;
                 self.local.step(Input::Synced(result));
             }
             DriverEvent::JobDone(result) => self.local.step(Input::Done(result)),
@@ -391,7 +394,9 @@ impl Driver {
         let has_round = self.local.requests.reads() > 0;
         // While the log is being synced, keep new writes queued, so that they go out as one batch. Sending
         // each at once would cost more, because every message makes several threads work on every member.
-        let is_syncing = self.local.replica.is_syncing();
+        // Under load, one sync follows another without a gap, so a write waits for only one of them.
+        let has_sync_ended = std::mem::take(&mut self.has_sync_ended);
+        let is_syncing = self.local.replica.is_syncing() && !has_sync_ended;
         for (kind, is_collecting) in
             [(RequestKind::Read, has_round), (RequestKind::Write, is_syncing), (RequestKind::ToLeader, false)]
         {

@@ -168,6 +168,7 @@ pub(super) fn start(
         publisher: Publisher::default(),
         next_latch: Arc::clone(&next_latch),
         snapshot_waiters: Vec::new(),
+        has_sync_ended: false,
         has_transferred_leadership: false,
         received: Default::default(),
         last_commit,
