@@ -53,8 +53,10 @@ pub(super) struct MirrorRequests<'a> {
     catching_up: Option<(Pending<()>, u64)>,
     /// This many requests had arrived before this member last caught up. Refusing one of them is final.
     caught_up_arrivals: u64,
-    /// Whether writes are queued in the store's engine that it has not been told to start yet.
+    /// Whether writes are queued in the store's engine, and wait for [`Self::flush_writes`].
     has_deferred_writes: bool,
+    /// Whether writes were flushed since the last call of [`Self::take_incomplete_batch`].
+    has_new_batch: bool,
 }
 
 type ReplyFuture<'a> = Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send + 'a>>;
@@ -115,6 +117,7 @@ impl<'a> MirrorRequests<'a> {
             catching_up: None,
             caught_up_arrivals: 0,
             has_deferred_writes: false,
+            has_new_batch: false,
         }
     }
 
@@ -137,13 +140,16 @@ impl<'a> MirrorRequests<'a> {
     }
 
     /// Whether several requests have started and are unanswered, including a write that is still running.
-    pub(super) fn has_incomplete_batch(&self) -> bool {
-        self.running.len() + self.finished.len() > 1 && self.has_running_writes()
+    /// Returns true at most once for each batch of writes.
+    pub(super) fn take_incomplete_batch(&mut self) -> bool {
+        let is_new = std::mem::take(&mut self.has_new_batch);
+        is_new && self.running.len() + self.finished.len() > 1 && self.has_running_writes()
     }
 
-    /// Has the store replicate the writes that were started since the last call, as one batch.
+    /// Tells the store to replicate the writes that were queued since the last call, as one batch.
     pub(super) fn flush_writes(&mut self) {
         if std::mem::take(&mut self.has_deferred_writes) {
+            self.has_new_batch = true;
             self.context.store().engine().start_deferred();
         }
     }

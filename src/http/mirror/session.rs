@@ -189,6 +189,8 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             self.feed = Some(Feed::after(index, self.context.store(), &self.hello.prefixes));
         }
         let Err(end) = self.run().await;
+        self.requests.flush_writes();
+
         // A mirror takes `Goodbye` to mean that its unanswered writes were not applied. If any write is still
         // unanswered, that may be untrue, so drop the connection instead.
         if self.requests.has_writes() { SessionEnd::Broken } else { end }
@@ -232,10 +234,10 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             return Poll::Pending;
         }
 
-        // The first change or result of a batch of writes wakes this thread, which often interrupts the thread
-        // that produces the others. Let that one finish, so that the mirror receives the results together. Its
-        // callers' next writes then form one batch again.
-        if self.requests.has_incomplete_batch() {
+        // This thread is woken by the first write of a batch, and often takes the core from the thread that is
+        // still applying the rest. Give the core back once, so that the mirror receives all results together,
+        // and its callers' next writes form one batch again.
+        if self.requests.take_incomplete_batch() {
             std::thread::yield_now();
             let _ = self.requests.poll_finished(task, self.login.rights());
         }

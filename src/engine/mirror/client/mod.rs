@@ -201,8 +201,9 @@ impl MirrorEngine {
         // earlier deadline, or has queued bytes to send.
         let next_tick = inner.tick(now);
         let would_oversleep = next_tick.is_some_and(|next| inner.wake_at.is_none_or(|wake| next < wake));
+        let is_due = next_tick.is_some_and(|next| next <= now);
         inner.close_unwanted_sockets();
-        if would_oversleep {
+        if would_oversleep || is_due {
             self.wake_writer.notify_one();
         }
         self.changed.notify_all();

@@ -116,7 +116,7 @@ impl MirrorEngine {
     fn deliver_batch(&self, results: Vec<Delivery>) {
         let mut inner = self.inner.lock();
         let now = self.running();
-        // Requests that are ready to be sent must not be held back a second time.
+        // If requests are already due to be sent, a new wait must not hold them back.
         let is_send_due = inner.session.needs_writer() && inner.next_batch.held_until(now).is_none();
         if !is_send_due {
             inner.next_batch.expect(now, results.len());
