@@ -370,7 +370,12 @@ impl SegmentPool {
     /// sequence numbers on disk have no gap.
     pub(super) fn remove_released(&mut self) -> Result<(), WalError> {
         self.collect_job(WaitMode::Blocking);
-        while let Some(oldest) = self.released.front() {
+
+        // Without a spare, keep one file to recycle. If the disk fills up, the next start could not create one.
+        let kept = if self.spares.is_empty() { 1 } else { 0 };
+        while self.released.len() > kept
+            && let Some(oldest) = self.released.front()
+        {
             self.allocator.run(SpareTask::Remove { released: oldest.sequence })?;
             self.released.pop_front();
         }

@@ -194,6 +194,7 @@ fn closing_removes_the_released_segments_that_no_job_has_reached() {
     }
     wal.append(&mark(id(1, 90))).unwrap();
     wal.sync().unwrap();
+    run_jobs(&mut wal);
     wal.release(LogIndex::new(90));
     let late_job = wal.next_spare_job().unwrap();
     wal.close().unwrap();
