@@ -118,7 +118,9 @@ impl Tree {
     pub(crate) fn load_grace_image(&mut self, image: GraceImage) {
         self.protected.is_enabled = true;
         for (key, protection) in image.0 {
-            if let Some(file) = self.file(&key).cloned() {
+            if let Ok(file) = self.get(&key).cloned()
+                && !file.is_dir()
+            {
                 self.track_protection(&file, protection);
             }
         }

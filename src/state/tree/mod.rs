@@ -28,7 +28,7 @@
 //! - `time` never goes back. A log entry with an earlier time is applied at the latest time seen so far.
 //! - Once [`Tree::process_edits`] has caught up, `path_index` contains exactly the tree's files, and `timers`
 //!   exactly the nodes with a deadline. Until then both are stale, and reads walk down from the root instead.
-//!   They also do so while a tree is being loaded, because its path index is built last.
+//!   A tree from [`Tree::without_path_index`] is read in the same way, until its index is built.
 //!
 //! The semantics are etcd v2's, including every peculiarity that clients can see. [`v3`] shows the same nodes to
 //! clients of etcd's v3 API.
