@@ -145,10 +145,14 @@ impl Store {
         Ok(())
     }
 
-    /// Starts `count` watchers of `key`.
-    pub(crate) fn watch(&self, key: &str, count: usize) -> Result<Watchers> {
-        let watchers: std::result::Result<_, _> = (0..count).map(|_| self.0.watch(key).start()).collect();
-        Ok(Watchers(watchers?))
+    /// Starts `count` watchers of `key`, and calls `after_each` after each start.
+    pub(crate) fn watch(&self, key: &str, count: usize, mut after_each: impl FnMut()) -> Result<Watchers> {
+        let mut watchers = Vec::with_capacity(count);
+        for _ in 0..count {
+            watchers.push(self.0.watch(key).start()?);
+            after_each();
+        }
+        Ok(Watchers(watchers))
     }
 
     /// Starts a recursive watcher of `key`.

@@ -21,8 +21,9 @@ pub(crate) const GET_2: Threshold = AtLeast(0.9);
 pub(crate) const GET_2_BESIDE_1: Threshold = AtLeast(0.9);
 
 // Time of watches and timers.
-pub(crate) const WATCH_1_000: Threshold = AtMost(2.5);
-pub(crate) const WATCH_10_000: Threshold = AtMost(6.0);
+pub(crate) const WATCH_BESIDE_CALLBACKS: Threshold = AtMost(4.0);
+pub(crate) const WATCH_BESIDE_CHANNELS: Threshold = AtMost(1.8);
+pub(crate) const WATCH_SCATTERED: Threshold = AtMost(6.0);
 pub(crate) const TIMER_BESIDE_WHEEL: Threshold = AtMost(3.0);
 pub(crate) const TIMER_BESIDE_HEAP: Threshold = AtMost(0.6);
 pub(crate) const EXPIRY_DELAY: Threshold = AtMost(40.0);

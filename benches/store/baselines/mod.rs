@@ -1,6 +1,7 @@
 //! The baselines. Each module contains the least code that does one job.
 
 mod callbacks;
+mod channels;
 mod group_commit;
 mod heap;
 mod map;
@@ -11,6 +12,7 @@ mod two_maps;
 mod wheel;
 
 pub(crate) use callbacks::Callbacks;
+pub(crate) use channels::Channels;
 pub(crate) use group_commit::GroupCommit;
 pub(crate) use heap::Heap;
 pub(crate) use map::Map;

@@ -27,6 +27,8 @@ use crate::subject::{Pending, Store};
 
 /// All groups, by their names on the command line.
 pub(crate) const GROUPS: &[(&str, Group)] = &[
+    // This group comes first, because its times depend on the holes that other groups leave in the heap.
+    ("watch", watch::events),
     ("durable", durable::sets),
     ("submit", durable::submits),
     ("device", durable::device_bytes),
@@ -35,7 +37,6 @@ pub(crate) const GROUPS: &[(&str, Group)] = &[
     #[cfg(feature = "v3")]
     ("revisions", in_memory::sets_with_v3),
     ("get", get::gets),
-    ("watch", watch::events),
     ("ttl", ttl::timers),
     ("expiry", expiry::lateness),
     ("crowd-expires", crowd::expiries),
