@@ -5,8 +5,8 @@
 //! active, the thread of its connection executes writes itself, and polls for the next request before it
 //! sleeps. The first request of another client ends this.
 //!
-//! To measure the gain, build `benches/http` with an `on_request` that always returns `Load::Shared`, and
-//! pass that program to the normal build as `--earlier=`. If the gain for one connection falls below 10 %,
+//! To measure the gain, make `on_request` always return `Load::Shared`, and run
+//! `benches/compare HEAD --all v2-get v2-put`. If the gain for one connection falls below 10 %,
 //! this module is no longer worth keeping.
 
 use std::sync::Arc;
