@@ -256,16 +256,13 @@ impl Store {
     #[inline]
     pub fn get(&self, key: impl AsRef<str>) -> Result<Node, Error> {
         let text = key.as_ref();
-        match self.indexed_file(text) {
+
+        // Fast path: files can be looked up by their full key. A hit proves that `text` is a valid key in
+        // canonical form, so nothing has to be checked.
+        match self.engine().state().indexed_file(text) {
             Some(file) => Ok(file),
             None => self.check_key_and_get(text),
         }
-    }
-
-    /// The fast path of [`Store::get`], which looks a file up by its full key. A hit proves that `text` is a
-    /// valid key in canonical form, so nothing has to be checked.
-    fn indexed_file(&self, text: &str) -> Option<Node> {
-        self.engine().tree().file(text).cloned()
     }
 
     /// The general path of [`Store::get`], for directories, missing keys and other spellings of a key.

@@ -124,7 +124,7 @@ impl Key {
     pub fn as_str(&self) -> &str {
         match &self.0 {
             KeyText::Own(path) => path,
-            KeyText::Prefix { of, len } => &of[..*len],
+            KeyText::Prefix { of, len } => shared_prefix(of, *len),
         }
     }
 
@@ -299,6 +299,14 @@ fn check_parts(path: &str) -> Result<(), KeyError> {
         return Err(KeyError::TooDeep);
     }
     check_part(&bytes[start..])
+}
+
+/// Returns the text of a [`KeyText::Prefix`]. Such keys are rare, and without this code [`Key::as_str`] is small
+/// enough to be inlined into each comparison of keys.
+#[cold]
+#[inline(never)]
+fn shared_prefix(whole: &SmolStr, len: usize) -> &str {
+    &whole[..len]
 }
 
 /// Whether `name` can be one part of a key.

@@ -60,9 +60,14 @@ impl StateMachine {
     /// # Panics
     ///
     /// If a command has panicked in the tree.
-    #[inline]
     pub fn tree(&self) -> ShardedLockReadGuard<'_, Tree> {
         self.tree.read()
+    }
+
+    /// Looks up a file in the tree's path index: see [`Tree::file`].
+    #[inline]
+    pub(crate) fn indexed_file(&self, path: &str) -> Option<Node> {
+        self.tree.file(path)
     }
 
     /// Returns the recent revisions, from which watches of etcd's v3 API read their events.

@@ -5,6 +5,7 @@ use std::thread;
 
 use crossbeam_utils::sync::{ShardedLock, ShardedLockReadGuard, ShardedLockWriteGuard};
 
+use crate::base::node::Node;
 use crate::state::tree::Tree;
 
 /// Tree with many readers and one writer.
@@ -22,20 +23,24 @@ impl TreeLock {
         Self { tree: ShardedLock::new(tree), waiting: AtomicUsize::new(0) }
     }
 
-    #[inline]
     pub(crate) fn read(&self) -> ShardedLockReadGuard<'_, Tree> {
         if let Ok(tree) = self.tree.try_read() {
             return tree;
         }
-        self.wait_to_read()
-    }
-
-    #[cold]
-    fn wait_to_read(&self) -> ShardedLockReadGuard<'_, Tree> {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let tree = self.tree.read();
         self.waiting.fetch_sub(1, Ordering::Relaxed);
         tree.expect("the tree does not panic")
+    }
+
+    /// Returns [`Tree::file`] of the locked tree. This is the whole work of most reads.
+    pub(crate) fn file(&self, path: &str) -> Option<Node> {
+        // Use the guard where it is, instead of having `read` return it. Moving it can make the processor wait for
+        // the cache misses of the previous read, which halves the speed of a loop of reads.
+        if let Ok(tree) = &self.tree.try_read() {
+            return tree.file(path).cloned();
+        }
+        self.read().file(path).cloned()
     }
 
     /// Locks the tree for writing.
