@@ -8,6 +8,9 @@
 /// The smallest factor that counts as a change. The layout of code and memory alone is worth several percent.
 const CHANGE_MIN: f64 = 1.1;
 
+/// A row that looks unchanged is measured again until its noise could not hide a change by this factor.
+const HIDDEN_CHANGE_MAX: f64 = 1.3;
+
 /// Number of pairs before the first decision. Fewer pairs agree by chance too often.
 const PAIRS_MIN: usize = 4;
 
@@ -61,6 +64,17 @@ impl Ratios {
             Movement::Higher
         } else {
             Movement::Lower
+        }
+    }
+
+    /// Whether further pairs are unnecessary. A few noisy pairs can look unchanged by chance, so that is not enough.
+    pub(crate) fn is_settled(&self) -> bool {
+        match self.movement() {
+            Movement::Undecided => false,
+            Movement::Higher | Movement::Lower => true,
+            Movement::Unchanged => {
+                mean(self.without_outliers()).abs() + self.noise() < HIDDEN_CHANGE_MAX.ln()
+            }
         }
     }
 

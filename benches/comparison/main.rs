@@ -131,6 +131,9 @@ fn compare(options: &Options) -> Result<ExitCode> {
         count(RowVerdict::Unchanged),
         count(RowVerdict::TooNoisy),
     );
+    if count(RowVerdict::TooNoisy) > 0 {
+        println!("to decide the noisy rows, run their groups again with --full or a higher --max-pairs");
+    }
     if has_failed {
         return Err("a group has failed in the working tree".into());
     }
@@ -210,7 +213,7 @@ impl ComparedRow {
     }
 
     fn is_decided(&self) -> bool {
-        self.ratios.movement() != Movement::Undecided
+        self.ratios.is_settled()
     }
 
     fn verdict(&self) -> RowVerdict {
@@ -237,6 +240,8 @@ impl ComparedRow {
         let current = self.unit.show(median(1));
         let ratio = self.ratios.typical();
         let pairs = self.pairs.len();
-        println!("{verdict:<14}{group}: {title}: {earlier} -> {current} (ratio {ratio:.2}, {pairs} pairs)");
+        println!(
+            "{verdict:<14}{group}: {title}: ratio {ratio:.2} in {pairs} pairs (was {earlier}, now {current})"
+        );
     }
 }

@@ -25,7 +25,7 @@ fn compare(factor: f64, random: &mut Random) -> Movement {
             (machine * (85 + random.below(31)) * disturbance) as f64
         };
         ratios.add(run(), run() * factor);
-        if ratios.movement() != Movement::Undecided {
+        if ratios.is_settled() {
             break;
         }
     }
@@ -44,7 +44,7 @@ fn noise_rarely_raises_an_alarm() {
         let alarms = per_thousand(seed, 1.0, &[Movement::Higher, Movement::Lower]);
         assert!(alarms <= 12, "seed {seed}: {alarms} false alarms");
         let unchanged = per_thousand(seed, 1.0, &[Movement::Unchanged]);
-        assert!(unchanged >= 970, "seed {seed}: only {unchanged} rows are unchanged");
+        assert!(unchanged >= 950, "seed {seed}: only {unchanged} rows are unchanged");
     }
 }
 
@@ -74,7 +74,18 @@ fn steady_values_are_decided_by_the_fourth_pair() {
             ratios.add(earlier, current);
         }
         assert_eq!(ratios.movement(), expected, "from {earlier} to {current}");
+        assert!(ratios.is_settled());
     }
+}
+
+#[test]
+fn noisy_pairs_that_cancel_out_are_measured_again() {
+    let mut ratios = Ratios::default();
+    for current in [70.0, 140.0, 80.0, 130.0] {
+        ratios.add(100.0, current);
+    }
+    assert_eq!(ratios.movement(), Movement::Unchanged);
+    assert!(!ratios.is_settled());
 }
 
 #[test]
