@@ -91,12 +91,13 @@ fn syncs_of_a_slow_disk_take_longer_also_after_a_restart() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_follower_that_never_stops_syncing_still_forwards_its_own_writes() {
     let cluster = start_cluster(3, |builder| builder.request_timeout(Duration::from_secs(60)));
     let leader = cluster.store(0);
     let follower = cluster.store(1);
     transfer_to(&leader);
-    cluster.slow_disk(1, Duration::from_millis(300));
+    cluster.slow_disk(1, Duration::from_millis(60));
 
     // The other two members commit so many entries that each sync of the follower finds new ones.
     let write_batch = || {
@@ -110,10 +111,14 @@ fn a_follower_that_never_stops_syncing_still_forwards_its_own_writes() {
         follower.get("/load").is_ok()
     });
 
-    let _write = follower.put("/own").value("1").submit();
-    wait_until("the follower's write arrives", || {
+    // A gap between two syncs occurs by chance every few seconds, so a single write would prove nothing.
+    let mut writes = vec![follower.put("/own/1").submit()];
+    wait_until("the follower's writes arrive, one after the other", || {
         write_batch();
-        leader.get("/own").is_ok()
+        if leader.get(format!("/own/{}", writes.len())).is_ok() {
+            writes.push(follower.put(format!("/own/{}", writes.len() + 1)).submit());
+        }
+        writes.len() > 40
     });
 }
 
