@@ -301,8 +301,8 @@ fn check_parts(path: &str) -> Result<(), KeyError> {
     check_part(&bytes[start..])
 }
 
-/// Returns the text of a [`KeyText::Prefix`]. Such keys are rare, and without this code [`Key::as_str`] is small
-/// enough to be inlined into each comparison of keys.
+/// Returns the text of a [`KeyText::Prefix`]. Such keys are rare, so this is a separate function. That keeps
+/// [`Key::as_str`] small enough to be inlined into each comparison of keys.
 #[cold]
 #[inline(never)]
 fn shared_prefix(whole: &SmolStr, len: usize) -> &str {

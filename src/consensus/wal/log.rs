@@ -394,7 +394,8 @@ impl Wal {
         self.sync()?;
         self.add_end_marker()?;
 
-        // The log is complete by now. A segment that cannot be removed only costs time and space.
+        // All records are durable now, so a failed removal is not an error. The segment just stays on disk, and
+        // the next start reads it.
         self.release_segments();
         let _ = self.pool.remove_released();
         Ok(())

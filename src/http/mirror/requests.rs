@@ -156,7 +156,8 @@ impl<'a> MirrorRequests<'a> {
 
     /// Starts a request, unless it has to wait. `bytes` is the size of the frame in which it arrived.
     ///
-    /// After the last request that has arrived, call [`Self::flush_writes`] or [`Self::poll_finished`].
+    /// A write is only queued, so that writes which arrive together share a sync. To have them replicated, call
+    /// [`Self::flush_writes`] or [`Self::poll_finished`] once no more requests can be read.
     pub(super) fn start(&mut self, number: u64, ask: Ask, bytes: usize, timing: TimeLimit, rights: &Rights) {
         self.arrivals += 1;
         self.bytes += bytes;
@@ -433,7 +434,7 @@ impl FencedWriter {
     /// Queues `command` with an added condition: the fence key of this connection must not exist. A mirror
     /// that has lost the connection uses that key to keep its unanswered writes from being applied late.
     ///
-    /// The caller has to start the engine's deferred writes afterwards.
+    /// The write stays queued until someone calls the engine's `start_deferred`, or until the member's next tick.
     fn defer(&self, command: Command) -> Waiter<Vec<Arc<Change>>> {
         let fence = self.connection.fence_key();
         let mut signed = Signed::from(command);

@@ -20,7 +20,7 @@
 //! writes to memory. Work that waits for the disk is handed to the owner: a [`SyncJob`] runs on the sync
 //! thread, and a [`BackgroundJob`] on another thread. Their results come back as inputs.
 //!
-//! A *standalone* store, which belongs to no cluster, also uses a replica. Its owner runs most syncs on the
+//! A *standalone* store, which belongs to no cluster, also uses a replica. Its owner runs the syncs on the
 //! thread that writes. Three more things differ ([`ReplicaConfig::is_standalone`]):
 //!
 //! - A step may block until a new log segment is ready, because there are no heartbeats that this could

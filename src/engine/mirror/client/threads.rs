@@ -116,7 +116,8 @@ impl MirrorEngine {
     fn deliver_batch(&self, results: Vec<Delivery>) {
         let mut inner = self.inner.lock();
         let now = self.running();
-        // If requests are already due to be sent, a new wait must not hold them back.
+        // Waiting for these callers' next requests holds back everything in the outbox. So do not start to wait
+        // if the writer thread is just about to send other requests.
         let is_send_due = inner.session.needs_writer() && inner.next_batch.held_until(now).is_none();
         if !is_send_due {
             inner.next_batch.expect(now, results.len());
