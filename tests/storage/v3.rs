@@ -78,7 +78,7 @@ fn a_restore_raises_the_revision_and_keeps_stamps_and_leases() {
 
     let restored = patiently(|| small().dir(directory.path()).open()).unwrap();
     let raised = revision(&restored);
-    assert!((RESTORE_INDEX_JUMP as i64..1 << 53).contains(&raised), "{raised}");
+    assert!((RESTORE_INDEX_JUMP as i64..10_i64.pow(14)).contains(&raised), "{raised}");
     assert_eq!(v3::compacted(restored.view().root()), raised);
     assert_eq!(get(&restored, "/a/lock"), get(&store, "/a/lock"));
     assert_eq!(run(&restored, revoke(1)).revision, raised + 1);

@@ -12,6 +12,7 @@
 //!     ╱──── lost store                 time
 //! ```
 //! Stores make fewer than a million changes per second, so their indexes always stay below the clock's line.
+//! The revision of the v3 API follows a lower line, because some of its clients lose digits of large numbers.
 
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::stamp::Revision;
@@ -25,42 +26,62 @@ use crate::base::model::stamp::Revision;
 /// gets a [`Resync`](crate::Resync).
 pub const RESTORE_INDEX_JUMP: u64 = 1_000_000_000;
 
-/// A restored store derives its index from the wall clock, so that it exceeds every index that the lost store
-/// used. This is the number of indexes per millisecond. No store sustains a million changes per second, and
-/// at this rate the index reaches [`CLOCK_INDEX_MAX`] only in the year 2112.
-const INDEXES_PER_MS: u64 = 1_000;
+/// No store sustains a million changes per second. This line reaches [`CLOCK_VALUE_MAX`] in the year 2112.
+const INDEX_LINE: ClockLine = ClockLine { start_ms: 0, per_ms: 1_000 };
 
-/// The highest index that a restored store derives from the wall clock, even if the clock is far in the
+/// Clients in Lua keep only 14 digits of a JSON number. This line starts in 2025, and stays below 10^14 until
+/// 2056. A revision stands for a whole transaction, and only the average rate between two restores counts.
+const REVISION_LINE: ClockLine = ClockLine { start_ms: 1_735_689_600_000, per_ms: 100 };
+
+/// Versions up to 0.4 put revisions on [`INDEX_LINE`], which passed this number in 2001. Such a store stays on
+/// that line, so that it never goes back. [`REVISION_LINE`] needs three centuries to get here.
+const REVISION_ON_INDEX_LINE_MIN: u64 = 1_000_000_000_000_000;
+
+/// The highest value that a restored store derives from the wall clock, even if the clock is far in the
 /// future. JSON parsers read integers exactly up to 2^53, so half of that range remains for later changes.
-const CLOCK_INDEX_MAX: u64 = 1 << 52;
+const CLOCK_VALUE_MAX: u64 = 1 << 52;
 
 /// Returns the index at which a store continues if it is restored at `now`, from data that had reached
 /// `index` at the time `backed_up`.
 pub(in crate::engine) fn restored_index(index: Index, backed_up: Timestamp, now: Timestamp) -> Index {
-    let then = clock_index(backed_up);
-    let now = clock_index(now);
-    if index.get() < then.min(now) {
-        // Use the clock alone, without adding the backup's index. That way a later restore gets a higher
-        // index even if it uses an older backup.
-        return Index::new(now);
+    Index::new(INDEX_LINE.raise(index.get(), backed_up, now))
+}
+
+/// Does the same as [`restored_index`], for the revision of etcd's v3 API.
+pub(super) fn restored_revision(revision: Revision, backed_up: Timestamp, now: Timestamp) -> Revision {
+    let revision = revision.unsigned_abs();
+    let line = if revision < REVISION_ON_INDEX_LINE_MIN { REVISION_LINE } else { INDEX_LINE };
+    Revision::try_from(line.raise(revision, backed_up, now)).unwrap_or(Revision::MAX)
+}
+
+/// A value that grows with the wall clock, faster than a counter of the store does.
+struct ClockLine {
+    /// The time at which the value starts to grow, in milliseconds since 1970.
+    start_ms: u64,
+    per_ms: u64,
+}
+
+impl ClockLine {
+    fn value_at(&self, time: Timestamp) -> u64 {
+        let elapsed_ms = time.get().saturating_sub(self.start_ms);
+        elapsed_ms.saturating_mul(self.per_ms).saturating_add(RESTORE_INDEX_JUMP).min(CLOCK_VALUE_MAX)
     }
 
-    // The backup's index is already beyond the one derived from the clock, because it was imported or a clock
-    // is wrong. So raise it by a fixed amount, plus an amount for the time since the backup, so that a later
-    // restore still gets a higher index.
-    Index::new(index.get().saturating_add(RESTORE_INDEX_JUMP + now.saturating_sub(then)))
-}
+    /// Returns the value from which a counter continues at `now`, if it was `saved` at the time `backed_up`.
+    fn raise(&self, saved: u64, backed_up: Timestamp, now: Timestamp) -> u64 {
+        let then = self.value_at(backed_up);
+        let now = self.value_at(now);
+        if saved < then.min(now) {
+            // Use the clock alone, without adding the saved value. That way a later restore gets a higher
+            // value even if it uses an older backup.
+            return now;
+        }
 
-/// Returns the revision of etcd's v3 API at which a restored store continues, which must exceed any that
-/// clients have seen. It is derived from the clock by [`restored_index`], because revisions rise no faster
-/// than indexes.
-pub(super) fn restored_revision(revision: Revision, backed_up: Timestamp, now: Timestamp) -> Revision {
-    let restored = restored_index(Index::new(revision.unsigned_abs()), backed_up, now);
-    Revision::try_from(restored.get()).unwrap_or(Revision::MAX)
-}
-
-fn clock_index(time: Timestamp) -> u64 {
-    time.get().saturating_mul(INDEXES_PER_MS).saturating_add(RESTORE_INDEX_JUMP).min(CLOCK_INDEX_MAX)
+        // The counter is already above the line, because it was imported or a clock is wrong. So raise it by a
+        // fixed amount, plus an amount for the time since the backup, so that a later restore still gets a
+        // higher value.
+        saved.saturating_add(RESTORE_INDEX_JUMP + now.saturating_sub(then))
+    }
 }
 
 #[cfg(test)]
@@ -88,26 +109,49 @@ mod tests {
         assert_eq!((first, second), ((1 << 52) + RESTORE_INDEX_JUMP + 1_000, first + 1_000));
     }
 
+    fn revision_after(revision: u64, backed_up_ms: u64, now_ms: u64) -> u64 {
+        let revision = revision.try_into().unwrap();
+        restored_revision(revision, Timestamp::new(backed_up_ms), Timestamp::new(now_ms)).unsigned_abs()
+    }
+
+    #[test]
+    fn yearly_restores_keep_the_revision_within_14_digits_for_decades() {
+        const YEAR_MS: u64 = 365 * 24 * 3_600_000;
+        let mut revision = 7;
+        for now_ms in (0..30).map(|year| TODAY_MS + year * YEAR_MS) {
+            revision = revision_after(revision, now_ms - 1_000, now_ms);
+            assert!(revision < 10_u64.pow(14), "{revision}");
+        }
+    }
+
     proptest! {
         /// Each store runs for some time and is backed up. Then any of the backups is restored.
         #[test]
-        fn no_order_of_restores_repeats_an_index(
-            stores in prop::collection::vec((1_u64..10_000_000, 0_u64..400, any::<prop::sample::Index>()), 1..12),
+        fn no_order_of_restores_repeats_an_index_or_a_revision(
+            stores in prop::collection::vec((1_u64..10_000_000, 0_u64..100, any::<prop::sample::Index>()), 1..12),
         ) {
-            let mut now_ms = TODAY_MS;
-            let mut index = 3;
-            let mut backups = Vec::new();
-            for (running_ms, changes_per_ms, choice) in stores {
-                now_ms += running_ms;
-                index += running_ms * changes_per_ms;
-                backups.push((index, now_ms));
-                now_ms += running_ms;
-                index += running_ms * changes_per_ms;
+            type Restore = fn(u64, u64, u64) -> u64;
+            let revision_from_earlier_version = restored(3, TODAY_MS, TODAY_MS);
+            let counters: [(Restore, u64, u64); 3] = [
+                (restored, 3, 10),
+                (revision_after, 3, 1),
+                (revision_after, revision_from_earlier_version, 10),
+            ];
+            for (restore, mut counter, speed) in counters {
+                let mut now_ms = TODAY_MS;
+                let mut backups = Vec::new();
+                for &(running_ms, changes_per_ms, choice) in &stores {
+                    now_ms += running_ms;
+                    counter += running_ms * changes_per_ms * speed;
+                    backups.push((counter, now_ms));
+                    now_ms += running_ms;
+                    counter += running_ms * changes_per_ms * speed;
 
-                let &(backed_up_index, backed_up_ms) = choice.get(&backups);
-                let next = restored(backed_up_index, backed_up_ms, now_ms);
-                prop_assert!(next > index, "{next} after {index}");
-                index = next;
+                    let &(saved, backed_up_ms) = choice.get(&backups);
+                    let next = restore(saved, backed_up_ms, now_ms);
+                    prop_assert!(next > counter, "{next} after {counter}");
+                    counter = next;
+                }
             }
         }
 
