@@ -102,6 +102,28 @@ fn keys_expire_on_all_members() {
 }
 
 #[test]
+fn keys_that_expired_while_a_store_was_closed_are_gone_when_it_opens() {
+    const TTL: Duration = Duration::from_millis(300);
+    for is_member in [false, true] {
+        let directory = directory();
+        let open = || {
+            let builder = with_sizes_of_run(Store::builder()).dir(directory.path());
+            let builder = if is_member { builder.member("n1").listen("127.0.0.1:0") } else { builder };
+            builder.open().unwrap()
+        };
+        let store = open();
+        store.put("/long").ttl(Duration::from_secs(3600)).send().unwrap();
+        store.put("/short").ttl(TTL).send().unwrap();
+        drop(store);
+        std::thread::sleep(TTL + Duration::from_millis(10));
+
+        let store = open();
+        assert!(matches!(store.get("/short"), Err(Error::KeyNotFound { .. })), "member: {is_member}");
+        assert!(store.get("/long").is_ok());
+    }
+}
+
+#[test]
 fn without_a_majority_writes_and_linearizable_reads_fail() {
     let cluster = start_cluster(3, |builder| builder.request_timeout(Duration::from_secs(1)));
     wait_until("a write succeeds", || cluster.store(0).set("/a", "1").is_ok());

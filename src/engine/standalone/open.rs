@@ -58,7 +58,7 @@ impl StandaloneEngine {
 
         // Reading needs no quorum, so run the in-memory copy as a cluster of one.
         let engine = Self::start_with(identity, config, recovered.alone(identity.member), None)?;
-        // Expires the keys that are due, as opening for writing does.
+        // Advances the tree's time to the present, from which the remaining TTLs are counted.
         engine.write(Command::Expire)?;
         engine.queue.lock_writer().failure = Some(Arc::new(Error::ReadOnly { path: path.to_owned() }));
         Ok((engine, extent))
@@ -154,6 +154,10 @@ impl StandaloneEngine {
         // Even a standalone store has to elect itself Raft leader, which writes to the log and so fails if
         // the disk is full. The store opens anyway, and stays read-only until there is space.
         let _ = self.begin_term(&mut writer);
+        // The first reader must not see keys whose deadline passed while the store was closed.
+        if self.shared.state.is_anything_due(self.now()) {
+            self.expire(&mut writer);
+        }
         *self.worker.lock() = Some(self.spawn("spinney", |engine| engine.run_worker())?);
         Ok(())
     }

@@ -31,7 +31,7 @@ use super::local::pending_requests::{
 use super::local::{LocalMember, NO_TOKEN, message_codec};
 use crate::base::model::codec;
 use crate::base::model::entry::EntryId;
-use crate::base::model::ids::{Index, LogIndex, MemberId};
+use crate::base::model::ids::{Index, LogIndex, MemberId, Timestamp};
 use crate::base::model::lineage::Lineage;
 use crate::consensus::net::{self, LocalIdentity};
 use crate::consensus::raft::{LeaderError, Message, ProposalError, Request, Role, StopReason};
@@ -68,6 +68,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 /// collide with the tokens of callers, which count up from 1.
 const CATCH_UP: u64 = u64::MAX;
 
+/// How long a starting member waits for the leader to expire overdue keys. That takes a tick and a sync. The
+/// limit lets a member serve reads in a cluster that cannot write.
+const OVERDUE_KEYS_WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// The state of a member's event loop. Whichever thread holds the lock of the [`combiner`] runs it. It feeds
 /// requests, messages and ticks to Raft, and carries out the resulting actions.
 pub(super) struct Driver {
@@ -97,6 +101,9 @@ pub(super) struct Driver {
     /// The highest log index received from a leader, and the bytes received of an incoming snapshot. While
     /// this pair grows, a starting member is making progress, so `open` keeps waiting for it to catch up.
     pub(super) received: (LogIndex, u64),
+    /// The log time at which the read at startup completed. `None` before that, and once this member counts as
+    /// caught up.
+    pub(super) first_read_at: Option<Timestamp>,
     /// The commit index at the last tick.
     pub(super) last_commit: LogIndex,
     /// True once the commit index seen at the last tick has been written to the log file, so that it is not
@@ -130,7 +137,21 @@ impl Driver {
             self.local.step(Input::Campaign);
         }
         self.received = self.local.replica.received();
+        self.first_read_at = None;
         self.local.step(Input::Read { token: CATCH_UP });
+    }
+
+    /// Reports that this member has caught up, once its read at startup has completed and the keys that were
+    /// overdue by then have expired. There are such keys if the whole cluster was down.
+    fn finish_catching_up(&mut self) {
+        let Some(read_at) = self.first_read_at else { return };
+        let LocalMember { replica, clock, status, .. } = &self.local;
+        let waited = replica.log_time(clock.read()).since(read_at);
+        if waited < OVERDUE_KEYS_WAIT_MAX && replica.state().is_anything_due(read_at) {
+            return;
+        }
+        self.first_read_at = None;
+        status.update(|status| status.is_caught_up = true);
     }
 
     /// Handles the waiting events, up to a limit. Returns true if more may be waiting.
@@ -244,6 +265,7 @@ impl Driver {
             self.local.requests.resume();
         }
         self.note_progress();
+        self.finish_catching_up();
 
         self.local.endpoint.require_version(self.local.required_version());
         if self.has_first_command_been_lost() {
@@ -571,7 +593,8 @@ impl Driver {
             // member has stopped meanwhile, for example because its disk turned out to be an old copy, its
             // data is still stale.
             if matches!(answer, CallerAnswer::Readable) && !self.local.replica.raft().is_stopped() {
-                self.local.status.update(|status| status.is_caught_up = true);
+                self.first_read_at = Some(self.local.replica.log_time(self.local.clock.read()));
+                self.finish_catching_up();
             }
             return;
         }

@@ -172,6 +172,7 @@ pub(super) fn start(
         has_transferred_leadership: false,
         received: Default::default(),
         last_commit,
+        first_read_at: None,
         is_last_commit_recorded: true,
     });
     driver.start();
