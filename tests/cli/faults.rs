@@ -7,7 +7,8 @@ use std::thread;
 use std::time::Duration;
 
 use crate::own;
-use crate::servers::{clients, spinney};
+use crate::servers::{LONG_TIMEOUTS, Server, clients, spinney};
+use crate::support::addresses::free_addresses;
 use crate::support::run::Run as _;
 
 /// Starts a server that responds to each request with `status` and `hello`. With status 0, it never responds.
@@ -133,6 +134,28 @@ fn a_revert_waits_for_its_response_beyond_the_header_timeout() {
     let words = ["--no-sync", "--timeout", "1ms", "revert", "/app", "--to", "4"];
     let (_, _, err) = outcome(spinney(), &url, &words);
     assert!(err.contains("response is invalid json"), "{err}");
+}
+
+#[test]
+fn a_write_that_cannot_be_repeated_finds_the_endpoint_that_works() {
+    let server = Server::spinney(&[]);
+    let closed = format!("http://{}", free_addresses(1)[0]);
+    let endpoints = [closed, serve(503), server.url.clone()].join(",");
+    for words in [&["mk", "/a", "1"][..], &["rm", "/a"], &["mkdir", "/a"]] {
+        let words = [&["--no-sync"][..], &LONG_TIMEOUTS, words].concat();
+        let (code, _, err) = outcome(spinney(), &endpoints, &words);
+        assert_eq!(code, Some(0), "{words:?}: {err}");
+    }
+}
+
+#[test]
+fn a_write_that_may_have_arrived_is_not_sent_to_the_next_endpoint() {
+    let server = Server::spinney(&[]);
+    own::good(&server, &["set", "/a", "1"]);
+    let endpoints = format!("{},{}", serve_without_results(), server.url);
+    let words = [&LONG_TIMEOUTS[..], &["--no-sync", "rm", "/a"]].concat();
+    assert_eq!(outcome(spinney(), &endpoints, &words).0, Some(4));
+    assert_eq!(own::good(&server, &["get", "/a"]), "1\n");
 }
 
 #[test]

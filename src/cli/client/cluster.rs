@@ -6,7 +6,7 @@ use std::io::Seek as _;
 
 use super::deadline::Deadline;
 use super::endpoint::Endpoint;
-use super::error::{ClientError, Refusal};
+use super::error::{ClientError, ConnectionFault, Refusal};
 use super::request::{Reply, Request};
 use super::transport::Transport;
 use super::verdict::Writes;
@@ -16,8 +16,8 @@ pub(crate) struct ClusterClient {
     transport: Box<Transport>,
     endpoints: RefCell<Vec<Endpoint>>,
     /// The position in `endpoints` of the server that responded last. The next request tries that server
-    /// first.
-    pinned: Cell<usize>,
+    /// first. `None` until one of them has responded.
+    pinned: Cell<Option<usize>>,
     /// The text of `--message`. It is sent with each write of keys, and appears in the history of edits.
     pub(crate) note: Option<String>,
     /// A summary of the successful writes since the last [`ClusterClient::take_writes`]. The command uses it
@@ -31,7 +31,7 @@ impl ClusterClient {
         Self {
             transport: Box::new(transport),
             endpoints: RefCell::new(endpoints),
-            pinned: Cell::new(0),
+            pinned: Cell::new(None),
             note,
             writes: RefCell::default(),
         }
@@ -69,28 +69,35 @@ impl ClusterClient {
         let mut known = self.urls();
         known.sort_unstable();
         if urls != known {
+            let responder = self.pinned.get().map(|number| self.endpoints.borrow()[number].without_user());
             let endpoints = urls.iter().map(|url| Endpoint::parse(url).map_err(ClientError::Message));
             self.endpoints.replace(endpoints.collect::<Result<_, _>>()?);
             self.transport.trust(&self.endpoints.borrow());
-            self.pinned.set(0);
+            self.pinned.set(urls.iter().position(|url| Some(url) == responder.as_ref()));
         }
         Ok(())
     }
 
     /// Sends the request to one endpoint after the other, until one responds with a status below 500. A
-    /// request that is marked `once` is not retried, and fails with the error of the first endpoint.
+    /// request that is marked `once` moves on only if no connection was made, and fails with a single error.
     pub(crate) fn send(&self, request: &Request, deadline: Deadline) -> Result<Reply, ClientError> {
         let endpoints = self.endpoints.borrow();
+        if request.once && self.pinned.get().is_none() && endpoints.len() > 1 {
+            // A server that hangs would use up the only attempt, so let a harmless read find one that responds.
+            // If there is none, the request itself reports that.
+            let _ = self.members(deadline);
+        }
+
         let mut errors = Vec::new();
         for step in 0..endpoints.len() {
-            let number = (self.pinned.get() + step) % endpoints.len();
+            let number = (self.pinned.get().unwrap_or(0) + step) % endpoints.len();
             let endpoint = &endpoints[number];
             let error = match self.transport.send(endpoint, request, deadline) {
                 Ok(Reply { status, body, .. }) if status >= 500 => {
                     ClientError::server(endpoint.to_string(), status, &body)
                 }
                 Ok(reply) => {
-                    self.pinned.set(number);
+                    self.pinned.set(Some(number));
                     if request.is_edit && matches!(reply.status, 200 | 201) {
                         self.writes.borrow_mut().record(reply.hint);
                     }
@@ -99,12 +106,18 @@ impl ClusterClient {
                 Err(ClientError::Deadline) => return Err(ClientError::Deadline),
                 Err(error) => error,
             };
-            if request.once {
+            let is_unsent =
+                matches!(error, ClientError::Connection { fault: ConnectionFault::Unreachable, .. });
+            if request.once && !is_unsent {
                 return Err(error);
             }
             errors.push(error);
         }
-        if errors.is_empty() { Err(ClientError::NoEndpoints) } else { Err(ClientError::Cluster(errors)) }
+
+        if errors.is_empty() {
+            return Err(ClientError::NoEndpoints);
+        }
+        Err(if request.once { errors.swap_remove(0) } else { ClientError::Cluster(errors) })
     }
 
     /// Downloads the response body of `request` into `file`.
@@ -120,7 +133,7 @@ impl ClusterClient {
         let endpoints = self.endpoints.borrow();
         let mut errors = Vec::new();
         for step in 0..endpoints.len() {
-            let endpoint = &endpoints[(self.pinned.get() + step) % endpoints.len()];
+            let endpoint = &endpoints[(self.pinned.get().unwrap_or(0) + step) % endpoints.len()];
 
             // Discard whatever an earlier attempt has written.
             let emptied = file.set_len(0).and_then(|()| file.rewind()).map_err(ClientError::FileWrite);

@@ -12,7 +12,7 @@ pub(crate) struct Request {
     pub(super) body: Option<Body>,
     /// True if the server may take long to respond, as for a watch. `--timeout` then does not apply.
     pub(super) wait: bool,
-    /// True if the request must not be retried at another endpoint, because a first attempt that seemed to
+    /// True if the request must not reach a second endpoint, because a first attempt that seemed to
     /// fail may have been applied.
     pub(super) once: bool,
     /// True if the request changes keys. It then asks the server whether those keys are the settings of a
@@ -77,7 +77,7 @@ impl Request {
         self
     }
 
-    /// If `once` is true, forbids retrying the request at another endpoint.
+    /// If `once` is true, forbids sending the request again after it may have reached a server.
     pub(crate) fn once(mut self, once: bool) -> Self {
         self.once = once;
         self
