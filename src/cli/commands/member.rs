@@ -2,8 +2,10 @@
 
 use std::io::{self, Write as _};
 
+use serde::Deserialize;
+
 use crate::cli::args::MemberCommand;
-use crate::cli::client::Member;
+use crate::cli::client::{Endpoint, Member, Request};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
 use crate::cli::terminal;
@@ -29,7 +31,7 @@ fn list(context: &CommandContext, names: &[String], with_roles: bool) -> Result<
     for member in members {
         let id = &member.id;
         let peers = member.peer_urls.join(",");
-        let role = if with_roles { role_fields(&member)? } else { String::new() };
+        let role = if with_roles { role_fields(context, &member)? } else { String::new() };
         if member.name.is_empty() {
             writeln!(out, "{id}[unstarted]: peerURLs={peers}{role}")?;
         } else {
@@ -66,14 +68,40 @@ fn members_with_roles(context: &CommandContext) -> Result<Vec<Member>, CommandFa
 }
 
 /// Returns the text that `--roles` appends to the line of a member.
-fn role_fields(member: &Member) -> Result<String, CommandFailure> {
+fn role_fields(context: &CommandContext, member: &Member) -> Result<String, CommandFailure> {
     let Some(is_voter) = member.is_voter else {
         return Err(CommandFailure::plain(
             "The server does not report roles: upgrade it to Spinney 0.4, or omit --roles",
         ));
     };
     let role = if is_voter { "voter" } else { "standby" };
-    Ok(format!(" role={role} isReachable={}", member.is_reachable))
+    let version = version_of(context, member)?.unwrap_or_else(|| "unknown".to_owned());
+    Ok(format!(" role={role} isReachable={} version={}", member.is_reachable, terminal::name(&version)))
+}
+
+/// Asks `member` at its client URLs which version of Spinney it runs. Returns `None` if it does not respond.
+fn version_of(context: &CommandContext, member: &Member) -> Result<Option<String>, CommandFailure> {
+    #[derive(Deserialize)]
+    struct VersionStatus {
+        member: String,
+        name: String,
+        version: Option<String>,
+    }
+
+    // Each absent member could cost a timeout.
+    if !member.is_reachable {
+        return Ok(None);
+    }
+
+    let transport = context.transport()?;
+    let request = Request::new("GET", "/spinney/v1/status");
+    let mut statuses = member.client_urls.iter().filter_map(|url| {
+        let reply = transport.send(&Endpoint::parse(url).ok()?, &request, context.deadline()).ok()?;
+        serde_json::from_slice::<VersionStatus>(&reply.body).ok()
+    });
+    // A URL with `localhost`, or that of a load balancer, may lead to another member.
+    let status = statuses.find(|status| status.member == member.id && status.name == member.name);
+    Ok(status.map(|status| status.version.unwrap_or_else(|| "0.4-or-earlier".to_owned())))
 }
 
 fn add(context: &CommandContext, names: &[String]) -> Result<(), CommandFailure> {

@@ -192,8 +192,9 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
     shut_down(store, &config, serve.leave_on_stop)
 }
 
-/// Logs the warnings and the size of a store that has just opened, and its identity in the cluster.
+/// Logs the version, the warnings and the size of a store that has just opened, and its identity in the cluster.
 fn log_opened(store: &Store, config: &ServeConfig) {
+    log(concat!("this is Spinney ", env!("CARGO_PKG_VERSION")));
     let Status { index, files, warnings, .. } = store.status();
     for warning in warnings {
         log(&format!("warning: {warning}"));

@@ -1,5 +1,5 @@
 //! Logs the problems of a server: one line when a problem begins, and one when it is resolved. A jump of the
-//! machine's clock is logged, too.
+//! machine's clock is logged, too, and so is the write after which 0.3 cannot open the data.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -36,7 +36,16 @@ pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors)
     let read_clocks = || Clocks { wall: since_1970(), running: started.elapsed() };
     let mut last_check = read_clocks();
     let mut problem_log = ProblemLog::default();
+    let mut could_go_back = !store.engine().tree().is_grace_enabled();
     loop {
+        if could_go_back && has_ended_way_back(store) {
+            could_go_back = false;
+            log(
+                "note: a lease or registration has enabled grace periods; from now on, going back to Spinney 0.3 or \
+                 earlier needs the restore of a backup",
+            );
+        }
+
         let (_, mut problems) = store.engine().log_status();
         for problem in &mut problems {
             problem.text = with_flags(&problem.text);
@@ -56,6 +65,12 @@ pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors)
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
+}
+
+/// Whether a write has made the data unreadable for 0.3. A cluster with a stamped lineage never was readable.
+fn has_ended_way_back(store: &Store) -> bool {
+    let tree = store.engine().tree();
+    tree.is_grace_enabled() && !tree.lineage().is_stamped()
 }
 
 /// Whether a problem is logged without the usual delay. This applies to a peer whose history has diverged,

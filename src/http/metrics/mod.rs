@@ -19,6 +19,8 @@ pub(super) use text::{MetricsText, label};
 /// and the resource usage of the process.
 pub(super) fn response(requests: &RequestMetrics, mut text: MetricsText) -> ApiResponse {
     text.gauge("spinney_info", "Always 1.", 1);
+    let version = [(label("version", env!("CARGO_PKG_VERSION")), 1)];
+    text.gauges("spinney_build_info", "Always 1. The label is the version of Spinney.", version);
     process::write(&mut text);
     let mut request_text = MetricsText::default();
     requests.write(&mut request_text);

@@ -130,6 +130,8 @@ struct MemberStatus<'a> {
     cluster: String,
     member: String,
     name: &'a str,
+    /// The version of Spinney.
+    version: &'static str,
     /// The time at which the server started. It distinguishes two servers that run on copies of one member's
     /// data.
     started: String,
@@ -164,6 +166,7 @@ async fn member_status(context: &ApiContext) -> ApiResponse {
         cluster: status.cluster.to_string(),
         member: status.member.to_string(),
         name: membership.member(status.member).map_or("", |member| &member.name),
+        version: env!("CARGO_PKG_VERSION"),
         started: context.started().to_string(),
         leader: membership.leader.map(|leader| leader.to_string()),
         term: store.term().get(),

@@ -407,15 +407,19 @@ impl Command {
     }
 
     /// Whether the command writes or renews a registration or a v3 lease, which get extra time after an outage.
+    ///
+    /// A write that keeps a lease counts, too. Version 0.3 cannot read it, and enabled grace periods are the sign
+    /// by which a member reports that.
     pub(crate) fn needs_grace(&self) -> bool {
         match self {
-            Self::Put(put) => put.renews_registration(),
+            Self::Put(put) => put.renews_registration() || OperationRef::Put(put).keeps_lease(),
             Self::V3(command) => {
                 matches!(command.action, v3::Action::Grant { .. } | v3::Action::Renew { .. })
             }
-            _ => self
-                .operations()
-                .any(|operation| matches!(operation, OperationRef::Put(put) if put.renews_registration())),
+            _ => self.operations().any(|operation| {
+                matches!(operation, OperationRef::Put(put) if put.renews_registration())
+                    || operation.keeps_lease()
+            }),
         }
     }
 

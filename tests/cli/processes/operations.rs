@@ -31,7 +31,7 @@ const MEMBERS: usize = 5;
 
 /// Limits with which a log needs few writes for a new segment, and for a snapshot. The history has room for the
 /// changes by which the watcher may be behind.
-const LIMITS: [&str; 12] = [
+pub(super) const LIMITS: [&str; 12] = [
     "--key-bytes",
     "256",
     "--value-bytes",

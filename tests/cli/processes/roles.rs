@@ -1,19 +1,26 @@
-//! `member list --roles`.
+//! `member list --roles`, and the other places that show a member's version.
 
 use super::cluster::{Cluster, spinney, url};
+use super::rolling::grant_lease;
 use crate::support::run::Run as _;
 use crate::support::wait_until;
 
-fn member_list(cluster: &Cluster, flags: &[&str]) -> String {
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+pub(super) fn member_list(cluster: &Cluster, flags: &[&str]) -> String {
     let endpoint = url(cluster.members[0].clients);
     let output = spinney().args(["--endpoints", &endpoint, "member", "list"]).args(flags).run();
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Waits until the lines have these endings, followed by the version of each member that is reachable.
 fn wait_for_lines(cluster: &Cluster, endings: [&str; 2]) {
+    let endings = endings.map(|end| {
+        format!("{end} version={}", if end.ends_with("isReachable=true") { VERSION } else { "unknown" })
+    });
     wait_until(format!("the lines {endings:?}"), || {
         let list = member_list(cluster, &["--roles"]);
-        list.lines().count() == 2 && list.lines().zip(endings).all(|(line, end)| line.ends_with(end))
+        list.lines().count() == 2 && list.lines().zip(&endings).all(|(line, end)| line.ends_with(end))
     });
 }
 
@@ -52,4 +59,18 @@ fn roles_show_the_missing_voter_of_a_cluster_without_a_leader() {
     cluster.kill(0);
     cluster.start(0, "existing");
     wait_for_lines(&cluster, endings);
+}
+
+#[test]
+fn a_member_reports_its_version_and_the_end_of_the_way_back() {
+    const NOTE: &str = "going back to Spinney 0.3";
+    let mut cluster = Cluster::prepared(1, &[]);
+    cluster.bootstrap();
+    let metrics = cluster.ask(0, "GET", "/metrics", None).unwrap().text();
+    assert!(metrics.contains(&format!("\nspinney_build_info{{version=\"{VERSION}\"}} 1\n")), "{metrics}");
+    let said = cluster.said(0);
+    assert!(said.contains(&format!("this is Spinney {VERSION}\n")) && !said.contains(NOTE), "{said}");
+
+    grant_lease(&cluster);
+    wait_until("the log has the note", || cluster.said(0).contains(NOTE));
 }

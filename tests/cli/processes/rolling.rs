@@ -6,8 +6,11 @@ use std::process::Command;
 
 use super::cluster::{Cluster, call, spinney, url};
 use super::counters::{self, COUNTERS};
+use super::operations::LIMITS;
+use super::roles::member_list;
 use super::watchers;
 use crate::own::run;
+use crate::servers::LONG_TIMEOUTS;
 use crate::support::wait_until;
 
 /// Number of acknowledged writes to wait for after each step.
@@ -17,6 +20,110 @@ const PROGRESS: usize = 100;
 #[ignore = "long"]
 fn writes_are_applied_once_during_a_rolling_restart() {
     restart_each(Cluster::of_three(&[]), &[None, None]);
+}
+
+/// The client sorts the members by their URLs, so the one that is away here comes first.
+#[test]
+#[ignore = "long"]
+fn commands_work_while_the_first_member_is_away() {
+    let cluster = Cluster::of_three(&[]);
+    let mut members = [0, 1, 2];
+    members.sort_by_key(|&member| url(cluster.members[member].clients));
+    let [away, asked, other] = members;
+    // Like a machine that is switched off, a stopped process does not even refuse connections.
+    cluster.signal(away, "STOP");
+    wait_until("the others have a leader", || cluster.set(asked, "/a", "1"));
+
+    for words in [&["rm", "/a"][..], &["mk", "/a", "2"], &["mkdir", "/b"]] {
+        succeed(&cluster, asked, words);
+    }
+    succeed(&cluster, asked, &["member", "transfer", &cluster.members[other].name]);
+}
+
+/// Runs a command at a member, and returns its output.
+fn succeed(cluster: &Cluster, member: usize, words: &[&str]) -> String {
+    let endpoint = url(cluster.members[member].clients);
+    let words = [&["--endpoints", &endpoint][..], &LONG_TIMEOUTS, words].concat();
+    let (code, out, err) = run(spinney(), &words, "");
+    assert_eq!(code, 0, "{words:?}: {err}");
+    out
+}
+
+/// All members are upgraded, and clients use the features that the previous version had. That version must then
+/// read the log, and in the second round a snapshot.
+///
+/// Needs the previous version in `SPINNEY_OLD_PROGRAM`.
+#[test]
+#[ignore = "long"]
+fn an_upgrade_alone_leaves_the_way_back_to_the_previous_version_open() {
+    let Some(old) = std::env::var_os("SPINNEY_OLD_PROGRAM") else {
+        eprintln!("skipped: SPINNEY_OLD_PROGRAM names no earlier version");
+        return;
+    };
+    let mut cluster = Cluster::prepared(3, &LIMITS);
+    cluster.members.iter_mut().for_each(|member| member.program = Some(old.clone().into()));
+    cluster.bootstrap();
+
+    for round in ["log", "snapshot"] {
+        switch_all(&mut cluster, None);
+        grant_lease(&cluster);
+        let key = format!("/{round}");
+        for words in [
+            &["set", &key, "kept"][..],
+            &["set", "--ttl", "600", "/session", "1"],
+            &["lock", "/lock", "--", "true"],
+            &["register", "/services/web", "here", "--", "sleep", "1"],
+            &["role", "add", round],
+            &["user", "add", &format!("{round}:password")],
+            &["user", "grant", round, "--roles", round],
+        ] {
+            succeed(&cluster, 0, words);
+        }
+        if round == "snapshot" {
+            write_until_all_have_a_snapshot(&cluster);
+        }
+
+        switch_all(&mut cluster, Some(&old));
+        for member in 0..3 {
+            assert_eq!(cluster.value(member, &key).as_deref(), Some("kept"));
+            assert!(succeed(&cluster, member, &["user", "get", round]).contains(&format!("Roles:  {round}")));
+        }
+        grant_lease(&cluster);
+    }
+}
+
+/// Restarts one member after the other with `program`. `None` is this version.
+fn switch_all(cluster: &mut Cluster, program: Option<&OsStr>) {
+    for member in 0..3 {
+        cluster.stop(member);
+        cluster.members[member].program = program.map(PathBuf::from);
+        cluster.start(member, "new");
+        cluster.wait_until_well();
+        cluster.wait_until_whole(member);
+
+        let upgraded = cluster.members.iter().filter(|member| member.program.is_none()).count();
+        wait_until("the list shows the progress", || {
+            let list = member_list(cluster, &["--roles"]);
+            let current = concat!(" version=", env!("CARGO_PKG_VERSION"), "\n");
+            list.matches(current).count() == upgraded && !list.contains("version=unknown")
+        });
+    }
+}
+
+fn write_until_all_have_a_snapshot(cluster: &Cluster) {
+    let value = "x".repeat(30_000);
+    wait_until("all members have a snapshot", || {
+        cluster.set(0, "/filler", &value);
+        let metrics = |member| cluster.ask(member, "GET", "/metrics", None).unwrap().text();
+        (0..3).all(|member| !metrics(member).contains("\nspinney_saved_index 0\n"))
+    });
+}
+
+pub(super) fn grant_lease(cluster: &Cluster) {
+    wait_until("a lease is granted", || {
+        let reply = cluster.ask(0, "POST", "/v3/lease/grant", Some(r#"{"TTL": 600}"#));
+        reply.is_ok_and(|reply| reply.head.status == 200)
+    });
 }
 
 /// Upgrades the members, goes back to the earlier version, and upgrades them again.
@@ -105,14 +212,10 @@ fn v3_stays_on_during_the_upgrade_and_the_way_back(mut cluster: Cluster, old: &O
             cluster.wait_until_whole(member);
             wait_until("all members serve v3", || (0..3).all(|member| has_key(&cluster, member)));
 
-            // Beside an earlier member, a lease must not enable grace periods. That member would stop at the
+            // Beside a member of 0.3, a lease must not enable grace periods. That member would stop at the
             // command, and the way back would be closed.
             if program.is_none() && member < 2 {
-                wait_until("a lease is granted", || {
-                    let reply =
-                        call(cluster.members[0].clients, "POST", "/v3/lease/grant", Some(r#"{"TTL": 600}"#));
-                    reply.is_ok_and(|reply| reply.head.status == 200)
-                });
+                grant_lease(&cluster);
             }
         }
     }

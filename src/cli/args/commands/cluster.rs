@@ -27,7 +27,7 @@ pub(crate) enum MemberCommand {
     /// List the members
     #[command(after_help = "Examples:\n  spinney member list\n  spinney member list --roles")]
     List {
-        /// Show which members vote and which stand by, and include absent standbys
+        /// Show each member's version and whether it votes, and include absent standbys
         #[arg(long)]
         roles: bool,
         #[command(flatten)]
