@@ -46,9 +46,10 @@ pub(crate) fn run(bytes: &[u8]) {
         assert_eq!(codec::decode(&codec::encode(&answer)), Ok(answer.clone()));
         let witness = match answer {
             JoinResponse::NotSeen { position, .. } => InitialMemberReply::Position(position),
-            JoinResponse::Refused(_) | JoinResponse::Welcome { .. } | JoinResponse::Members(_) => {
-                InitialMemberReply::NoPosition
-            }
+            JoinResponse::Refused(_)
+            | JoinResponse::Welcome { .. }
+            | JoinResponse::Members(_)
+            | JoinResponse::HasToken(_) => InitialMemberReply::NoPosition,
             JoinResponse::WrongMember => InitialMemberReply::Unreachable,
             JoinResponse::AlreadyMember => InitialMemberReply::MustRejoin,
             JoinResponse::Profile(profile) => {

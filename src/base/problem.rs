@@ -56,6 +56,8 @@ pub(crate) enum ProblemKind {
     Rejoining,
     /// So many voters are absent that the cluster would lose its majority if one more failed.
     NoSpareVoter,
+    /// Another cluster with related data, or with the same peers, serves beside this one.
+    SecondCluster,
 
     // Problems with a peer, which `HealthProblem::subject` names.
     PeerUnreachable,

@@ -71,7 +71,7 @@ impl fmt::Display for Error {
             Self::Forgotten { member, known_at } => {
                 write!(
                     f,
-                    "{member} has an empty directory, but {known_at} reports that it was a member before, or that the members have changed: delete the directory, which has recorded this start, and join as a new member"
+                    "{member} has an empty directory, but {known_at} reports that it was a member before, or that the members have changed: delete the directory, which has recorded this start and holds no keys, and join as a new member"
                 )
             }
             Self::Stopped { why } => f.write_str(why),

@@ -121,14 +121,6 @@ impl DataSummary {
         self.terms.term_start_at(index).map(|first| first.id.term)
     }
 
-    /// For two logs that have forked, returns the entry that begins the first term that this log does not
-    /// share with `other`. Returns `None` if this log has begun no new term since the fork.
-    pub(super) fn branch_from(&self, other: &Self) -> Option<EntryMark> {
-        self.terms
-            .iter()
-            .find(|own| other.terms.term_start_at(own.id.index).is_some_and(|theirs| theirs != *own))
-    }
-
     /// Describes the data for messages to the operator.
     #[must_use]
     pub fn describe(&self) -> String {

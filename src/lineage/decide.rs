@@ -1,6 +1,6 @@
 //! [`decide`]: what a member does next, given what it has heard from others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::founders::{founder_replies, shows_existing_cluster};
 use super::phase::Phase;
@@ -68,7 +68,7 @@ pub fn decide(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Decisio
 /// Decides for an initial member with an empty directory, which may be new or may have lost its disk.
 fn decide_without_data(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Decision {
     let existing: Vec<_> =
-        replies.iter().filter(|reply| shows_existing_cluster(&own.profile, reply)).collect();
+        replies.iter().filter(|reply| shows_existing_cluster(&own.profile, config, reply)).collect();
     let Some(first) = existing.first() else {
         return Decision::Bootstrap(founder_replies(&own.profile, config, replies));
     };
@@ -86,9 +86,19 @@ fn decide_without_data(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -
     }
 
     // Only a peer that has a leader can add this member.
-    let serving =
-        existing.iter().filter(|reply| reply.profile().is_some_and(|peer| peer.phase == Phase::Serving));
-    let addresses: Vec<_> = serving.filter_map(|reply| reply.address()).map(str::to_owned).collect();
+    let mut addresses = Vec::new();
+    let mut clusters = BTreeSet::new();
+    for reply in &existing {
+        if let (Some(peer), Some(address)) = (reply.profile(), reply.address())
+            && peer.phase == Phase::Serving
+        {
+            addresses.push(address.to_owned());
+            clusters.insert(peer.data.cluster);
+        }
+    }
+    if clusters.len() > 1 {
+        return Decision::Wait(WaitReason::NotAdded("its peers serve different clusters".to_owned()));
+    }
     if addresses.is_empty() {
         return Decision::Wait(WaitReason::NoLeaderToJoin { peer: first.describe_sender() });
     }

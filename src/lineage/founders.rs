@@ -45,12 +45,19 @@ pub fn founder_reply(
 
 /// Whether `reply` shows that the cluster already exists, so that the empty member `own` must join it as a
 /// new member.
-pub(super) fn shows_existing_cluster(own: &Profile, reply: &Reply) -> bool {
+pub(super) fn shows_existing_cluster(own: &Profile, config: &JoinConfig, reply: &Reply) -> bool {
     let Some(peer) = reply.profile() else { return false };
     if let Some(founder) = reply.target().and_then(|target| target.founder)
         && founder_reply(peer, own.member, (own.data.cluster, founder))
             == Some(InitialMemberReply::MustRejoin)
     {
+        return true;
+    }
+
+    // A list that has grown or changed since the cluster was formed gives another cluster id. The name must match
+    // too, because an unrelated cluster with the default token may have reused the address.
+    let listed_name = reply.target().and_then(|target| config.name_of(target.founder?));
+    if config.waits_for_peers && peer.has_same_token && listed_name == Some(peer.name.as_str()) {
         return true;
     }
 

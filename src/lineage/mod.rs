@@ -12,7 +12,7 @@
 //!                                    └──────► Gate ────► whether Raft receives their messages
 //! ```
 //! The [`Gate`] provides safety, by keeping members whose data conflicts from exchanging entries.
-//! [`decide()`] chooses which of them stops, and is the place to start reading. Nothing here uses a thread, a
+//! [`decide()`] chooses whether one of them stops, and is the place to start reading. Nothing here uses a thread, a
 //! clock or a socket. `docs/design/lineage.md` gives the reasons for the rules.
 //!
 //! # Vocabulary
@@ -34,9 +34,10 @@
 //! | --- | --- |
 //! | What does a member tell the others? | `profile`, `phase` |
 //! | Which addresses does it ask? | `targets` |
+//! | What does it remember of the replies? | `tracker` |
 //! | Do the data of two members conflict? | `conflict` |
 //! | What does the member do next? | `decide`; with an empty directory, `founders`; in a conflict, `retirement` |
-//! | What is the operator told? | `stop_reason`, `wait_reason` |
+//! | What is the operator told? | `stop_reason`, `wait_reason`, `second_cluster` |
 //! | How does a stop outlast a restart? | [`stop_file`] |
 
 mod conflict;
@@ -47,19 +48,23 @@ mod phase;
 mod profile;
 mod reply;
 mod retirement;
+mod second_cluster;
 pub mod stop_file;
 mod stop_reason;
 mod targets;
+mod tracker;
 mod wait_reason;
 
 pub use conflict::{Conflict, DataSummary, log_proves_fork};
 pub use decide::{Decision, decide};
 pub use founders::{founder_replies, founder_reply};
 pub use gate::{Gate, Greeting};
-pub use phase::{Phase, PhaseTracker, RivalClaim, RunningTime};
+pub use phase::{Phase, RivalClaim, RunningTime};
 pub use profile::{KnownMember, Profile};
 pub use reply::{OwnState, Reply, ReplySource, Response};
 pub use retirement::is_meant_as_one_cluster;
+pub use second_cluster::SecondCluster;
 pub use stop_reason::{StopKind, StopReason};
 pub use targets::{JoinConfig, Target};
+pub use tracker::PhaseTracker;
 pub use wait_reason::WaitReason;

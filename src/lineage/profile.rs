@@ -39,9 +39,13 @@ pub struct Profile {
     /// True if the sender or the receiver of this profile has found, with
     /// [`log_proves_fork`](super::log_proves_fork), that their logs have diverged.
     pub is_log_disputed: bool,
-    /// If the member has stopped because a restored or recovered cluster replaced its own, the lineage of
-    /// that new cluster. Its peers then stop as well, even if they cannot reach the new cluster themselves.
+    /// Ignored, and only here to keep the encoding. With this field, a member of 0.4 tells its peers to stop for a
+    /// restored cluster.
     pub successor: Option<Lineage>,
+    /// True if the member has confirmed that it has the receiver's cluster token. The receiver fills this in, and
+    /// only while it looks for a cluster to join.
+    #[serde(skip)]
+    pub has_same_token: bool,
     /// What the member answers when an initial member with an empty directory asks for its log position.
     /// `None` if the member takes no part in Raft.
     pub bootstrap: Option<InitialMemberReply>,
@@ -70,8 +74,8 @@ pub struct KnownMember {
 }
 
 impl Profile {
-    /// Builds the profile of the local member from its `replica`. The caller fills in `addresses`,
-    /// `running_time` and `successor`.
+    /// Builds the profile of the local member from its `replica`. The caller fills in `addresses` and
+    /// `running_time`.
     #[must_use]
     pub fn of(
         replica: &Replica,
@@ -106,6 +110,7 @@ impl Profile {
             data: DataSummary::of(replica),
             is_log_disputed: false,
             successor: None,
+            has_same_token: false,
             bootstrap: if raft.is_stopped() { None } else { Some(raft.bootstrap_reply()) },
             has_membership_changed: membership.was_changed,
             members,
@@ -127,6 +132,13 @@ impl Profile {
     #[must_use]
     pub fn is_listening(&self) -> bool {
         !self.addresses.is_empty()
+    }
+
+    /// Whether the member is about to start with a restored or recovered directory that has never served. The log of
+    /// such a directory contains no term yet.
+    #[must_use]
+    pub fn is_unused_restore(&self) -> bool {
+        self.data.lineage.has_ancestors() && self.data.terms.is_empty() && !self.is_listening()
     }
 
     /// Whether the member has data and has not stopped. Only such a member can compete with another one for

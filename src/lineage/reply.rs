@@ -10,6 +10,8 @@ use crate::base::model::ids::{BootId, Index};
 pub struct OwnState {
     /// The description of itself that this member sends to its peers.
     pub profile: Profile,
+    /// The setting `cluster_token`.
+    pub token: String,
     /// The id of this member's previous start, according to its data directory. `None` if the directory was
     /// empty.
     pub stored_boot: Option<BootId>,
@@ -20,6 +22,8 @@ pub struct OwnState {
     /// True if this member has had no leader for longer than an election takes. This is needed for a member
     /// without data, whose phase is `Empty` with or without a leader.
     pub is_leader_overdue: bool,
+    /// True if another member of this cluster has recently said that it has a leader.
+    pub is_leader_reported: bool,
     /// The earliest claim of each process that claims to serve conflicting data, from
     /// [`PhaseTracker::rival_claims`](super::PhaseTracker::rival_claims).
     pub rival_claims: Vec<RivalClaim>,
@@ -27,6 +31,13 @@ pub struct OwnState {
     /// have produced at the time of this member's last change. Versions before 0.4 do not record what a store
     /// was restored from, so a greater index is the only sign that a peer's data was restored later.
     pub restored_index: Index,
+}
+
+impl OwnState {
+    /// Whether this member's cluster has a leader, even if this member is not connected to it yet.
+    pub(super) fn has_cluster_leader(&self) -> bool {
+        self.profile.phase.has_leader() || self.is_leader_reported
+    }
 }
 
 /// What a member has heard from one address.

@@ -1,6 +1,7 @@
 //! The rules that decide whether a member must stop ("retire") because of what a peer's profile shows.
 //!
-//! Both members apply the same rules to the same two profiles, so they agree on which of them stops.
+//! A cluster that has a leader keeps serving, whatever other data turns up beside it. So these rules stop only a
+//! member whose cluster has none, or whose directory is a copy.
 
 use super::conflict::Conflict;
 use super::phase::{Phase, RivalClaim};
@@ -12,8 +13,7 @@ use super::targets::JoinConfig;
 /// A verdict that this member must stop, either now or after a confirmation.
 pub(super) enum Retirement {
     Now(StopReason),
-    /// A process with conflicting data claims to serve. This member stops only if the process repeats the
-    /// claim after it has had time to notice a lost leader.
+    /// This member stops only if the rival is still there after the time that an election may take.
     IfRivalLasts(RivalClaim),
 }
 
@@ -21,57 +21,55 @@ pub(super) enum Retirement {
 pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply) -> Option<Retirement> {
     let peer = reply.profile()?;
     let data = &own.profile.data;
-    let reason = |kind| StopReason::because_of(kind, config, data, reply);
+    let stop_now = |kind| Some(Retirement::Now(StopReason::because_of(kind, config, data, reply)));
 
     // Never stop because of an empty peer, since it has no data that could replace the local data.
     if peer.phase == Phase::Empty {
         return None;
     }
 
-    // The peer may have stopped for a restored or recovered cluster that replaces this member's data too.
-    if let Some(successor) = &peer.successor
-        && data.lineage.relation_to(successor).is_superseded()
-    {
-        return Some(Retirement::Now(reason(StopKind::Superseded)));
-    }
-
     let kind = match peer.conflict_for(data) {
-        Some(Conflict::Supersedes) => return None,
-        // The peer's data is newer, but the peer does not listen yet. Its start may still fail, or it may
-        // only be checking whether the member that it was copied from still runs. If it is meant to replace
-        // this cluster, it will make contact again once it listens.
-        Some(Conflict::Superseded) if !peer.is_listening() => return None,
-        Some(Conflict::Superseded) => return Some(Retirement::Now(reason(StopKind::Superseded))),
-        None if is_running_original(&own.profile, peer) => {
-            return Some(Retirement::Now(reason(StopKind::RunsElsewhere)));
-        }
-        None if knows_lost_boot(own, peer) => return Some(Retirement::Now(reason(StopKind::LostData))),
+        None if is_running_original(&own.profile, peer) => return stop_now(StopKind::RunsElsewhere),
+        None if knows_lost_boot(own, peer) => return stop_now(StopKind::LostData),
         None => return None,
+        Some(Conflict::Supersedes) if own.profile.is_unused_restore() && peer.phase.has_leader() => {
+            return Some(Retirement::Now(StopReason::former_cluster_serves(config, data, reply)));
+        }
+        Some(Conflict::Supersedes) => return None,
+        Some(_) if keeps_serving(own, peer) => return None,
+        Some(Conflict::Superseded) => StopKind::Superseded,
         Some(Conflict::Forked) => StopKind::Forked,
         Some(Conflict::Strangers) if peer.data.cluster == data.cluster => StopKind::OtherCluster,
         Some(Conflict::Strangers) => match precedence_of_clusters(own, peer, reply) {
             Precedence::Own => return None,
-            Precedence::Theirs => return Some(Retirement::Now(reason(StopKind::OtherCluster))),
+            Precedence::Theirs => return stop_now(StopKind::OtherCluster),
             Precedence::Equal => StopKind::OtherCluster,
         },
     };
 
-    // Neither side's data takes precedence, so the side with a leader continues. While neither has a leader,
-    // both wait for a majority.
-    if peer.phase != Phase::Serving {
+    // Restored data counts as soon as its member listens. Before that, its start may still be refused. Any other
+    // data counts only if it has a leader.
+    let is_rival = if kind == StopKind::Superseded { peer.is_listening() } else { peer.phase.has_leader() };
+    if !is_rival {
         return None;
     }
 
+    // Two members that were both running meet when a partition or a pause ends. What they know about their leaders
+    // is outdated then, so the rival has to last.
     let claim = RivalClaim { boot: peer.boot, at: peer.running_time };
-    match own.profile.phase {
-        Phase::Electing | Phase::Stopped => None,
-        Phase::Serving if began_first(&own.profile, peer, kind) => None,
-        Phase::Starting => Some(Retirement::Now(reason(kind))),
-        _ if own.rival_claims.iter().any(|earlier| claim.confirms(*earlier)) => {
-            Some(Retirement::Now(reason(kind)))
-        }
-        _ => Some(Retirement::IfRivalLasts(claim)),
+    let is_either_starting = own.profile.phase == Phase::Starting || peer.phase == Phase::Starting;
+    if is_either_starting || own.rival_claims.iter().any(|earlier| claim.confirms(*earlier)) {
+        return stop_now(kind);
     }
+    Some(Retirement::IfRivalLasts(claim))
+}
+
+/// Whether `own` continues beside the conflicting data of `peer`, because its cluster has a leader.
+fn keeps_serving(own: &OwnState, peer: &Profile) -> bool {
+    // A single store always leads itself. That does not count against the cluster that it was configured to join.
+    let is_single_stray = own.profile.is_stray() && own.profile.members.len() == 1;
+    let is_unrelated = peer.conflict_for(&own.profile.data) == Some(Conflict::Strangers);
+    own.has_cluster_leader() && !(is_single_stray && is_unrelated)
 }
 
 /// Whether `own` is about to start with a copy of the directory of `peer`.
@@ -88,25 +86,13 @@ fn knows_lost_boot(own: &OwnState, peer: &Profile) -> bool {
     known.boot > stored_boot && known.boot != own.profile.boot
 }
 
-/// Breaks the tie when two clusters with conflicting data both serve. Returns `true` if the cluster of `own`
-/// is the older one, which continues.
-fn began_first(own: &Profile, peer: &Profile, kind: StopKind) -> bool {
-    if kind == StopKind::Forked {
-        // Compare the first term that each side began after the logs diverged. If neither has begun one, the
-        // result is `false` on both sides, and both stop.
-        own.data.branch_from(&peer.data) < peer.data.branch_from(&own.data)
-    } else {
-        own.data.lineage.origin() < peer.data.lineage.origin()
-    }
-}
-
 /// Which of two unrelated clusters with different ids continues.
 enum Precedence {
     /// This member continues. The other cluster may continue too, if the two are meant to be separate.
     Own,
     /// The other cluster continues, and this member stops.
     Theirs,
-    /// Neither cluster takes precedence, so the one that has a leader continues.
+    /// Neither cluster takes precedence, so this member stops if only the other cluster has a leader.
     Equal,
 }
 

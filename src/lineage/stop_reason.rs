@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::conflict::DataSummary;
 use super::reply::Reply;
 use super::targets::JoinConfig;
-use crate::base::model::lineage::Lineage;
+use crate::consensus::wal::STOP_FILE;
 
 /// Why a member no longer takes part in its cluster. `Cluster::stop_reason` returns it.
 ///
@@ -20,8 +20,8 @@ pub struct StopReason {
     directory: PathBuf,
     /// Address of the member that has caused the stop.
     known_at: Option<String>,
-    /// If a restore or a recovery has replaced this member's cluster, the lineage of the new cluster.
-    successor: Option<Lineage>,
+    /// True if a restored directory was refused because its former cluster serves. That needs its own advice.
+    is_refused_restore: bool,
 }
 
 /// The kinds of [`StopReason`].
@@ -38,7 +38,8 @@ pub enum StopKind {
     /// One of the member's peers belongs to an unrelated cluster. Keep the member's data directory, because
     /// it may hold the only copy of its data.
     OtherCluster,
-    /// The member's cluster was replaced by one that was restored from a backup, or recovered.
+    /// The member's cluster had no leader, and was replaced by one that was restored from a backup, or recovered.
+    /// The member's data directory may hold the only copy of the newest writes.
     Superseded,
     /// The cluster has lost writes that this member stores, and has continued without them. The member's data
     /// directory may hold the only copy of those writes.
@@ -63,14 +64,7 @@ impl StopReason {
     #[doc(hidden)]
     #[must_use]
     pub fn new(kind: StopKind, finding: String, directory: &Path) -> Self {
-        Self { kind, finding, directory: directory.to_owned(), known_at: None, successor: None }
-    }
-
-    /// If a restore or a recovery has replaced this member's cluster, returns the lineage of the new cluster.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn successor(&self) -> Option<&Lineage> {
-        self.successor.as_ref()
+        Self { kind, finding, directory: directory.to_owned(), known_at: None, is_refused_restore: false }
     }
 
     /// The address of the member that has caused the stop.
@@ -101,20 +95,26 @@ impl StopReason {
 
     /// Creates the reason for a stop that the profile in `reply` has caused.
     pub(super) fn because_of(kind: StopKind, config: &JoinConfig, own: &DataSummary, reply: &Reply) -> Self {
-        let mut reason = Self::of_kind(kind, config, own);
-        reason.known_at = reply.address().map(str::to_owned);
-        let Some(peer) = reply.profile() else { return reason };
+        Self::of_kind(kind, config, own).with_peer(reply)
+    }
 
-        let sender = reply.describe_sender();
-        reason.finding += &match &peer.successor {
-            Some(successor) => format!(", and {sender} has found {}", successor.describe()),
-            None => format!(", and {sender} has {}", peer.data.describe()),
-        };
+    /// Creates the reason why a restored or recovered directory may not start beside the sender of `reply`.
+    pub(super) fn former_cluster_serves(config: &JoinConfig, own: &DataSummary, reply: &Reply) -> Self {
+        let finding = format!(
+            "member {} was restored or recovered, but its former cluster still serves: its directory has {}",
+            config.name,
+            own.describe()
+        );
+        let reason = Self::new(StopKind::OtherCluster, finding, &config.directory);
+        Self { is_refused_restore: true, ..reason }.with_peer(reply)
+    }
 
-        if kind == StopKind::Superseded {
-            reason.successor = Some(peer.successor.as_ref().unwrap_or(&peer.data.lineage).clone());
+    fn with_peer(mut self, reply: &Reply) -> Self {
+        self.known_at = reply.address().map(str::to_owned);
+        if let Some(peer) = reply.profile() {
+            self.finding += &format!(", and {} has {}", reply.describe_sender(), peer.data.describe());
         }
-        reason
+        self
     }
 }
 
@@ -139,27 +139,35 @@ impl StopKind {
 impl fmt::Display for StopReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let directory = shell_word(&self.directory);
-
-        // Advise deleting the directory only if the cluster is known to store all writes in it. Otherwise it
-        // may be needed again.
-        let make_room = match self.kind {
-            StopKind::Removed | StopKind::MustRejoin | StopKind::LostData => format!("delete {directory}"),
-            _ => format!("move {directory} away"),
-        };
-
-        let join = format!("to join as a new member, {make_room} and start with setting `join`");
+        let move_away = format!("move {directory} away (it may hold the only copy of some writes)");
+        let join = format!("to join as a new member, {move_away} and start with setting `join`");
         let export = format!("`spinney export --all --data-dir {directory} /` shows its keys");
         let recover = format!("stop all members and run `spinney recover {directory}`");
         f.write_str(&self.finding)?;
         match self.kind {
-            StopKind::Removed | StopKind::MustRejoin => write!(f, "; {join}"),
+            StopKind::OtherCluster if self.is_refused_restore => write!(
+                f,
+                "; to join that cluster, {move_away} and start with setting `join`; to replace that cluster and give up \
+                 its newer writes, stop all its members first; to rehearse a restore, use other peers and another secret"
+            ),
+            StopKind::MustRejoin => write!(
+                f,
+                "; to join as a new member, delete {directory}, which holds no keys, and start with setting `join`"
+            ),
+            StopKind::Removed => write!(f, "; {join}"),
+            StopKind::Superseded => write!(
+                f,
+                "; {export}; {join}; if the restore or recovery was a mistake, stop that cluster, delete the file {} and \
+                 start this member again",
+                shell_word(&self.directory.join(STOP_FILE))
+            ),
             StopKind::LostData => {
                 write!(
                     f,
                     "; {join}; if no majority is left, run `spinney recover` on the member with the newest data"
                 )
             }
-            StopKind::Superseded | StopKind::Forked | StopKind::Unknown => {
+            StopKind::Forked | StopKind::Unknown => {
                 write!(f, "; {export}; {join}; to continue with this data instead, {recover}")
             }
             StopKind::RunsElsewhere => write!(
@@ -169,8 +177,8 @@ impl fmt::Display for StopReason {
             StopKind::OtherCluster => write!(
                 f,
                 "; {export}; {join}; if this directory has the right data, instead stop both clusters, run `spinney recover \
-                 {directory}` unless most of its members still have their data, and let the others join with empty \
-                 directories; if they are meant to be two, remove that member from setting `peers`"
+                 {directory}` unless most of its members still have their data, and let the others join in that \
+                 way; if they are meant to be two, remove that member from setting `peers`"
             ),
             StopKind::DiskFailed => Ok(()),
         }

@@ -88,6 +88,12 @@ impl JoinConfig {
         targets
     }
 
+    /// Returns the name that the setting `peers` gives to an initial member.
+    pub(super) fn name_of(&self, founder: MemberId) -> Option<&str> {
+        let (_, peers) = self.peers.as_ref()?;
+        Some(&peers.contacts.get(&founder)?.name)
+    }
+
     /// Whether the settings describe a second cluster that could run at the same time as the member's actual
     /// cluster, which `own` and `membership` describe.
     #[must_use]

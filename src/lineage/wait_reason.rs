@@ -41,8 +41,7 @@ pub enum WaitReason {
         /// Describes the peer's data.
         theirs: String,
     },
-    /// A peer with conflicting data claims to have a leader and to serve clients. This member will stop if
-    /// the claim is confirmed.
+    /// This member has no leader, and will stop for a peer with conflicting data if that lasts.
     Contested {
         /// Identifies the peer's process, and the time at which it claimed to serve.
         rival: RivalClaim,
@@ -57,8 +56,8 @@ impl fmt::Display for WaitReason {
             Self::Founders(names) => write!(
                 f,
                 "the data directory was empty: waiting for {} to confirm that this member has lost no data; start all \
-                 members with the same setting `peers`; if one is lost for good, empty this directory and start with \
-                 setting `join`",
+                 members with the same setting `peers`; if one is lost for good, empty this directory, which holds no \
+                 keys, and start with setting `join`",
                 names.join(" and ")
             ),
             Self::NoLeaderToJoin { peer } => write!(
@@ -76,7 +75,8 @@ impl fmt::Display for WaitReason {
             Self::NoData { directory } => write!(
                 f,
                 "waiting for a leader to send this member its first data; start the other members; if their cluster was \
-                 replaced or has removed this member, delete {} and start with setting `join`",
+                 replaced or has removed this member, move {} away (it may hold the only copy of some writes) and \
+                 start with setting `join`",
                 shell_word(directory)
             ),
             Self::NoMajority { missing, .. } if missing.is_empty() => f.write_str(
@@ -93,10 +93,11 @@ impl fmt::Display for WaitReason {
                 f,
                 "waiting for a majority with the same data: this member has {own}, but {peer} has different data, of \
                  {theirs}; start the remaining members, or stop all and run `spinney recover` on the directory with the \
-                 right data; then let the others join with empty directories"
+                 right data; then let the others join with new directories, and keep their old ones, which may hold \
+                 the only copy of some writes"
             ),
             Self::Contested { peer, .. } => {
-                write!(f, "{peer} serves different data; this member will stop unless that one stops first")
+                write!(f, "{peer} serves different data; this member will stop unless its own cluster finds a leader")
             }
         }
     }

@@ -239,17 +239,15 @@ impl Store {
         None
     }
 
-    /// Returns a message for each problem with the number of voters, and for each peer whose history has
-    /// diverged from this member's.
+    /// Returns the warnings that `cluster-health` prints: about the number of voters, and about conflicting data.
     pub(crate) fn voter_problems(&self) -> Vec<String> {
         #[cfg(feature = "cluster")]
         if let Some(engine) = self.engine().cluster() {
             let status = engine.status().get();
-            let forks = status
-                .problems
-                .iter()
-                .filter(|problem| problem.kind == crate::base::problem::ProblemKind::PeerForked);
-            return forks.cloned().chain(status.voter_problems()).map(|problem| problem.text).collect();
+            use crate::base::problem::ProblemKind::{PeerForked, SecondCluster};
+            let conflicts =
+                status.problems.iter().filter(|problem| matches!(problem.kind, PeerForked | SecondCluster));
+            return conflicts.cloned().chain(status.voter_problems()).map(|problem| problem.text).collect();
         }
         Vec::new()
     }

@@ -57,8 +57,10 @@ impl Store {
     /// Prepares to recover a cluster that has permanently lost its majority. `path` is the data directory of
     /// a surviving member. Nothing is changed until you call [`ClusterRecovery::recover`].
     ///
-    /// If several members are left, choose the one with the greatest [`index`](ClusterRecovery::index). Empty
-    /// the directories of the others and let them join again.
+    /// Switch the lost machines off first. If they are only cut off, they keep serving as a second cluster.
+    ///
+    /// If several members are left, choose the one with the greatest [`index`](ClusterRecovery::index), and let
+    /// the others join it with new directories. Their old ones may hold the only copy of some writes.
     ///
     /// # Errors
     ///

@@ -8,7 +8,7 @@ use spinney::{Builder, Error, Store};
 use crate::support::addresses::founders;
 use crate::support::members::Members;
 use crate::support::proxy::Proxy;
-use crate::support::{small, wait_until, with_small_sizes};
+use crate::support::{patiently, small, wait_until, with_small_sizes};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -196,6 +196,35 @@ fn members_that_wait_for_their_peers_begin_a_cluster_and_replace_a_lost_disk() {
     assert_ne!(members.cluster(0).member_id(), before);
     wait_for_three_voters(members.store(1));
     wait_until("the member has the data", || members.store(0).get("/a").is_ok());
+}
+
+#[test]
+fn a_new_member_joins_with_a_longer_list_unless_its_token_or_secret_or_the_names_differ() {
+    let mut members = Members::prepare(5, |builder| {
+        with_small_sizes(builder).secret("the secret of the cluster").wait_for_peers(LONG)
+    });
+    let added = members.peers.split_off(3);
+    members.start_all();
+    wait_until("all members write", || members.running().all(|store| store.set("/a", 1).is_ok()));
+    members.peers.extend(added);
+
+    let assert_stays_out = |builder: Builder| {
+        let opened = patiently(|| builder.clone().wait_for_peers(Duration::from_millis(500)).open());
+        assert!(matches!(opened, Err(Error::NotJoined { .. })), "{opened:?}");
+    };
+    assert_stays_out(members.builder(3).cluster_token("staging"));
+    assert_stays_out(members.builder(3).secret("the secret of another cluster"));
+    let listed = members.peers.clone();
+    for (name, _) in &mut members.peers {
+        name.insert_str(0, "staging-");
+    }
+    assert_stays_out(members.builder(3));
+    members.peers = listed;
+    assert_eq!(members.cluster(0).members().len(), 3);
+
+    let joined = [3, 4].map(|n| patiently(|| members.builder(n).open()).unwrap());
+    wait_until("both have the data", || joined.iter().all(|store| store.get("/a").is_ok()));
+    wait_until("five members", || members.cluster(0).members().len() == 5);
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn a_member_of_a_replaced_cluster_says_how_to_join_the_new_one() {
     let replaced = replaced.listen(members.listening[0].to_string()).open().unwrap();
     let old = members.open(1);
     wait_until("the old member says what to do", || {
-        let way_out = "empty this member's directory and let it join as a new member";
+        let way_out = "away (it may hold the only copy of some writes) and let it join as a new member";
         old.status().problems.iter().any(|it| it.contains("different clusters; ") && it.ends_with(way_out))
     });
     assert!(replaced.set("/b", "1").is_ok());

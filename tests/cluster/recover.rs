@@ -10,7 +10,6 @@ use std::time::Duration;
 use crate::growing::assert_refused_while_leaderless;
 use crate::support::members::Members;
 use crate::support::{directory, patiently, wait_until, with_small_sizes};
-use spinney::cluster::StopKind;
 use spinney::internals::entry::{EntryId, HardState, LogAppend, LogPosition};
 use spinney::internals::net::Refusal;
 use spinney::internals::net::wire::{Challenge, GREETING_BYTES, Hello, Purpose};
@@ -191,17 +190,19 @@ fn a_leftover_does_not_stop_a_recovered_cluster_that_waits_for_its_majority() {
 
 #[test]
 #[ignore = "long"]
-fn a_cluster_that_has_continued_stops_for_the_recovered_member_and_keeps_its_data() {
+fn a_recovered_member_opens_only_after_the_cluster_that_has_continued_is_stopped() {
     let trio = trio_with_first_recovered();
     let [second, third] = [1, 2].map(|n| trio.open(n));
     wait_until("the cluster continues", || second.set("/n/a", 2).is_ok());
-    let recovered = trio.open(0);
-    for store in [&second, &third] {
-        let kind = || store.cluster().unwrap().stop_reason().map(|reason| reason.kind());
-        wait_until("the former cluster stops", || kind() == Some(StopKind::Superseded));
+    for _ in 0..2 {
+        let error = patiently(|| trio.builder(0).open()).unwrap_err().to_string();
+        assert!(error.contains("its former cluster still serves"), "{error}");
     }
-    assert_eq!(second.get("/n/a").unwrap().text(), Some("2"));
-    recovered.set("/n/a", 3).unwrap();
+    wait_until("the cluster still serves", || third.set("/n/a", 3).is_ok());
+
+    drop((second, third));
+    let recovered = patiently(|| trio.builder(0).open()).unwrap();
+    assert_eq!(recovered.get("/n/a").unwrap().text(), Some("1"));
 }
 
 /// Three initial members, not started yet. Their election timeout is long, so that a leader without a

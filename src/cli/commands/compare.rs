@@ -60,9 +60,10 @@ pub(super) fn new_members(servers: &[ServerStatus]) -> Vec<String> {
         .collect()
 }
 
-/// Lists the warnings about the cluster's number of voters. Only the first server that reports any is quoted.
+/// Lists the warnings about voters and conflicting data. Members mostly repeat each other, so only the first one
+/// with the most warnings is quoted.
 pub(super) fn voter_problems(servers: &[ServerStatus]) -> Vec<String> {
-    let Some(server) = servers.iter().find(|server| !server.voter_problems.is_empty()) else {
+    let Some(server) = servers.iter().rev().max_by_key(|server| server.voter_problems.len()) else {
         return Vec::new();
     };
     let member = &server.member;

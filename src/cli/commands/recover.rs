@@ -28,8 +28,7 @@ pub(crate) fn run(recover: &Recover) -> Result<(), CommandFailure> {
     for member in &recovery.lost {
         if let Some(address) = member.peer_addresses.iter().find(|address| accepts_connections(address)) {
             eprintln!(
-                "warning: {} seems to run at {address}, and stops for good when it meets the recovered member; recover only if the \
-                 majority is lost, and stop the other members first",
+                "warning: {} seems to run at {address}; recover only if the majority is lost, and stop the other members first",
                 member.name
             );
         }
@@ -82,5 +81,10 @@ pub(in crate::cli) fn describe(recovery: &ClusterRecovery) -> Vec<String> {
         lines.push("lost: some changes that this member acknowledged before it lost its disk".to_owned());
     }
     lines.push(format!("lost: changes after index {index}, if the other members have committed any"));
+    if !lost.is_empty() {
+        lines.push(
+            "Switch the lost machines off first. If they are only cut off, they keep serving.".to_owned(),
+        );
+    }
     lines
 }

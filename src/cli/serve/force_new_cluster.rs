@@ -36,11 +36,9 @@ pub(super) fn run(path: &Path, membership: Option<&MemberFlags>) -> Result<(), C
         return Ok(());
     }
     if path.join(STOP_FILE).exists() {
-        // This member has stopped permanently, possibly in favour of another cluster, which a recovery would
-        // stop in turn. Skip the recovery. Opening the store then fails with the stored reason.
-        log(&format!(
-            "note: {FLAG} is ignored: this member has stopped for good, and only `spinney recover` overrides that"
-        ));
+        // This member has stopped permanently, possibly in favour of another cluster, with which a recovery
+        // would compete. Skip the recovery. Opening the store then fails with the stored reason.
+        log(&format!("note: {FLAG} is ignored: this member has stopped for good"));
         return Ok(());
     }
     recover(path, membership)?;
@@ -96,7 +94,8 @@ fn recover(path: &Path, membership: Option<&MemberFlags>) -> Result<(), CommandF
             Some(cluster) => {
                 return Err(CommandFailure::plain(format_args!(
                     "{FLAG} would make a second cluster: {} was recovered or restored, and runs as cluster {cluster}; \
-                     join it with an empty directory and --initial-cluster-state existing, or stop it first",
+                     stop it first, or move this directory away (it may hold the only copy of some writes) and join it \
+                     with --initial-cluster-state existing",
                     member.name
                 )));
             }

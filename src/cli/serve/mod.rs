@@ -51,7 +51,6 @@ mod v3;
 mod wait_log;
 
 use std::io::{self, Write as _};
-use std::path::Path;
 use std::pin::pin;
 use std::process;
 use std::sync::Arc;
@@ -418,8 +417,7 @@ fn open(
     }
     builder = builder.on_wait(move |reason| wait_log.report(Some(reason)));
 
-    let store =
-        builder.start().map_err(|error| CommandFailure::plain(open_error(&config.data_dir, &error)))?;
+    let store = builder.start().map_err(|error| CommandFailure::plain(open_error(config, &error)))?;
     if !config.force_new_cluster {
         force_new_cluster::note_flag_removed(&config.data_dir);
     }
@@ -428,7 +426,8 @@ fn open(
 
 /// Returns the message for a failure to open the store. It names the flags of `serve` instead of the
 /// library's options, and adds a hint for common mistakes.
-fn open_error(path: &Path, error: &Error) -> String {
+fn open_error(config: &ServeConfig, error: &Error) -> String {
+    let path = &config.data_dir;
     if let Error::InvalidSetting { setting, reason } = error {
         let reason = store_limits::with_flags(reason);
         if let Some(stop_reason) = reason.strip_prefix(OTHER_CLUSTER_PREFIX) {
@@ -450,8 +449,13 @@ fn open_error(path: &Path, error: &Error) -> String {
         }
         Error::Forgotten { .. } => ", with --initial-cluster-state existing",
         Error::Log(WalError::InUse { .. }) => "; is a server running on it?",
+        Error::Log(error) if error.is_damage() && config.peers.membership.is_some() => {
+            "; move the directory away (it may hold the only copy of some writes), and start with \
+             --initial-cluster-state existing to receive the data from the other members"
+        }
         Error::Log(error) if error.is_damage() => {
-            "; restore a backup with `spinney snapshot restore`, or let a member of a cluster join again, with an empty directory and --initial-cluster-state existing"
+            "; move the directory away (it may hold the only copy of some writes); if this server has no cluster, \
+             restore a backup with `spinney snapshot restore`"
         }
         _ => "",
     };

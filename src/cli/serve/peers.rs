@@ -341,7 +341,8 @@ impl MemberFlags {
         }
         Some(match members {
             [_] => format!(
-                "{}; start the others with empty directories and --initial-cluster-state existing",
+                "{}; start the others with empty directories and --initial-cluster-state existing (keep their old \
+                 directories, which may hold the only copy of some writes)",
                 self.name
             ),
             _ => Vec::from_iter(current).join(", "),

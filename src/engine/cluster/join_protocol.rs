@@ -72,6 +72,9 @@ pub enum JoinQuestion {
     /// conflicting data. Since version 0.4, members use this instead of `CheckInitialMember` and
     /// `FindMembers`.
     Introduce(Box<Profile>),
+    /// Does the recipient have this cluster token? A member with an empty directory asks if the cluster ids differ,
+    /// because that may also be due to a newer list of peers. Versions before 0.5 refuse the question.
+    CheckToken(String),
 }
 
 /// Response to a [`JoinMessage`].
@@ -102,6 +105,8 @@ pub enum JoinResponse {
     Members(Addresses),
     /// Describes the member that answers.
     Profile(Box<Profile>),
+    /// The answer to [`JoinQuestion::CheckToken`].
+    HasToken(bool),
 }
 
 impl JoinResponse {
@@ -151,6 +156,8 @@ mod tests {
         let addresses = [(member, vec!["h:7".to_owned()])].into();
         assert_eq!(response(JoinResponse::NotSeen { position, addresses }), "0304030901020103683a37");
         assert_eq!(response(JoinResponse::WrongMember), "04");
+        assert_eq!(message(JoinQuestion::CheckToken("t".to_owned())), "04040174");
+        assert_eq!(response(JoinResponse::HasToken(true)), "0701");
         assert_eq!(message(JoinQuestion::FindMembers { cluster }), "040207");
         assert_eq!(
             response(JoinResponse::Members([(member, vec!["h:7".to_owned()])].into())),

@@ -16,6 +16,7 @@ use crate::state::replica::Replica;
 /// the source of the [`Profile`] with which the member describes itself to other servers.
 pub(super) struct Standing {
     pub(super) config: JoinConfig,
+    pub(super) token: String,
     pub(super) phases: PhaseTracker,
     /// Where other members reach this one. Empty until it listens.
     pub(super) addresses: Vec<String>,
@@ -24,7 +25,7 @@ pub(super) struct Standing {
     pub(super) waiting: Option<WaitReason>,
     /// The members whose committed log entries contradict this member's. They are reported as a problem.
     pub(super) forked_members: BTreeSet<MemberId>,
-    stopped: Option<StopReason>,
+    has_stopped: bool,
     stored_boot: Option<BootId>,
     /// True if the membership is managed automatically (the option `voters`). A removed member then joins
     /// again at its next start, so the removal is not stored on disk as a reason to stay stopped.
@@ -41,12 +42,13 @@ impl Standing {
     ) -> Self {
         Self {
             config,
+            token: cluster.token.clone(),
             phases: PhaseTracker::new(&cluster.raft()),
             addresses: Vec::new(),
             is_forgotten: false,
             waiting: None,
             forked_members: BTreeSet::new(),
-            stopped: None,
+            has_stopped: false,
             stored_boot,
             rejoins_after_removal: cluster.voters.is_some(),
             disk,
@@ -54,13 +56,13 @@ impl Standing {
     }
 
     pub(super) fn has_stopped(&self) -> bool {
-        self.stopped.is_some()
+        self.has_stopped
     }
 
     /// Marks this member as stopped. A reason that should also prevent the next start is synced to disk
     /// before this returns.
     pub(super) fn stop(&mut self, reason: &StopReason) -> Result<(), WalError> {
-        self.stopped = Some(reason.clone());
+        self.has_stopped = true;
         self.is_forgotten = false;
         self.waiting = None;
         if reason.kind() == StopKind::Removed && self.rejoins_after_removal {
@@ -76,7 +78,6 @@ impl Standing {
         Profile {
             addresses: self.addresses.clone(),
             running_time: self.phases.running_time(),
-            successor: self.stopped.as_ref().and_then(StopReason::successor).cloned(),
             ..Profile::of(replica, &self.config, phase, is_connected)
         }
     }
@@ -89,6 +90,7 @@ impl Standing {
         OwnState {
             restored_index: restored_index(profile.data.index, changed_at, changed_at),
             profile,
+            token: self.token.clone(),
             stored_boot: self.stored_boot,
             // An initial member with an empty log is bootstrapping until the other initial members' replies
             // have shown whether it may take part. This becomes false as soon as Raft has decided, even
@@ -96,6 +98,7 @@ impl Standing {
             is_bootstrapping: !replica.raft().bootstrap_peers().is_empty(),
             is_forgotten: self.is_forgotten,
             is_leader_overdue: self.phases.is_leader_overdue(),
+            is_leader_reported: self.phases.is_leader_reported(),
             rival_claims: self.phases.rival_claims(),
         }
     }

@@ -52,6 +52,20 @@ fn recover(cluster: &Cluster, member: usize) {
     assert!(output.status.success(), "{output:?}");
 }
 
+fn save_backup(cluster: &Cluster) {
+    let backup = cluster.data(0).with_extension("snap");
+    let endpoint = url(cluster.members[0].clients);
+    let output = spinney().args(["--endpoints", &endpoint, "snapshot", "save"]).arg(backup).run();
+    assert!(output.status.success(), "{output:?}");
+}
+
+fn restore_backup(cluster: &Cluster, member: usize) {
+    let backup = cluster.data(0).with_extension("snap");
+    let output =
+        spinney().args(["snapshot", "restore"]).arg(backup).arg("--data-dir").arg(cluster.data(member)).run();
+    assert!(output.status.success(), "{output:?}");
+}
+
 /// The way out of most rows: the member joins with an empty directory.
 fn replace(cluster: &mut Cluster, member: usize, expected_key: &str) {
     wipe(cluster, &[member]);
@@ -96,6 +110,7 @@ fn assert_waits(cluster: &Cluster, member: usize, words: &str) {
 
 const LOST_DATA: &str = "has lost data that it had acknowledged";
 const SUPERSEDED: &str = "belongs to a cluster that a restore or a recovery has replaced";
+const STILL_SERVES: &str = "its former cluster still serves";
 const FORKED: &str = "has writes that its cluster has lost";
 
 #[test]
@@ -130,11 +145,7 @@ fn most_disks_were_wiped() {
 #[ignore = "long"]
 fn all_disks_were_wiped_and_a_backup_is_restored_on_another_machine() {
     let mut cluster = running_cluster();
-    let backup = cluster.data(0).with_extension("snap");
-    let endpoint = url(cluster.members[0].clients);
-    assert!(
-        spinney().args(["--endpoints", &endpoint, "snapshot", "save"]).arg(&backup).run().status.success()
-    );
+    save_backup(&cluster);
     stop(&mut cluster, &[0, 1, 2]);
     wipe(&cluster, &[0, 1, 2]);
     cluster.start(0, "auto");
@@ -142,13 +153,7 @@ fn all_disks_were_wiped_and_a_backup_is_restored_on_another_machine() {
 
     // The empty member does not know the fourth machine, and must not stop it.
     let fourth = cluster.new_member();
-    let restored = spinney()
-        .args(["snapshot", "restore"])
-        .arg(&backup)
-        .arg("--data-dir")
-        .arg(cluster.data(fourth))
-        .run();
-    assert!(restored.status.success(), "{restored:?}");
+    restore_backup(&cluster, fourth);
     cluster.start(fourth, "existing");
     wait_for_key(&cluster, 0, "/first");
     write(&cluster, fourth, "/after");
@@ -256,7 +261,13 @@ fn two_members_were_recovered() {
     start(&mut cluster, &[0]);
     write(&cluster, 0, "/right");
     recover(&cluster, 1);
+    refusal(&mut cluster, 1, STILL_SERVES);
+
+    // The later recovery wins only if the earlier one is not running.
+    cluster.stop(0);
     start(&mut cluster, &[1]);
+    write(&cluster, 1, "/wrong");
+    start(&mut cluster, &[0]);
     exit_message(&mut cluster, 0, SUPERSEDED);
 
     // A flag in a unit file must not turn the tables.
@@ -264,10 +275,95 @@ fn two_members_were_recovered() {
     exit_message(&mut cluster, 0, SUPERSEDED);
 
     // The second recovery was the mistake.
+    cluster.stop(1);
     recover(&cluster, 0);
     start(&mut cluster, &[0]);
-    exit_message(&mut cluster, 1, SUPERSEDED);
     wait_for_key(&cluster, 0, "/right");
+    start(&mut cluster, &[1]);
+    exit_message(&mut cluster, 1, SUPERSEDED);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_with_a_damaged_disk_is_told_to_join_and_not_to_restore() {
+    let mut cluster = running_cluster();
+    cluster.stop(2);
+    let files = fs::read_dir(cluster.data(2)).unwrap().map(|file| file.unwrap().path());
+    let segment = files.filter(|path| path.extension().is_some_and(|kind| kind == "wal")).min().unwrap();
+    let mut bytes = fs::read(&segment).unwrap();
+    let key_at = bytes.windows(6).position(|part| part == b"/first").unwrap();
+    bytes[key_at] ^= 1;
+    fs::write(&segment, bytes).unwrap();
+
+    let message = refusal(&mut cluster, 2, "--initial-cluster-state existing");
+    assert!(message.contains("the only copy") && !message.contains("restore"), "{message}");
+    replace(&mut cluster, 2, "/first");
+}
+
+/// Returns a cluster with the key `/newer`. n3 is stopped, and its directory was restored from a backup without that key.
+fn cluster_with_one_restored_disk() -> Cluster {
+    let mut cluster = running_cluster();
+    save_backup(&cluster);
+    cluster.stop(2);
+    write(&cluster, 0, "/newer");
+    wipe(&cluster, &[2]);
+    restore_backup(&cluster, 2);
+    cluster
+}
+
+#[test]
+#[ignore = "long"]
+fn a_backup_was_restored_beside_the_running_cluster() {
+    let mut cluster = cluster_with_one_restored_disk();
+    let message = refusal(&mut cluster, 2, STILL_SERVES);
+    for way_on in ["--initial-cluster-state existing", "stop all its members first"] {
+        assert!(message.contains(way_on), "{message}");
+    }
+    replace(&mut cluster, 2, "/newer");
+
+    let drill = cluster.new_member();
+    restore_backup(&cluster, drill);
+    refusal(&mut cluster, drill, STILL_SERVES);
+    write(&cluster, 1, "/after");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_mistaken_restore_is_undone_and_then_serves_as_a_second_cluster() {
+    let mut cluster = cluster_with_one_restored_disk();
+    stop(&mut cluster, &[0, 1]);
+    start(&mut cluster, &[2]);
+    write(&cluster, 2, "/restored");
+    for member in [0, 1] {
+        start(&mut cluster, &[member]);
+        let file = cluster.data(member).join("stop-reason");
+        let message = exit_message(&mut cluster, member, SUPERSEDED);
+        assert!(message.contains(&format!("delete the file {}", file.display())), "{message}");
+        fs::remove_file(file).unwrap();
+    }
+    cluster.stop(2);
+    start(&mut cluster, &[0, 1]);
+    wait_for_key(&cluster, 1, "/newer");
+
+    // The restored member has served, so it starts again. Neither side gives way, not even in a restart.
+    let report = "two clusters serve";
+    assert_in_manual(report);
+    start(&mut cluster, &[2]);
+    wait_for_key(&cluster, 2, "/restored");
+    cluster.kill(1);
+    start(&mut cluster, &[1]);
+    for member in 0..3 {
+        wait_until("the log has the report", || cluster.said(member).contains(report));
+        wait_until("the member is healthy", || cluster.is_well(member));
+        wait_until("cluster-health has the report", || {
+            let health = spinney()
+                .args(["--endpoints", &url(cluster.members[member].clients), "cluster-health"])
+                .run();
+            !health.status.success() && String::from_utf8_lossy(&health.stdout).contains(report)
+        });
+    }
+    write(&cluster, 1, "/after");
+    assert_eq!([cluster.value(1, "/restored"), cluster.value(2, "/newer")], [None, None]);
 }
 
 #[test]

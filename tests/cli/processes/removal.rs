@@ -97,7 +97,7 @@ fn an_initial_member_that_lost_its_disk_has_to_join_again() {
     // Restart with the flags of the first start. The votes and acknowledgements of n3 are lost.
     let said = cluster.said(2).len();
     cluster.start(2, "new");
-    let reason = "reports that it was a member before, or that the members have changed: delete the directory, which has recorded this start, and join as a new member, with --initial-cluster-state existing";
+    let reason = "reports that it was a member before, or that the members have changed: delete the directory, which has recorded this start and holds no keys, and join as a new member, with --initial-cluster-state existing";
     assert_exits(&mut cluster, 2, said, reason);
     assert!(cluster.set(1, "/a", "2") && cluster.listed(0) == before);
 

@@ -4,7 +4,7 @@ use spinney::internals::BootId;
 use spinney::internals::entry::LogPosition;
 use spinney::internals::lineage::{
     DataSummary, Decision, JoinConfig, KnownMember, Lineage, OwnState, Phase, Profile, Reply, ReplySource,
-    RivalClaim, RunningTime, StopKind, Target, WaitReason, decide,
+    RivalClaim, RunningTime, SecondCluster, StopKind, Target, WaitReason, decide,
 };
 use spinney::internals::raft::InitialMemberReply;
 use spinney::{ClusterId, Index, MemberId, RESTORE_INDEX_JUMP, Timestamp};
@@ -193,13 +193,14 @@ fn a_cluster_without_keys_gives_way_to_its_member_that_has_run_alone() {
 }
 
 #[test]
-fn of_two_relatives_only_the_superseded_one_stops() {
+fn of_two_relatives_only_a_superseded_one_without_a_leader_stops() {
     for_all_meetings(RUNNING, &[RUNNING, &[Phase::Stopped]].concat(), |one, other, source| {
         let stop = one.stop_for(other, source);
         if one.supersedes(other) || one.data.summary == other.data.summary {
             return stop.is_none();
         }
-        (stop == Some(StopKind::Superseded)) == other.supersedes(one)
+        (stop == Some(StopKind::Superseded))
+            == (other.supersedes(one) && matches!(one.phase(), Phase::Starting | Phase::Leaderless))
     });
 }
 
@@ -211,8 +212,8 @@ fn two_members_never_stop_for_each_other() {
 }
 
 #[test]
-fn at_most_one_side_serves() {
-    for_all_meetings(&[Phase::Starting, Phase::Serving], &[Phase::Serving], |one, other, source| {
+fn two_sides_that_both_serve_report_each_other() {
+    for_all_meetings(&[Phase::Serving], &[Phase::Serving], |one, other, source| {
         let has_same_id = one.data.summary.cluster == other.data.summary.cluster;
         let is_one_store = has_same_id
             || one.data.family == other.data.family
@@ -224,25 +225,55 @@ fn at_most_one_side_serves() {
             _ => ReplySource::Told,
         };
         let do_both_serve = one.stop_for(other, source).is_none() && other.stop_for(one, &answered).is_none();
-        !do_both_serve || !is_one_store || one.data.summary == other.data.summary
+        let reports = |own: &Member, peer: &Member, source| {
+            SecondCluster::find(&own.state.profile, &peer.reply(source)[0]).is_some()
+        };
+        let is_split = is_one_store && one.data.summary != other.data.summary;
+        !do_both_serve || [reports(one, other, source), reports(other, one, &answered)] == [is_split; 2]
     });
 }
 
 #[test]
-fn a_cluster_that_serves_continues_beside_strangers_and_forks_that_do_not() {
-    let not_serving = [Phase::Starting, Phase::Leaderless, Phase::Electing, Phase::Stopped];
-    for_all_meetings(&[Phase::Serving, Phase::Electing], &not_serving, |one, other, source| {
+fn a_member_continues_if_it_has_a_leader_or_has_heard_of_one() {
+    for_all_meetings(RUNNING, &[RUNNING, &[Phase::Stopped]].concat(), |one, other, source| {
+        let is_leader_reported = matches!(one.phase(), Phase::Starting | Phase::Leaderless);
+        let one =
+            Member { data: one.data.clone(), state: OwnState { is_leader_reported, ..one.state.clone() } };
         let has_run_alone = one.state.profile.is_outside_settings && one.data.generation == 0;
-        has_run_alone || other.supersedes(one) || one.stop_for(other, source).is_none()
+        has_run_alone || one.stop_for(other, source).is_none()
     });
 }
 
 #[test]
-fn a_running_member_waits_until_a_fork_repeats_its_claim() {
+fn a_member_does_not_stop_on_the_word_of_a_peer() {
+    let data = all_data();
+    let mut peer = Member::new(2, &data[0], Phase::Stopped, Settings::Peers);
+    peer.state.profile.successor = Some(data[2].summary.lineage.clone());
+    for &phase in RUNNING {
+        assert_eq!(
+            Member::new(1, &data[0], phase, Settings::Peers).stop_for(&peer, &ReplySource::Told),
+            None
+        );
+    }
+}
+
+#[test]
+fn an_unused_restore_is_refused_exactly_if_its_former_cluster_has_a_leader() {
+    for_all_meetings(&[Phase::Starting], RUNNING, |one, other, source| {
+        let mut unused = Member { data: one.data.clone(), state: one.state.clone() };
+        unused.state.profile.addresses.clear();
+        unused.state.profile.data.terms = Default::default();
+        let has_leader = matches!(other.phase(), Phase::Serving | Phase::Electing);
+        !one.supersedes(other) || unused.stop_for(other, source).is_some() == has_leader
+    });
+}
+
+#[test]
+fn a_running_member_waits_until_a_running_rival_repeats_its_claim() {
     for_all_meetings(&[Phase::Leaderless, Phase::Serving], &[Phase::Serving], |one, other, source| {
         let state = OwnState { rival_claims: Vec::new(), ..one.state.clone() };
         let at_first = decide(&state, &JoinConfig::default(), &other.reply(source));
-        one.stop_for(other, source) != Some(StopKind::Forked)
+        !matches!(one.stop_for(other, source), Some(StopKind::Forked | StopKind::Superseded))
             || matches!(at_first, Decision::Wait(WaitReason::Contested { .. }))
     });
 }
@@ -276,4 +307,18 @@ fn an_empty_member_begins_no_cluster_beside_a_restored_one() {
             assert!(is_right, "{restored:?} with {config:?}");
         }
     }
+}
+
+#[test]
+fn an_empty_member_does_not_choose_between_two_clusters() {
+    let data = all_data();
+    let mut empty = Member::new(1, &data[0], Phase::Empty, Settings::Peers).state;
+    empty.is_bootstrapping = true;
+    empty.profile.addresses.clear();
+    let replies = [2, 3]
+        .map(|n| Member::new(n as u64, &data[n], Phase::Serving, Settings::Peers).reply(&ReplySource::Told));
+
+    let config = JoinConfig { waits_for_peers: true, ..JoinConfig::default() };
+    assert!(matches!(decide(&empty, &config, &replies[0]), Decision::Join(_)));
+    assert!(matches!(decide(&empty, &config, &replies.concat()), Decision::Wait(_)));
 }

@@ -42,6 +42,7 @@ fn profile() -> Profile {
         running_time: RunningTime(24),
         data,
         is_log_disputed: false,
+        has_same_token: false,
         successor: Some(Lineage::of_cluster(ClusterId::new(18))),
         bootstrap: Some(InitialMemberReply::Position(LogPosition {
             term: Term::new(19),

@@ -1,10 +1,11 @@
 //! The faults of a run, and the actions of its operator.
 
-use spinney::internals::lineage::{NewHistory, backup_of};
+use spinney::internals::lineage::{NewHistory, StopKind, backup_of, stop_file};
 use spinney::internals::raft::Change;
 use spinney::{ClusterId, Error};
 
 use super::start::wal_config;
+use super::truth::Mark;
 use super::world::{Directory, MACHINES, NotRunning, SPARE, World, clock, first_config, joining_config};
 
 #[derive(Clone, Copy, PartialEq)]
@@ -16,7 +17,7 @@ pub(super) enum Operator {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Action {
+pub(super) enum Action {
     Crash,
     LosePower,
     SwitchOff,
@@ -30,6 +31,7 @@ enum Action {
     CopyToSpare,
     Restore,
     Recover,
+    Revive,
 }
 
 use Action::*;
@@ -41,7 +43,7 @@ const TAMPERING: [&[Action]; 4] = [
     &[Wipe, GoBack, CopyToSpare, Restore, Recover],
     &[GoBack, GoBack, GoBack, CopyToSpare],
     &[Wipe, Wipe, GoBack],
-    &[Wipe, Restore, Recover],
+    &[Wipe, Restore, Recover, Revive],
 ];
 
 impl World {
@@ -74,7 +76,7 @@ impl World {
         self.pass(ticks);
     }
 
-    fn carry_out(&mut self, action: Action, machines: &[usize]) {
+    pub(super) fn carry_out(&mut self, action: Action, machines: &[usize]) {
         self.truth.log(format!("{action:?} {machines:?}"));
         let copies_back = self.random.exponential(2) as usize;
         for &at in machines {
@@ -103,6 +105,7 @@ impl World {
                 CopyToSpare => self.copy_to_spare(at),
                 Restore => self.restore(at),
                 Recover => self.recover(at),
+                Revive => self.revive(at),
             }
         }
     }
@@ -128,7 +131,7 @@ impl World {
         self.pass(60);
     }
 
-    fn take_copies(&mut self) {
+    pub(super) fn take_copies(&mut self) {
         self.old_copies.push(self.machines.each_ref().map(|machine| machine.directory.copy()));
         let at = self.any_machine();
         if let Some(process) = self.awake(at)
@@ -145,7 +148,7 @@ impl World {
         self.kill(at);
     }
 
-    fn replace_directory(&mut self, at: usize, directory: Directory) {
+    pub(super) fn replace_directory(&mut self, at: usize, directory: Directory) {
         self.machines[at].directory = directory;
         self.machines[at].is_off = false;
         self.kill(at);
@@ -179,8 +182,11 @@ impl World {
             return;
         }
         let (parent, backup) = self.random.pick(&self.backups).clone();
-        let directory =
-            Directory { history: Some(self.truth.begin_history(Some(parent))), ..Directory::default() };
+        let directory = Directory {
+            history: Some(self.truth.begin_history(Some(parent))),
+            is_unused: true,
+            ..Directory::default()
+        };
         self.new_history(at).restore(&backup, directory.shared_disk()).unwrap();
         self.replace_directory(at, directory);
         self.machines[at].is_installed = true;
@@ -198,7 +204,19 @@ impl World {
         }
         directory.history = Some(self.truth.begin_history(directory.history));
         directory.final_stop = None;
+        directory.is_unused = true;
         self.replace_directory(at, directory);
+    }
+
+    /// Brings back a member that has given way, as its message says.
+    fn revive(&mut self, at: usize) {
+        if self.machines[at].directory.final_stop == Some(StopKind::Superseded) {
+            self.kill(at);
+            let directory = &mut self.machines[at].directory;
+            stop_file::clear(&directory.disk).unwrap();
+            directory.final_stop = None;
+            self.truth.reached.insert(Mark::Revived);
+        }
     }
 
     fn new_history(&mut self, at: usize) -> NewHistory {

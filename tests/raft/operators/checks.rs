@@ -5,6 +5,7 @@ use spinney::internals::lineage::StopKind;
 use spinney::internals::replica::Replica;
 use spinney::internals::wal::Disk;
 
+use super::network::TracedReply;
 use super::process::Process;
 use super::truth::{Facts, Mark, Truth};
 use super::world::{Directory, MACHINES, World, address_of, machine_at};
@@ -14,10 +15,6 @@ const READ_TICKS: u64 = 30;
 
 /// Maximum number of rounds of reads until the cluster has settled.
 const SETTLE_ROUNDS_MAX: usize = 30;
-
-/// Number of consecutive rounds in which two members with different writes may both answer. They need one pause between
-/// questions to find each other.
-const SPLIT_ROUNDS_MAX: usize = 2;
 
 /// Checks that `member` has a true reason to stop. `cause` is the member whose profile it has acted on.
 pub(super) fn check_stop(
@@ -31,6 +28,7 @@ pub(super) fn check_stop(
     truth.reached.insert(Mark::Stopped(kind));
     let require =
         |holds: bool, rule: &str| assert!(holds, "{rule}: {kind:?} at {own:?} because of {cause:?}");
+    require(!truth.healthy.contains(&own.machine), "rule 7");
     match kind {
         StopKind::Removed => require(truth.removed.contains(&member), "the member was not removed"),
         StopKind::MustRejoin => require(!own.has_data, "the member is not empty"),
@@ -44,18 +42,17 @@ pub(super) fn check_stop(
     require(cause.has_data, "rule 1");
     let history = own.history.unwrap();
     let theirs = cause.history.unwrap();
-    if kind == StopKind::Superseded && cause.has_stopped {
-        // A member that has stopped passes on what it has found.
-        require(truth.histories.iter().any(|later| later.supersedes(history)), "rule 2");
+    if matches!(kind, StopKind::Superseded | StopKind::OtherCluster | StopKind::Forked) {
+        require(!own.has_leader, "rule 3");
+    }
+    if history.supersedes(theirs) {
+        require(kind == StopKind::OtherCluster && own.is_unused, "rule 2");
+        truth.reached.insert(Mark::RefusedRestore);
         return;
     }
-    require(!history.supersedes(theirs), "rule 2");
     require(theirs.supersedes(history) == (kind == StopKind::Superseded), "rule 2");
     if history.origin != theirs.origin {
         require(kind == StopKind::OtherCluster, "rule 3");
-    }
-    if matches!(kind, StopKind::OtherCluster | StopKind::Forked) {
-        require(cause.has_leader || !own.has_leader, "rule 3");
     }
     if history == theirs && !own.agrees_with(cause) {
         require(kind == StopKind::Forked, "rule 5");
@@ -85,13 +82,24 @@ impl World {
         }
     }
 
+    /// Checks that the member that is about to start was not restored from a cluster that has just answered it.
+    pub(super) fn check_no_former_cluster_serves(&self, own: &Facts, answers: &[TracedReply]) {
+        for peer in answers.iter().filter_map(|(reply, peer)| reply.profile().and(peer.as_ref())) {
+            let is_starting = self.awake(peer.machine).is_some_and(|it| it.standing.phases.is_starting());
+            let serves = peer.has_data && peer.has_leader && !is_starting;
+            assert!(
+                !(own.is_unused && own.supersedes(peer) && serves),
+                "rule 2: {own:?} starts beside {peer:?}"
+            );
+        }
+    }
+
     /// Ends all faults, and waits until the members have sorted themselves out.
     pub(super) fn settle(&mut self) {
         self.truth.log("all faults end".to_owned());
         (0..MACHINES).for_each(|at| self.heal(at));
 
         let mut problem = String::new();
-        let mut split_rounds = 0;
         for _ in 0..SETTLE_ROUNDS_MAX {
             let began = self.truth.now;
             let acknowledged = self.truth.acknowledged.clone();
@@ -103,12 +111,6 @@ impl World {
 
             let readers: Vec<_> =
                 self.running().filter(|process| process.answered_read >= Some(began)).collect();
-            let is_split = readers.iter().any(|one| {
-                readers.iter().any(|other| looks_for(one, other) && !one.facts().agrees_with(&other.facts()))
-            });
-            split_rounds = if is_split { split_rounds + 1 } else { 0 };
-            assert!(split_rounds <= SPLIT_ROUNDS_MAX, "rule 5: both sides answer reads\n{}", self.describe());
-
             match self.check_settled(&readers, &before, &acknowledged) {
                 Ok(()) => return,
                 Err(found) => problem = found,
@@ -135,12 +137,25 @@ impl World {
             for earlier in before {
                 let Some(other) = self.awake(earlier.machine) else { continue };
                 let is_covered = earlier.agrees_with(&read) && read.writes.starts_with(&earlier.writes);
-                if !is_covered && (looks_for(reader, other) || looks_for(other, reader)) {
+                if is_covered || !(looks_for(reader, other) || looks_for(other, reader)) {
+                    continue;
+                }
+                let is_settled = if earlier.has_leader {
+                    reader.reports_second_cluster() && other.reports_second_cluster()
+                } else {
+                    earlier.supersedes(&read) || readers.iter().any(|own| own.facts().agrees_with(earlier))
+                };
+                if !is_settled {
                     return Err(format!(
                         "rule 5: m{} runs beside m{}, which serves other data",
                         earlier.machine, read.machine
                     ));
                 }
+            }
+        }
+        for &at in &self.truth.healthy {
+            if readers.iter().all(|reader| reader.facts().machine != at) {
+                return Err(format!("rule 7: m{at} does not serve"));
             }
         }
         if readers.is_empty() && !self.truth.has_tampered {

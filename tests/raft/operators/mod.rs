@@ -7,16 +7,20 @@
 //! `checks` judges each start, stop and message by that. The rules are:
 //!
 //! 1. An empty member never stops a member that has data.
-//! 2. Data that was restored or recovered later replaces its relatives, and never the other way round.
-//! 3. Strangers exchange no entries, and the side that serves continues.
+//! 2. Data that was restored or recovered does not start beside a former cluster that serves. Once it has served, it
+//!    replaces relatives that have no leader, and never the other way round.
+//! 3. Strangers exchange no entries, and a member with a leader does not stop for other data.
 //! 4. A member follows a leader only if their writes agree, even after it was forgotten and has joined again.
-//! 5. When members with different writes find each other, one side stops, and lost writes are reported as a fork.
+//! 5. When members with different writes find each other, a side without a leader stops, or both report the other.
+//!    Lost writes are reported as a fork.
 //! 6. A member that does not serve says why.
+//! 7. Nothing that is done to a minority of the disks, or to a copy, stops a healthy majority.
 //!
 //! To repeat a failure, set `SPINNEY_SEED` and `SPINNEY_SEEDS=1`. A failed run prints its events.
 
 mod actions;
 mod checks;
+mod mistakes;
 mod network;
 mod process;
 mod start;
@@ -35,7 +39,7 @@ use world::World;
 const PERIODS: usize = 4;
 
 /// Situations that only a long sweep has to reach.
-const RARE_MARKS: [Mark; 3] = [Mark::Rejoined, Mark::ReportedLoss, Mark::Contested];
+const RARE_MARKS: [Mark; 4] = [Mark::Revived, Mark::Rejoined, Mark::ReportedLoss, Mark::Contested];
 const SEEDS_FOR_RARE_MARKS: u64 = 100;
 
 fn run(seed: u64, operator: Operator) -> World {
@@ -52,10 +56,10 @@ fn run(seed: u64, operator: Operator) -> World {
 }
 
 /// Runs `count` seeds, which together have to reach the `expected` situations.
-fn sweep(count: u64, operator: Operator, expected: &[Mark]) {
+fn sweep(count: u64, run: impl Fn(u64) -> World, expected: &[Mark]) {
     let mut missing = expected.to_vec();
     for seed in seeds(0..count) {
-        let world = run(seed, operator);
+        let world = run(seed);
         missing.retain(|mark| !world.truth.reached.contains(mark));
     }
     if count < SEEDS_FOR_RARE_MARKS {
@@ -68,7 +72,7 @@ fn sweep(count: u64, operator: Operator, expected: &[Mark]) {
 
 fn ordinary_faults_raise_no_alarm(count: u64) {
     let expected = [Mark::Joined, Mark::Rejoined, Mark::InstalledSnapshot, Mark::Stopped(StopKind::Removed)];
-    sweep(count, Operator::Careful, &expected);
+    sweep(count, |seed| run(seed, Operator::Careful), &expected);
 }
 quick_and_long!(ordinary_faults_raise_no_alarm, 8, 100);
 
@@ -82,13 +86,19 @@ fn the_rules_hold_whatever_the_operator_does(count: u64) {
         Mark::Stopped(StopKind::Forked),
         Mark::Stopped(StopKind::RunsElsewhere),
         Mark::StayedOut,
+        Mark::Revived,
         Mark::ReportedLoss,
         Mark::Contested,
         Mark::Rejoined,
     ];
-    sweep(count, Operator::Reckless, &expected);
+    sweep(count, |seed| run(seed, Operator::Reckless), &expected);
 }
 quick_and_long!(the_rules_hold_whatever_the_operator_does, 20, 200);
+
+fn no_mistake_with_one_disk_or_a_copy_stops_the_majority(count: u64) {
+    sweep(count, mistakes::run, &[Mark::RefusedRestore, Mark::ReportedSecondCluster]);
+}
+quick_and_long!(no_mistake_with_one_disk_or_a_copy_stops_the_majority, 3, 40);
 
 #[test]
 fn a_run_depends_only_on_its_seed() {

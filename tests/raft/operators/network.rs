@@ -120,7 +120,12 @@ impl World {
         }
         let refuses = |address: &str, expected| {
             let to = machine_at(address);
-            self.reaches(at, to) && self.awake(to).is_some_and(|peer| peer.replica.identity() != expected)
+            self.reaches(at, to)
+                && self.awake(to).is_some_and(|peer| {
+                    peer.replica.identity() != expected
+                        || process.knows_later_boot_of(peer)
+                        || peer.knows_later_boot_of(process)
+                })
         };
         let targets = process.targets(refuses);
         let profile = process.own_state().profile;

@@ -86,7 +86,7 @@ impl World {
             has_data: replica.state().tree().index().get() > 0,
             writes: writes_of(replica),
             has_leader: false,
-            has_stopped: false,
+            is_unused: self.machines[at].directory.is_unused,
         };
 
         let mut targets = standing.config.targets(identity.member, replica.raft().membership());
@@ -97,6 +97,10 @@ impl World {
         }
         let answers = self.ask(&own.profile, &facts, targets);
         let replies: Vec<Reply> = answers.iter().map(|(reply, _)| reply.clone()).collect();
+        for reply in &replies {
+            standing.phases.note_reply(&own.profile, reply);
+        }
+        let own = standing.own_state(replica, |_| false);
 
         match decide(&own, &standing.config, &replies) {
             Decision::Retire(reason) => {
@@ -112,6 +116,7 @@ impl World {
             Decision::Wait(reason) if own.is_bootstrapping => Err(NotRunning::Waiting(reason)),
             Decision::Bootstrap(_) | Decision::Serve | Decision::Wait(_) => {
                 self.check_no_original_runs(replica, &facts);
+                self.check_no_former_cluster_serves(&facts, &answers);
                 let founders = founder_replies(&own.profile, &standing.config, &replies);
                 if own.is_bootstrapping {
                     standing.phases.finish_starting();
@@ -129,6 +134,7 @@ impl World {
 
     fn launch(&mut self, at: usize, unopened: UnopenedReplica, standing: Standing) {
         let machine = &mut self.machines[at];
+        machine.directory.is_unused = false;
         machine.process =
             Some(Process::new(at, unopened.open().unwrap(), standing, machine.directory.clone()));
         self.with_process(at, |process, truth, _| process.begin(truth));

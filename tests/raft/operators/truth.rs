@@ -31,10 +31,15 @@ pub(super) struct Facts {
     /// The numbers of the applied writes, in order.
     pub(super) writes: Rc<[u64]>,
     pub(super) has_leader: bool,
-    pub(super) has_stopped: bool,
+    /// Whether its directory was restored or recovered, and has not served since.
+    pub(super) is_unused: bool,
 }
 
 impl Facts {
+    pub(super) fn supersedes(&self, other: &Self) -> bool {
+        self.history.zip(other.history).is_some_and(|(own, theirs)| own.supersedes(theirs))
+    }
+
     /// Whether one of the two could reach the state of the other by applying further entries.
     pub(super) fn agrees_with(&self, other: &Self) -> bool {
         if !self.has_data || !other.has_data {
@@ -61,6 +66,11 @@ pub(super) enum Mark {
     StayedOut,
     /// A member with writes that its cluster lacks has stopped for a fork.
     ReportedLoss,
+    /// A restored directory was refused, because its former cluster serves.
+    RefusedRestore,
+    ReportedSecondCluster,
+    /// A member that had given way was brought back.
+    Revived,
     Contested,
     Joined,
     Rejoined,
@@ -75,6 +85,8 @@ pub(super) struct Truth {
     pub(super) histories: Vec<History>,
     /// Whether the operator has broken Raft's assumptions about disks. Until then, each alarm is a false one.
     pub(super) has_tampered: bool,
+    /// The machines of a majority whose disks the operator leaves alone, if the run has one.
+    pub(super) healthy: Vec<usize>,
     /// Members whose removal was requested.
     pub(super) removed: BTreeSet<MemberId>,
     pub(super) acknowledged: Vec<u64>,

@@ -41,7 +41,8 @@ pub(crate) enum SnapshotCommand {
 #[command(
     mut_arg("complete", |arg| arg.hide(true)),
     after_help = "With --data-dir, the command restores the whole backup for a server, or for the first member of a new \
-        cluster. Other members join it with empty directories and --initial-cluster-state existing. The index jumps \
+        cluster. Stop all members of the old cluster first, and keep their directories, which may hold the only copy of \
+        some writes. Other members join with new directories and --initial-cluster-state existing. The index jumps \
         ahead.\n\nWith --prefix, the command restores the keys below one directory, with hidden keys, to the servers in \
         --endpoints. It shows the changes and asks for confirmation, like `spinney import`.\n\nKeys with a TTL get the time that \
         they had left when the backup was saved.\n\nExamples:\n  spinney snapshot restore backup.snap --data-dir ./data\n  \

@@ -47,8 +47,9 @@ fn reject_several_members(initial_cluster: Option<&str>) -> Result<(), CommandFa
         return Ok(());
     }
     Err(CommandFailure::plain(
-        "--initial-cluster has several members, but a restored cluster starts with one; restore the file for one member, \
-         start it, and start the others with empty directories and --initial-cluster-state existing",
+        "--initial-cluster has several members, but a restored cluster starts with one; stop all members of the old \
+         cluster and keep their directories, which may hold the only copy of some writes; then restore the file for one \
+         member, start it, and start the others with new directories and --initial-cluster-state existing",
     ))
 }
 

@@ -130,9 +130,7 @@ impl Discovery {
             local.found_members.clear();
             local.set_peers();
         }
-        if !local.standing.phases.is_contested() {
-            local.standing.waiting = None;
-        }
+        local.standing.waiting = None;
     }
 
     fn begin_round(&mut self, local: &mut LocalMember) {
@@ -189,11 +187,11 @@ impl Discovery {
             }
         }
 
-        // If a connection was refused because of the cluster id or member id, find out who runs at that
-        // address.
+        // If a connection was refused because of the cluster id, member id or boot id, find out who runs at
+        // that address.
         for (&member, known) in &membership.contacts {
             let refusal = local.endpoint.refused_connection(member).map(|refused| refused.refusal);
-            if matches!(refusal, Some(Refusal::Cluster | Refusal::Member)) {
+            if matches!(refusal, Some(Refusal::Cluster | Refusal::Member | Refusal::OldBoot)) {
                 Target::add_all(&mut targets, &known.peer_addresses);
             }
         }
@@ -240,12 +238,13 @@ impl Discovery {
     }
 
     /// Compares another server's description of its cluster and data with our own. As a result, this member
-    /// may stop, join again, or hold back its requests until a conflict is resolved.
+    /// may stop, join again, or report a problem.
     pub(super) fn consider(&mut self, local: &mut LocalMember, reply: &Reply) {
         if local.has_stopped() {
             return;
         }
         let own = local.own_state();
+        local.standing.phases.note_reply(&own.profile, reply);
         note_fork(local, &own.profile.data, reply);
         let decision = decide(&own, &local.standing.config, std::slice::from_ref(reply));
         if let Some(peer) = reply.profile()

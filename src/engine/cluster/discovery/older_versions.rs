@@ -70,7 +70,10 @@ pub(super) fn interpret(
         JoinResponse::WrongMember if responder.cluster != own.profile.data.cluster => {}
         // The server belongs to our cluster, but has stopped or is not the member that we addressed.
         JoinResponse::WrongMember => profile.phase = Phase::Stopped,
-        JoinResponse::Refused(_) | JoinResponse::Welcome { .. } | JoinResponse::Profile(_) => {
+        JoinResponse::Refused(_)
+        | JoinResponse::Welcome { .. }
+        | JoinResponse::Profile(_)
+        | JoinResponse::HasToken(_) => {
             return Response::Silent;
         }
     }

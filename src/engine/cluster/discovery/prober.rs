@@ -92,13 +92,27 @@ impl ProbeRound {
         };
         let response = match net::ask_at(&target.address, candidate, &question_for, secret.as_ref(), config) {
             Ok((responder, bytes)) => match codec::decode(&bytes) {
-                Ok(JoinResponse::Profile(profile)) => Response::Member(profile),
+                Ok(JoinResponse::Profile(mut peer)) => {
+                    let is_other_cluster = peer.data.cluster != self.own.profile.data.cluster;
+                    if self.own.is_bootstrapping && is_other_cluster && peer.runs_with_data() {
+                        peer.has_same_token = self.has_same_token(&target, candidate);
+                    }
+                    Response::Member(peer)
+                }
                 Ok(response) => older_versions::interpret(&self.own, &target, responder, response),
                 Err(_) => Response::Silent,
             },
             Err(error) => response_for(&error),
         };
         self.report(target, response);
+    }
+
+    /// Asks a member whether it has our cluster token. Returns false if it does not say.
+    fn has_same_token(&self, target: &Target, candidate: SocketAddr) -> bool {
+        let Prober { secret, config } = &self.prober;
+        let question = |_| codec::encode(&JoinMessage::new(JoinQuestion::CheckToken(self.own.token.clone())));
+        let response = net::ask_at(&target.address, candidate, &question, secret.as_ref(), config);
+        response.is_ok_and(|(_, bytes)| codec::decode(&bytes) == Ok(JoinResponse::HasToken(true)))
     }
 
     fn report(&self, target: Target, response: Response) {

@@ -404,12 +404,6 @@ impl Driver {
             _ => replica.why_blocked().map_or(Error::TimedOut, |what| Error::NoSpace { what }),
         });
 
-        if self.local.standing.phases.is_contested() && !self.local.has_stopped() {
-            // A server whose data conflicts with ours also claims to have a leader. Hold the requests back
-            // until it is clear which side has to stop.
-            return;
-        }
-
         // While a round of heartbeats is confirming earlier reads, keep new linearizable reads queued, so
         // that they share the next round. Raft could queue them too, but it would start the next round
         // immediately, with only a few reads in it.

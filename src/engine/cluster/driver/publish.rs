@@ -87,6 +87,10 @@ impl Publisher {
         }
         problems.extend(snapshot_problems(local));
         problems.extend(fork_problems(local));
+        for second in local.standing.phases.second_clusters() {
+            problems
+                .push(HealthProblem::new(ProblemKind::SecondCluster, second.to_string()).about(second.id));
+        }
         let why_full = local.replica.space_report().full.clone();
         let refusal = local.replica.why_read_only();
         let traffic = local.stats.traffic(now.running);

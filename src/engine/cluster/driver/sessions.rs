@@ -6,7 +6,7 @@
 
 use crate::base::model::ids::MemberId;
 use crate::consensus::net::SessionId;
-use crate::consensus::raft::{Envelope, Message};
+use crate::consensus::raft::Envelope;
 use crate::engine::cluster::local::LocalMember;
 use crate::engine::cluster::local::message_codec;
 use crate::lineage::{Greeting, Profile};
@@ -47,18 +47,7 @@ impl LocalMember {
     /// Returns true if this message from a peer may be passed to Raft. On connecting, peers exchange
     /// summaries of their Raft logs, to check that both continue the same cluster's history. The message is
     /// dropped if its sender has not passed that check.
-    ///
-    /// Reads and writes that followers forward are also dropped while a server with a different history
-    /// claims to have a leader too, until it is clear which side must stop.
     pub(crate) fn lets_pass(&mut self, envelope: &Envelope) -> bool {
-        // A server whose data conflicts with ours also claims to have a leader, and it is not yet clear which
-        // side must stop. Until then we serve no requests, so drop the writes and reads that followers
-        // forward. They will send them again.
-        if self.standing.phases.is_contested()
-            && matches!(envelope.message, Message::Forward { .. } | Message::ReadIndex { .. })
-        {
-            return false;
-        }
         let passes = self.gate.lets_pass(&self.replica, envelope);
         if !passes {
             self.update_admission(envelope.from);

@@ -153,6 +153,9 @@ impl JoinState {
             JoinQuestion::Introduce(profile) => {
                 request.respond(codec::encode(&discovery.answer_introduction(local, *profile)));
             }
+            JoinQuestion::CheckToken(token) => {
+                request.respond(codec::encode(&JoinResponse::HasToken(token == local.standing.token)));
+            }
             JoinQuestion::CheckInitialMember { cluster, from, to } => {
                 request.respond(codec::encode(&discovery.answer_older_start(local, from, (cluster, to))));
             }

@@ -33,7 +33,7 @@ impl FirstRound {
     /// initial members.
     pub(super) fn run(
         replica: &Replica,
-        standing: &Standing,
+        standing: &mut Standing,
         cluster: &ClusterConfig,
         further_addresses: &[String],
     ) -> Result<(Decision, Self), Error> {
@@ -71,6 +71,11 @@ impl FirstRound {
             }
             replies.extend(ask(&prober, &own, targets.split_off(asked)));
         }
+
+        for reply in &replies {
+            standing.phases.note_reply(&own.profile, reply);
+        }
+        let own = standing.own_state(replica, |_| false);
         Ok((decide(&own, &standing.config, &replies), round))
     }
 
@@ -83,10 +88,19 @@ impl FirstRound {
     }
 }
 
-/// Asks the servers at `targets` to describe their cluster and data, and returns the replies that arrive
+/// Asks the servers at `targets` to describe their cluster and data. Usually returns only the replies that arrive
 /// within [`REPLIES_TIMEOUT`].
 fn ask(prober: &Prober, own: &OwnState, targets: Vec<Target>) -> Vec<Reply> {
-    let replies = prober.ask(own.clone(), targets);
+    let receiver = prober.ask(own.clone(), targets);
     let deadline = Clock::deadline(REPLIES_TIMEOUT);
-    std::iter::from_fn(|| replies.recv_timeout(Clock::until(deadline)).ok()).collect()
+    let mut replies: Vec<_> =
+        std::iter::from_fn(|| receiver.recv_timeout(Clock::until(deadline)).ok()).collect();
+
+    // If the start depends on whether some cluster has a leader, a slow answer must not count as "no".
+    let has_conflict =
+        replies.iter().filter_map(Reply::profile).any(|peer| peer.conflict_for(&own.profile.data).is_some());
+    if own.profile.is_unused_restore() || (has_conflict && !own.is_bootstrapping) {
+        replies.extend(receiver);
+    }
+    replies
 }

@@ -47,7 +47,7 @@ pub(super) fn existing_member(
         // be empty because the disk was lost, while the cluster still relies on entries that were
         // acknowledged under that id.
         return Err(refuse(
-            "belongs to an initial member without entries: empty the directory to join as a new member",
+            "belongs to an initial member without entries, and holds no keys: empty the directory to join as a new member",
         ));
     }
 

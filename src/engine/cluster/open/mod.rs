@@ -160,7 +160,8 @@ impl MemberOpener<'_> {
         let (unopened, mut standing) = self.read(identity, mode)?;
         let is_bootstrapping = unopened.replica().raft().is_bootstrapping();
         let known_at = self.cluster_known_at.as_slice();
-        let (decision, first_round) = FirstRound::run(unopened.replica(), &standing, self.cluster, known_at)?;
+        let (decision, first_round) =
+            FirstRound::run(unopened.replica(), &mut standing, self.cluster, known_at)?;
 
         match decision {
             Decision::Retire(reason) => {

@@ -236,7 +236,8 @@ impl ClusterStatus {
             };
             let advice = if *refusal == Refusal::Cluster && self.leader.is_none() {
                 "; all initial members need the same setting `peers` and setting `cluster_token`; if the cluster was \
-                 recovered or restored, empty this member's directory and let it join as a new member"
+                 recovered or restored, move this member's directory away (it may hold the only copy of some writes) \
+                 and let it join as a new member"
             } else if *refusal == Refusal::Version {
                 "; upgrade the older of the two: with etcd's v3 API enabled, all members need 0.3 or later, and in a \
                  cluster that 0.4 has created, 0.4 or later"

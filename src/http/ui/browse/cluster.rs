@@ -121,6 +121,7 @@ fn remedy(kind: ProblemKind) -> &'static str {
         PeerForked => {
             "Export the keys from that member's directory, write back what is missing, and replace it."
         }
+        SecondCluster => "Stop the wrong cluster, and keep its directories.",
         ClockDiffers => "Correct the clock of the machine.",
         LaterBoot => "Stop this process. If no other one runs as this member, replace the member.",
         CertificateExpires | CertificateExpired | CertificateRefused => "Replace the certificate's file.",

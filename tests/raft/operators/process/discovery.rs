@@ -82,9 +82,7 @@ impl Process {
             if self.replica.raft().membership().contains(leader) {
                 self.discovery.found_members.clear();
             }
-            if !self.standing.phases.is_contested() {
-                self.standing.waiting = None;
-            }
+            self.standing.waiting = None;
         }
 
         if self.discovery.in_flight.is_empty() {
@@ -140,6 +138,10 @@ impl Process {
         let peer = reply.profile().unwrap();
         if !truth.has_tampered {
             assert_eq!(peer.conflict_for(&own.profile.data), None, "false alarm: {own:?} about {peer:?}");
+        }
+        self.standing.phases.note_reply(&own.profile, reply);
+        if self.reports_second_cluster() {
+            truth.reached.insert(Mark::ReportedSecondCluster);
         }
         let decision = decide(&own, &self.standing.config, std::slice::from_ref(reply));
         if !matches!(decision, Decision::Wait(WaitReason::Contested { .. })) {

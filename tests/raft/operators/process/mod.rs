@@ -96,7 +96,7 @@ impl Process {
             has_data: self.replica.state().tree().index().get() > 0,
             writes: Rc::clone(&self.writes),
             has_leader: self.replica.raft().leader().is_some(),
-            has_stopped: self.standing.stopped.is_some(),
+            is_unused: false,
         }
     }
 
@@ -122,6 +122,10 @@ impl Process {
 
     pub(super) fn own_state(&self) -> OwnState {
         self.standing.own_state(&self.replica, |member| self.admitted.contains(&member))
+    }
+
+    pub(super) fn reports_second_cluster(&self) -> bool {
+        self.standing.phases.second_clusters().next().is_some()
     }
 
     pub(super) fn is_leader(&self) -> bool {
@@ -167,10 +171,7 @@ impl Process {
     }
 
     pub(super) fn write(&mut self, truth: &mut Truth) {
-        if self.standing.phases.is_starting()
-            || self.standing.phases.is_contested()
-            || !self.facts().has_leader
-        {
+        if self.standing.phases.is_starting() || !self.facts().has_leader {
             return;
         }
         let key = Key::parse(&format!("/{}", truth.now)).unwrap();
@@ -181,9 +182,7 @@ impl Process {
     }
 
     pub(super) fn read(&mut self, truth: &mut Truth) {
-        if !self.standing.phases.is_contested() {
-            self.step(Input::Read { token: truth.now }, truth);
-        }
+        self.step(Input::Read { token: truth.now }, truth);
     }
 
     pub(super) fn take_snapshot(&mut self, truth: &mut Truth) {

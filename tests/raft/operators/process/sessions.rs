@@ -77,8 +77,6 @@ impl Process {
                 self.update_admission(from, truth);
                 self.consider(&Reply::told(profile), sender, truth);
             }
-            Frame::Raft(Envelope { message: Message::Forward { .. } | Message::ReadIndex { .. }, .. }, _)
-                if self.standing.phases.is_contested() => {}
             Frame::Raft(envelope, log_time) if self.gate.lets_pass(&self.replica, &envelope) => {
                 if let Some(time) = log_time {
                     self.replica.learn_log_time(clock(self.machine, truth.now), time);

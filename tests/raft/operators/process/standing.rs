@@ -55,13 +55,14 @@ impl Standing {
             profile: Profile {
                 addresses: self.addresses.clone(),
                 running_time: self.phases.running_time(),
-                successor: self.stopped.as_ref().and_then(StopReason::successor).cloned(),
                 ..Profile::of(replica, &self.config, phase, is_connected)
             },
+            token: String::new(),
             stored_boot: self.stored_boot,
             is_bootstrapping: !replica.raft().bootstrap_peers().is_empty(),
             is_forgotten: self.is_forgotten,
             is_leader_overdue: self.phases.is_leader_overdue(),
+            is_leader_reported: self.phases.is_leader_reported(),
             rival_claims: self.phases.rival_claims(),
             // The model has no data that an earlier version has restored.
             restored_index: Index::new(u64::MAX),
