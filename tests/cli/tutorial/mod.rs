@@ -1,9 +1,8 @@
 //! Follows `docs/tutorial.md` in a real shell, with the commands and the output that the page shows.
 
 mod deploys;
-mod shell;
+pub(crate) mod shell;
 
-use crate::support::manual::transcript;
 use shell::Shell;
 
 const PAGE: &str = include_str!("../../../docs/tutorial.md");
@@ -16,13 +15,7 @@ const STEPS: [&str; 6] =
 fn follow(steps: &[&str]) {
     let mut shell = Shell::start();
     for title in steps {
-        for (command, printed) in transcript("docs/tutorial.md", title) {
-            if printed.is_empty() {
-                shell.run(&command);
-            } else {
-                shell.expect(&command, &printed);
-            }
-        }
+        shell.follow("docs/tutorial.md", title);
     }
 }
 

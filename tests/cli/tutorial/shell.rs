@@ -1,4 +1,4 @@
-//! A terminal in which `./service` and `spinney` work as they do for a reader of the tutorial.
+//! A terminal in which `./service` and `spinney` work as they do for a reader of the manual.
 
 use std::fs;
 use std::io::Write as _;
@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use crate::servers::LONG_TIMEOUTS;
 use crate::support::addresses::own_host;
 use crate::support::launcher::{Launch as _, Process, ignored_test};
+use crate::support::manual::transcript;
 use crate::support::{comes, directory};
 
 #[path = "../../../examples/service.rs"]
@@ -32,7 +33,7 @@ fn service() {
 }
 
 /// A running `sh` in an empty directory. Dropping it kills everything that it has started.
-pub(super) struct Shell {
+pub(crate) struct Shell {
     process: Process,
     directory: TempDir,
     /// The loopback address that takes the place of 127.0.0.1, so that all ports are free.
@@ -40,7 +41,7 @@ pub(super) struct Shell {
 }
 
 impl Shell {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let directory = directory();
         let (_, module) = module_path!().split_once("::").unwrap();
         let service = ignored_test(&format!("{module}::service"));
@@ -62,20 +63,36 @@ impl Shell {
         shell
     }
 
+    /// Returns the address that takes the place of 127.0.0.1 in all commands.
+    pub(crate) fn host(&self) -> &str {
+        &self.host
+    }
+
+    /// Runs the transcript in the section `title` of `page`.
+    pub(crate) fn follow(&mut self, page: &str, title: &str) {
+        for (command, printed) in transcript(page, title) {
+            if printed.is_empty() {
+                self.run(&command);
+            } else {
+                self.expect(&command, &printed);
+            }
+        }
+    }
+
     /// Creates a script. The shell writes it, because a file that this process has open can be inherited by the
     /// child of another test, and cannot be executed during that time.
-    fn install(&mut self, name: &str, script: &str) {
+    pub(crate) fn install(&mut self, name: &str, script: &str) {
         self.run(&format!("echo '#!/bin/sh\n{script}' > {name} && chmod +x {name}"));
     }
 
     /// Runs a command once, and checks that it succeeds without printing anything.
-    pub(super) fn run(&mut self, command: &str) {
+    pub(crate) fn run(&mut self, command: &str) {
         let output = self.output_of(&format!("{command} || echo failed with $?"));
         assert_eq!(output, "", "$ {command}\n{}", self.logs());
     }
 
     /// Repeats a command until it prints `expected`. In each line, one `…` can stand for any text.
-    pub(super) fn expect(&mut self, command: &str, expected: &str) {
+    pub(crate) fn expect(&mut self, command: &str, expected: &str) {
         let mut output = String::new();
         let has_come = comes(|| {
             output = self.output_of(command);

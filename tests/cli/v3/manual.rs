@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use serde_json::json;
 
 use super::client::{Client, Wire};
-use super::protobuf::{base64, number};
+use super::protobuf::base64;
 use crate::servers::{Server, clear_settings, installed};
 use crate::skipped;
 use crate::support::manual::{Step, transcript};
@@ -25,8 +25,6 @@ struct Reader<'a> {
     replacements: Vec<(&'static str, String)>,
     /// The server that commands use by default.
     server: &'a Server,
-    /// Command that ends with `&`.
-    job: Option<Job>,
 }
 
 /// A command that runs until it is dropped, in a process group of its own.
@@ -49,13 +47,13 @@ impl Drop for Job {
 impl<'a> Reader<'a> {
     fn new(server: &'a Server) -> Self {
         let address = server.url.strip_prefix("http://").unwrap().to_owned();
-        Self { replacements: vec![("127.0.0.1:2379", address)], server, job: None }
+        Self { replacements: vec![("127.0.0.1:2379", address)], server }
     }
 
     fn follow(&mut self, steps: &[Step]) {
         let output = self.server.scratch().join("output");
         for (place, (command, printed)) in steps.iter().enumerate() {
-            let mut shell = self.shell(command.trim_end_matches('&'));
+            let mut shell = self.shell(command);
             let mut run = || {
                 let output = shell.run();
                 String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
@@ -64,15 +62,6 @@ impl<'a> Reader<'a> {
                 let _job = Job::start(shell, &output);
                 comes(|| fs::read_to_string(&output).unwrap() == *printed);
                 assert_eq!(fs::read_to_string(&output).unwrap(), *printed, "{command}");
-            } else if command.ends_with('&') {
-                self.job = Some(Job::start(shell, &output));
-            } else if command == "kill $!" {
-                assert!(
-                    self.job.take().unwrap().0.try_wait().unwrap().is_none(),
-                    "the job has ended by itself"
-                );
-            } else if command.starts_with("diff") {
-                assert!(comes(|| run().is_empty()), "{}", run());
             } else if command != "^C" {
                 let said = run();
                 if command.contains("lease grant") {
@@ -91,10 +80,7 @@ impl<'a> Reader<'a> {
     fn shell(&self, command: &str) -> Command {
         let functions = self.here(
             r#"spinney() { "$PROGRAM" --endpoints http://127.0.0.1:2379 --timeout 1m --total-timeout 1m "$@"; }
-            etcdctl() {
-                [ "$1" = --endpoints ] || set -- --endpoints 127.0.0.1:2379 "$@"
-                command etcdctl --dial-timeout 1m --command-timeout 1m "$@"
-            }"#,
+            etcdctl() { command etcdctl --endpoints 127.0.0.1:2379 --dial-timeout 1m --command-timeout 1m "$@"; }"#,
         );
         let mut shell = Command::new("bash");
         clear_settings(&mut shell);
@@ -112,35 +98,6 @@ fn the_sessions_with_etcdctl_are_correct() {
     }
     for (page, title) in [(PAGE, "A session"), ("README.md", "With etcd's clients")] {
         Reader::new(&Server::spinney(&[])).follow(&transcript(page, title));
-    }
-}
-
-#[test]
-#[ignore = "long"]
-fn keys_move_from_etcd_and_back_as_described() {
-    let (Some(old), Some(_)) = (Server::etcd(), installed("etcdctl")) else {
-        return skipped("etcd, or etcdctl");
-    };
-    let new = Server::spinney(&[]);
-    // More keys than `make-mirror` reads at once.
-    let odd =
-        [&b"greeting"[..], b"/app", b"/app/", b"/app//x", b"/_spinney/users", b"\xff"].map(<[u8]>::to_vec);
-    let keys: Vec<_> = (0..1_100).map(|n| format!("/many/{n}").into_bytes()).chain(odd).collect();
-    let mut client = Client::connect(&old.url);
-    for keys in keys.chunks(100) {
-        let put = |key| json!({"request_put": {"key": base64(key), "value": base64(key)}});
-        client.call(Wire::Grpc, "Txn", &json!({"success": keys.iter().map(put).collect::<Vec<_>>()}));
-    }
-
-    let mut reader = Reader::new(&new);
-    reader.replacements.extend([("$OLD", old.url.clone()), ("$NEW", new.url.clone())]);
-    for (title, server, port) in [("The move from etcd", &new, "8081"), ("The move to etcd", &old, "8082")] {
-        reader.follow(&transcript(PAGE, title));
-        let mut client = Client::connect(&server.url);
-        let all = client.call(Wire::Grpc, "Range", &json!({"key": base64([0]), "range_end": base64([0])}));
-        assert_eq!(number(&all["count"]), keys.len() as i64 + 1, "{title}");
-        let read = client.call(Wire::Grpc, "Range", &json!({"key": base64("/app/port")}));
-        assert_eq!(read["kvs"][0]["value"], base64(port), "{title}");
     }
 }
 

@@ -5,5 +5,6 @@
 mod client;
 mod comparison;
 mod manual;
+mod migration;
 mod protobuf;
 mod requests;
