@@ -74,6 +74,21 @@ fn followers_go_back_with_a_leader_whose_clock_has_stopped() {
     assert_eq!([FIRST, second, third].map(|member| ahead_ms(&replicas, member)), [-4_000; 3]);
 }
 
+/// The next leader continues from an earlier time, so a key that it writes would expire early.
+#[test]
+fn the_time_of_a_truncated_entry_does_not_return_in_a_later_term() {
+    let (mut replicas, [second, third]) = three_voters();
+    replicas.suspend(second, 60_000);
+    // No other member receives this write. The earlier entries of its term stay in the log.
+    replicas.write(FIRST, 1);
+    elect(&mut replicas, second, |_| false);
+    replicas.pass(20);
+    assert_eq!([FIRST, second, third].map(|member| ahead_ms(&replicas, member)), [-60_000; 3]);
+
+    elect(&mut replicas, FIRST, |_| false);
+    assert_eq!([FIRST, second, third].map(|member| ahead_ms(&replicas, member)), [-60_000; 3]);
+}
+
 /// The messages set the member's log time back by more than the timeout of the write.
 #[test]
 fn a_write_succeeds_at_a_member_that_gets_late_messages_of_a_new_leader() {

@@ -36,12 +36,13 @@ impl Terms {
     }
 
     /// Adds the next entry of the log.
+    ///
+    /// A new term does not inherit the time of the previous one, because that may be the time of a truncated
+    /// entry, which the new leader has never seen.
     pub(super) fn push(&mut self, id: EntryId, time: Timestamp) {
-        let began = time;
-        let time = time.max(self.time());
         match self.runs.back_mut() {
-            Some(run) if run.first.term == id.term => run.time = time,
-            _ => self.runs.push_back(TermRun { first: id, began, time }),
+            Some(run) if run.first.term == id.term => run.time = run.time.max(time),
+            _ => self.runs.push_back(TermRun { first: id, began: time, time }),
         }
     }
 
@@ -94,9 +95,11 @@ impl Terms {
     pub(super) fn check_invariants(&self, before: LogIndex, last: LogIndex) {
         debug_assert!(self.runs.front().is_none_or(|run| run.first.index == before.next()));
         debug_assert_eq!(self.runs.is_empty(), before == last);
-        debug_assert!(self.runs.iter().is_sorted_by(|a, b| {
-            a.first.term < b.first.term && a.first.index < b.first.index && a.time <= b.time
-        }));
+        debug_assert!(
+            self.runs
+                .iter()
+                .is_sorted_by(|a, b| { a.first.term < b.first.term && a.first.index < b.first.index })
+        );
     }
 }
 
