@@ -33,6 +33,11 @@ const FOUND: &[(u64, &str)] = &[
     (802_011, "simulator: a learner that was just added looks like a removed member that nothing can reach"),
     (1_386, "a follower takes the log time of its own uncommitted entries: src/consensus/raft/terms.rs"),
     (9_200_066, "the only electable member is a learner by its own log and does not campaign: script e26"),
+    (4_454_408, "simulator: a commit is judged by a membership that was appended after it: script e29"),
+    (4_455_305, "the same"),
+    (4_453_509, "simulator: a disk is lost that a membership in a late message needs: script e30"),
+    (718_413_611, "later terms inherit the time of a truncated entry: tests/raft/log_time.rs"),
+    (61_000_257, "simulator: a leader starts from its wall clock, and dies before the checker sees that"),
 ];
 
 fn sweep(first: u64, seeds: u64, twice: bool) -> Report {

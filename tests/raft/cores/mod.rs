@@ -475,9 +475,14 @@ impl Cluster {
         let leader = *self.leaders.entry(term).or_insert(member);
         assert_eq!(leader, member, "two members lead in term {term}");
         let (membership, applied) = (raft.membership(), raft.applied());
-        for voters in
-            [&membership.voters, &membership.outgoing].into_iter().filter(|voters| !voters.is_empty())
-        {
+        // The old voters may have committed an entry just before the change began: see the script e29.
+        let precedes_change = membership.is_joint() && applied.index < raft.membership_index();
+        let voter_sets: &[_] = if precedes_change {
+            &[&membership.outgoing]
+        } else {
+            &[&membership.voters, &membership.outgoing]
+        };
+        for voters in voter_sets.iter().filter(|voters| !voters.is_empty()) {
             let holders = voters
                 .iter()
                 .filter(|voter| self.members.get(voter).is_some_and(|machine| machine.has_held(applied)));

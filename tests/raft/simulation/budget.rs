@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use spinney::MemberId;
-use spinney::internals::entry::Membership;
+use spinney::internals::entry::{Membership, Payload};
 use spinney::internals::raft::{Message, Request};
 
 use super::invariants::Image;
@@ -45,17 +45,24 @@ impl World {
     /// a request for a change is in flight.
     fn possible_memberships(&self) -> Vec<Membership> {
         let (index, newest) = self.newest_membership();
-        let is_asked = self.events.values().any(|event| {
-            matches!(event, Event::Arrive(frame) if open_frame(&frame.bytes).is_some_and(|(envelope, _)| {
-                matches!(envelope.message, Message::Ask { request: Request::Change { .. }, .. })
-            }))
-        });
+        let is_asked = self
+            .messages_in_flight()
+            .any(|message| matches!(message, Message::Ask { request: Request::Change { .. }, .. }));
         let mut replicas = self.machines.iter().flat_map(|machine| &machine.replica);
         let is_waiting = replicas.any(|replica| replica.raft().is_checking_voters());
         if is_asked || is_waiting || newest.voters.is_empty() {
             return Vec::new();
         }
         let mut memberships = vec![newest.clone()];
+        // A message may have the only copy of a change, because its sender has truncated or lost the entry.
+        for message in self.messages_in_flight() {
+            let Message::Append { entries, .. } = message else { continue };
+            for entry in entries.into_iter().filter(|entry| entry.id.index > index) {
+                if let Payload::Membership(membership) = entry.payload {
+                    memberships.push(*membership);
+                }
+            }
+        }
         for machine in self.machines.iter().filter(|machine| self.is_undamaged(machine.place)) {
             let in_memory = machine.replica.iter().map(|replica| replica.raft());
             memberships.extend(
@@ -82,6 +89,14 @@ impl World {
             left.map(|joint| Membership { outgoing: BTreeSet::new(), ..joint.clone() }).collect();
         memberships.extend(left);
         memberships
+    }
+
+    /// Iterates over the undamaged messages that have not arrived yet, or that wait for a paused process.
+    fn messages_in_flight(&self) -> impl Iterator<Item = Message> {
+        self.events.values().filter_map(|event| match event {
+            Event::Arrive(frame) => open_frame(&frame.bytes).map(|(envelope, _)| envelope.message),
+            _ => None,
+        })
     }
 }
 

@@ -127,7 +127,6 @@ impl World {
             format!("{member}: the applied index went back, {before:?} to {now:?}")
         });
         self.update_condition(place);
-        self.check_log_time(place);
         self.check_full_leader(place);
         let machine = &mut self.machines[place.0];
         machine.seen = now;
@@ -137,6 +136,7 @@ impl World {
         }
         if now.role == Some(Role::Leader) {
             if before.role != Some(Role::Leader) || before.term != now.term {
+                self.note_membership(place);
                 self.elected(place, now.term);
                 self.hit_leader(place);
             } else if now.membership > before.membership {
@@ -145,12 +145,23 @@ impl World {
             if now.committed > before.committed && self.checks.one_in(self.check_every) {
                 self.check_quorum(place, now.committed);
             }
+            if now.membership > before.membership {
+                self.note_membership(place);
+            }
         } else if before.role == Some(Role::Leader) {
             self.coverage.reach("a leader stepped down");
         }
         let campaigned = matches!(before.role, Some(Role::Candidate | Role::PreCandidate));
         if campaigned && now.role == Some(Role::Follower) {
             self.coverage.reach("a member lost an election");
+        }
+    }
+
+    /// Notes the membership by which the leader at `place` must count in its next step.
+    fn note_membership(&mut self, place: Place) {
+        let machine = &mut self.machines[place.0];
+        if let Some(replica) = &machine.replica {
+            machine.leads_with = replica.raft().membership().clone();
         }
     }
 
@@ -233,9 +244,13 @@ impl World {
 
     /// Checks that an entry which a leader has committed would survive a loss of power on a majority of
     /// disks.
+    ///
+    /// The voters are those from before the step, because the leader may have appended a membership after the
+    /// commit. Its new voters decide nothing without the old ones until a majority of them has that membership,
+    /// and so all entries before it.
     fn check_quorum(&mut self, place: Place, committed: LogIndex) {
         let Some(replica) = &self.machines[place.0].replica else { return };
-        let membership = replica.raft().membership().clone();
+        let membership = &self.machines[place.0].leads_with;
         let Ok(own) = Image::read(&self.machines[place.0].disk) else { return };
         let Some(&(id, _)) = own.entries.get(&committed) else { return };
         let images: BTreeMap<MemberId, Image> = self
@@ -256,7 +271,7 @@ impl World {
         let term = replica.raft().hard_state().term;
         self.require(id.term == term, || format!("{id:?} was committed by counting in term {term}"));
         self.require(held, || {
-            format!("{id:?} was committed, but is not on a majority of the disks of {}", show(&membership))
+            format!("{id:?} was committed, but is not on a majority of the disks of {}", show(membership))
         });
         self.report.quorums_checked += 1;
     }

@@ -104,7 +104,7 @@ impl World {
         });
     }
 
-    /// Returns the true time at which `entry` was appended, unless its leader died in that step.
+    /// Returns the true time at which `entry` was appended, unless its leader stepped down in that step.
     fn appended_at(&self, entry: &Entry) -> Option<Time> {
         let (&(term, _), &at) = self.log_time.appended.range((entry.id.term, entry.id.index)..).next()?;
         (term == entry.id.term).then_some(at)

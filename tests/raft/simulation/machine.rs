@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spinney::internals::BootId;
-use spinney::internals::entry::HardState;
+use spinney::internals::entry::{HardState, Membership};
 use spinney::internals::replica::{ClockReading, OpenError, Replica, ReplicaConfig, StartMode};
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk};
 use spinney::{Identity, LogIndex, MemberId, Term, Timestamp};
@@ -131,6 +131,8 @@ pub struct Machine {
     pub full_leader_since: Option<Time>,
     /// State of this process at its last event.
     pub seen: super::invariants::Seen,
+    /// Membership of the process after its last event as a leader.
+    pub leads_with: Membership,
 }
 
 impl Machine {
@@ -173,6 +175,7 @@ impl Machine {
             highest: LogIndex::default(),
             full_leader_since: None,
             seen: super::invariants::Seen::default(),
+            leads_with: Membership::default(),
         }
     }
 

@@ -43,6 +43,8 @@ mod recovery_phase;
 mod reference_log;
 mod replacement;
 pub mod report;
+#[cfg(test)]
+mod scenarios;
 mod settings;
 mod steps;
 pub mod sweep;

@@ -111,7 +111,9 @@ impl World {
         if !more_waits {
             replica.flush(reading, &mut outputs);
         }
-        if machine.disk.has_stopped() {
+        // Checked before the process can die, because its entries and messages may pass its log time on.
+        self.check_log_time(place);
+        if self.machines[place.0].disk.has_stopped() {
             // The process has died during the step, so its outputs are lost.
             return self.die(place, false);
         }
