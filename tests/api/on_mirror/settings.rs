@@ -223,24 +223,17 @@ fn a_new_mirror_does_not_undo_the_rest_of_a_transaction_that_the_history_has_cut
 }
 
 #[test]
-fn a_cache_without_the_directory_or_of_another_cluster_is_no_last_good_value() {
-    for is_foreign in [false, true] {
-        let (member, other, directory) = (Member::start(), Member::start(), directory());
-        let connect =
-            |member: &Member| member.connector().cache(directory.path().join("cache")).connect().unwrap();
-        edit(&other.store, "80", 4);
-        let first = connect(if is_foreign { &other } else { &member });
-        let app = start(&first);
-        wait_until("it is counted", || mirrors(&app) == 1);
-        drop((app, first));
-        // A mirror that still runs with the defaults could be joined.
-        wait_until("it has left", || member.store.list("/_spinney/settings").unwrap_or_default().is_empty());
-        edit(&member.store, "http", 8);
-        assert!(matches!(
-            connect(&member).settings::<App>("/app").start().wait(),
-            Err(Error::Unreadable { .. })
-        ));
-    }
+fn a_cache_without_the_directory_is_no_last_good_value() {
+    let (member, directory) = (Member::start(), directory());
+    let connect = || member.connector().cache(directory.path().join("cache")).connect().unwrap();
+    let first = connect();
+    let app = start(&first);
+    wait_until("it is counted", || mirrors(&app) == 1);
+    drop((app, first));
+    // A mirror that still runs with the defaults could be joined.
+    wait_until("it has left", || member.store.list("/_spinney/settings").unwrap_or_default().is_empty());
+    edit(&member.store, "http", 8);
+    assert!(matches!(connect().settings::<App>("/app").start().wait(), Err(Error::Unreadable { .. })));
 }
 
 #[test]

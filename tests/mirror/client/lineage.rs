@@ -86,6 +86,10 @@ fn the_cache_remembers_whose_data_it_has() {
     drop(from_cache);
 
     let restarted = start(&[&stray], PATIENCE);
-    assert_eq!(text(&restarted, "/a").unwrap(), "stray");
-    assert!(restarted.status().warnings.concat().contains("the data of another store"));
+    assert_eq!(text(&restarted, "/a").unwrap(), "own");
+    wait_for_problem(&restarted, "delete the mirror's cache file");
+    drop(restarted);
+
+    std::fs::remove_file(directory.path().join("cache")).unwrap();
+    assert_eq!(text(&start(&[&stray], PATIENCE), "/a").unwrap(), "stray");
 }

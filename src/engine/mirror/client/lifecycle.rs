@@ -17,7 +17,7 @@ use crate::base::os::threads::spawn;
 use crate::consensus::wal::Identity;
 use crate::engine::admission::WriteReservations;
 use crate::engine::clock::TIMEOUT_MAX;
-use crate::engine::mirror::protocol::{Ask, check_succession};
+use crate::engine::mirror::protocol::Ask;
 use crate::engine::result::pending;
 use crate::engine::shared::Shared;
 use crate::engine::{Clock, StoreConfig};
@@ -172,18 +172,9 @@ impl MirrorEngine {
         }
     }
 
-    /// Returns a warning if the cache file was unusable, or is being replaced because the cluster's data
-    /// comes from another store or predates a restore. Call this right after [`MirrorEngine::connect`].
+    /// Returns a warning if the cache file was unusable.
     pub(crate) fn start_warning(&self) -> Option<String> {
-        let (Some(cache), Some(path)) = (&self.cached, &self.config.cache) else {
-            return self.cache_warning.clone();
-        };
-        let foreign = check_succession(cache.lineage.as_ref(), self.lineage().as_ref()).err()?;
-        Some(format!(
-            "the cache {} is replaced, because the cluster has {foreign}: if that is not intended, check the URLs or \
-             restore a backup",
-            path.display()
-        ))
+        self.cache_warning.clone()
     }
 
     pub(super) fn start_thread(

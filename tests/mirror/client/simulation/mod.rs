@@ -464,13 +464,13 @@ fn pauses_are_random_and_double_up_to_a_limit_that_a_request_lowers() {
 }
 
 #[test]
-fn a_member_without_a_leader_is_not_preferred_to_a_newer_cache() {
+fn no_member_is_preferred_to_a_newer_cache() {
     let change = Store::in_memory().set("/a", "").unwrap();
-    for (cached, has_leader, is_taken) in [(3, false, true), (4, false, false), (4, true, true)] {
+    for (cached, has_leader, is_taken) in [(3, false, true), (4, false, false), (4, true, false)] {
         let mut world = World::new(0, &change);
         world.session.set_cache_position(position(cached), None);
         let has_connected = (0..4).any(|second| {
-            let now = Duration::from_secs(second);
+            let now = Duration::from_secs(10 * second);
             let attempt = world.session.next_attempt(now).unwrap();
             world.session.finish_attempt(now, attempt, Ok(greeting(3, has_leader)))
         });

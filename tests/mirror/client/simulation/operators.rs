@@ -117,7 +117,6 @@ impl World {
         }
         let problem = self.session.problem();
         assert_eq!(problem.is_none(), self.has_successor(), "{problem:?}");
-        assert!(self.session.position().is_some(), "a program that restarts takes any data");
     }
 
     fn respond(&mut self, attempt: Attempt) {
@@ -134,8 +133,7 @@ impl World {
             return;
         }
 
-        let may_take_any = self.session.position().is_none() && !self.has_successor();
-        assert!(may_take_any || data.continues(&self.content), "{data:?} replaces {:?}", self.content);
+        assert!(data.continues(&self.content), "{data:?} replaces {:?}", self.content);
         self.content = data;
         self.session.accept_position(position, true).unwrap();
         self.session.set_position(now, position);

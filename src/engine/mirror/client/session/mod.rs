@@ -187,8 +187,8 @@ impl<T> Session<T> {
         self.search.prefer(address);
     }
 
-    /// Records that the cache file contains data up to `position`. If a member has no leader and its data is
-    /// older than that, the mirror starts from the cache instead.
+    /// Records that the cache file contains data up to `position`. The mirror then accepts only members
+    /// that continue this data, as if it had never stopped.
     pub fn set_cache_position(&mut self, position: Position, lineage: Option<Lineage>) {
         self.lineage = lineage;
         self.cached = Some(position);
@@ -282,9 +282,8 @@ impl<T> Session<T> {
     }
 
     fn urgency(&self, now: Duration) -> Urgency {
-        // At startup, a mirror accepts a server whose data is older than its cache, or unrelated to it, only
-        // after it has tried every address. Go through them quickly. Otherwise the start could time out and
-        // use the cache although such a server is available.
+        // At startup, go through the addresses quickly. Otherwise the start could time out and use the cache
+        // although a member is available.
         let is_about_to_use_cache = self.position.is_none() && self.cached.is_some();
         if self.requests.len() > 0 {
             Urgency::RequestWaits
@@ -358,12 +357,7 @@ impl<T> Session<T> {
             }
             self.provenance_at(own).check_member(greeting)?;
         } else if let Some(cached) = self.cached {
-            // A starting mirror may accept data that is older than its cache or unrelated to it, but only
-            // after it has tried every address.
-            let is_last_resort = welcome.has_leader && self.search.has_tried_all();
-            if !is_last_resort && self.provenance_at(cached).check_member(greeting).is_err() {
-                return Err(ConnectError::Transient("it has other or older data than the cache".to_owned()));
-            }
+            self.provenance_at(cached).check_member(greeting)?;
         }
 
         // A member without a leader may have stale data. That is better than no data at all, but a mirror
@@ -404,7 +398,7 @@ impl<T> Session<T> {
             let why = format!("it has sent content at the impossible index {}", position.index);
             return Err(ConnectError::Invalid(why));
         }
-        if is_image && let Some(own) = self.position {
+        if is_image && let Some(own) = self.position.or(self.cached) {
             self.provenance_at(own).check_image(link.lineage.as_ref(), position)?;
         }
 
@@ -732,7 +726,8 @@ impl<T> Session<T> {
         let (address, why) = self.search.foreign_servers().min()?;
         let why = format!(
             "the cluster has lost data: {why} ({address}). The mirror keeps its content, and continues when the data \
-             is back or restored. To take the cluster's current content instead, restart the program"
+             is back or restored. To take the cluster's current content instead, delete the mirror's cache file if it \
+             has one, and restart the program"
         );
         Some(Error::Stopped { why })
     }
