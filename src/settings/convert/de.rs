@@ -19,6 +19,7 @@ use super::read_error::{MISSING, Name, Names, ReadError, Result};
 use super::refusal::Needed;
 use super::scalar::Scalar;
 use super::source::{Layer, Layers, Source};
+use super::swallowed::{Experiment, SPOILED, identity};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
@@ -220,6 +221,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     /// offer every possible spelling, each with a placeholder as its value. The type ignores the wrong
     /// spellings and refuses the placeholder of the right one, which the next attempt then uses.
     fn access_fields(self, children: Vec<(&'de str, Source<'de>)>) -> Result<ChildAccess<'de, 'h>> {
+        let children = self.with_doubled(children);
         if !self.source.has_variables() {
             return self.access(children);
         }
@@ -244,11 +246,21 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         Ok(ChildAccess { rest: entries.into_iter(), value: None })
     }
 
+    /// Repeats the child that the current [`Experiment`] offers twice, if there is one.
+    fn with_doubled(self, mut children: Vec<(&'de str, Source<'de>)>) -> Vec<(&'de str, Source<'de>)> {
+        if let Some(Experiment::Double(nodes)) = self.hints.experiment.get()
+            && let Some(at) = children.iter().position(|(_, child)| nodes.contains(&identity(child.node)))
+        {
+            children.insert(at, children[at]);
+        }
+        children
+    }
+
     /// Passes the directory to `visitor` as a list. A tuple may leave items unread. Such extra items count as
     /// unknown keys if they come from the store, and are an error if they come from the file or the
     /// environment.
     fn visit_items<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let mut items = self.access(self.source.items())?;
+        let mut items = self.access(self.with_doubled(self.source.items()))?;
         let count = items.rest.len();
         let value = visitor.visit_seq(&mut items)?;
         let needed = count - items.rest.len();
@@ -357,6 +369,11 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         let source = self.source;
         let content = content(self.node());
+        if let Some(Experiment::Spoil(node)) = self.hints.experiment.get()
+            && node == identity(source.node)
+        {
+            return visitor.visit_char(SPOILED);
+        }
         if !self.node().is_dir() {
             return match self.node().text() {
                 Some(_) => self.text(content).deserialize_any(visitor),
@@ -422,7 +439,9 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
 
         // The target type is a struct, but serde reads it as a map, so it must use `#[serde(flatten)]`.
         sort_by_priority(&mut children);
-        visitor.visit_map(self.access_fields(children)?)
+        let value = visitor.visit_map(self.access_fields(children)?)?;
+        self.hints.flattened.set(Some(self.source));
+        Ok(value)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(self, name: Name, fields: Names, visitor: V) -> Result<V::Value> {

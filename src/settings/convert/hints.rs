@@ -22,7 +22,7 @@
 //! that fits, regardless of what its siblings contain.
 
 use std::borrow::Cow;
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 
 use foldhash::HashMap;
 
@@ -30,7 +30,8 @@ use super::probe::Probe;
 use super::read_error::{ErrorClue, ReadError};
 use super::refusal::{Needed, Refusal};
 use super::scalar;
-use super::source::{Layers, is_variable_for};
+use super::source::{Layers, Source, is_variable_for};
+use super::swallowed::{self, Experiment};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 
@@ -86,6 +87,10 @@ pub(crate) struct Hints<'de> {
     /// secret is somewhere within the key's content, as with a flattened type or a secret parsed out of a
     /// string.
     pub(crate) secrets: RefCell<HashMap<Key, bool>>,
+    /// The directory that the current attempt has read as a struct with `flatten`, if it has.
+    pub(crate) flattened: Cell<Option<Source<'de>>>,
+    /// Set during the additional passes that look for a [`swallowed`] error.
+    pub(crate) experiment: Cell<Option<Experiment>>,
 }
 
 /// One decision in the backtracking search for a way to deserialize ambiguous text: whether the values or
@@ -129,6 +134,8 @@ impl<'de> Hints<'de> {
             unknown: RefCell::default(),
             plain: RefCell::default(),
             secrets: RefCell::default(),
+            flattened: Cell::new(None),
+            experiment: Cell::new(None),
         }
     }
 
@@ -175,6 +182,7 @@ impl<'de> Hints<'de> {
         let mut search = ChoiceSearch::default();
         loop {
             let (result, refusals) = Refusal::during(&mut pass);
+            let flattened = self.flattened.take();
             if is_part && result.is_ok() && refusals.is_empty() && search.steps.is_empty() {
                 return result;
             }
@@ -183,7 +191,13 @@ impl<'de> Hints<'de> {
             self.probes.borrow_mut().truncate(probes);
             match (step, result) {
                 (Some(step), _) => search.steps.push(step),
-                (None, Ok(value)) => return Ok(value),
+                (None, Ok(value)) => {
+                    let swallowed = flattened
+                        .and_then(|source| self.swallowed_error(source, &refusals, &mut || pass().is_ok()));
+                    let Some(error) = swallowed else { return Ok(value) };
+                    // Do not backtrack, because that would only find another way to make the `Option` `None`.
+                    search.steps.push(self.next_step(&refusals, probes, Some(&error)).ok_or(error)?);
+                }
                 (None, Err(error)) => self.note_dead_end(&mut search, error),
             }
 
@@ -194,6 +208,37 @@ impl<'de> Hints<'de> {
             self.plain.borrow_mut().truncate(plain);
             self.choose(&mut search)?;
         }
+    }
+
+    /// Returns the error of a bad value in `directory`, if `pass` has succeeded only because serde has swallowed it.
+    fn swallowed_error(
+        &self,
+        directory: Source<'de>,
+        refusals: &[Refusal],
+        pass: &mut dyn FnMut() -> bool,
+    ) -> Option<ReadError> {
+        let errors = errors_among(refusals);
+        if errors.is_empty() || self.experiment.get().is_some() {
+            return None;
+        }
+
+        // Only the real pass may say which keys were read, and how.
+        let unknown = self.unknown.take();
+        let plain = self.plain.take();
+        let secrets = self.secrets.take();
+        let probes = self.probes.borrow().len();
+        let found = swallowed::find_bad_value(directory, &errors, |experiment| {
+            self.experiment.set(Some(experiment));
+            let (is_ok, refusals) = Refusal::during(&mut *pass);
+            self.experiment.set(None);
+            self.flattened.set(None);
+            is_ok.then(|| errors_among(&refusals))
+        });
+        self.unknown.replace(unknown);
+        self.plain.replace(plain);
+        self.secrets.replace(secrets);
+        self.probes.borrow_mut().truncate(probes);
+        found
     }
 
     fn note_dead_end(&self, search: &mut ChoiceSearch, error: ReadError) {
@@ -241,6 +286,7 @@ impl<'de> Hints<'de> {
         let probes = self.probes.borrow();
         let step = refusals.iter().find_map(|refusal| {
             let (address, choices) = match *refusal {
+                Refusal::Error(_) => return None,
                 Refusal::Text(address, needed) => (address, self.choices_for_text(address, needed, error)?),
                 Refusal::Name(address, known) => (address, self.choices_for_name(address, known)?),
                 Refusal::Probe(number, _) if number < first_probe => return None,
@@ -343,6 +389,12 @@ impl<'de> Hints<'de> {
             None => error,
         }
     }
+}
+
+fn errors_among(refusals: &[Refusal]) -> Vec<ReadError> {
+    let error =
+        |refusal: &Refusal| if let Refusal::Error(error) = refusal { Some(error.clone()) } else { None };
+    refusals.iter().filter_map(error).collect()
 }
 
 /// Returns the forms in which to present `directory` to serde (list, map or enum), best first. The last

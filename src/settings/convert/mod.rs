@@ -8,7 +8,7 @@
 //!   store and a settings file.
 //! - Reading types with `flatten`, `tag` or `untagged`: serde buffers their values without saying which types
 //!   it expects. `hints.rs` finds that out by trial and error, using `probe.rs`, `refusal.rs` and
-//!   `read_error.rs`.
+//!   `read_error.rs`. `swallowed.rs` finds the errors that serde hides in a flattened `Option`.
 //! - Writing: `ser.rs` serializes a value into the in-memory tree of `content.rs`. `names.rs` escapes map
 //!   keys that are not valid node names.
 //! - Diagnostics: `shape.rs` asks a type what it expects at a path, and `bad_keys.rs` lists all the keys that
@@ -28,3 +28,4 @@ pub(super) mod scalar;
 pub(super) mod ser;
 pub(super) mod shape;
 pub(super) mod source;
+pub(super) mod swallowed;

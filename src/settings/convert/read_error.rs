@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use serde::de::{Error as _, Expected, Unexpected};
+use serde::de::{Expected, Unexpected};
 
 use super::hints::address;
 use super::probe::Probe;
@@ -30,7 +30,7 @@ pub(crate) type Names = &'static [&'static str];
 
 /// A deserialization error. Creating one for a wrong type or an unknown name also records a [`Refusal`], so
 /// that the next attempt can present the value differently, for example as a number instead of a string.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReadError {
     pub(crate) reason: String,
     /// The key of the value or directory that caused the error, once it is known.
@@ -41,7 +41,7 @@ pub(crate) struct ReadError {
 }
 
 /// What serde reveals about the value that caused an error. It is used to work out that value's key.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ErrorClue {
     /// The memory address of the string that the target type rejected. The string is borrowed from a node, so
     /// the address identifies that node.
@@ -54,9 +54,16 @@ pub(crate) enum ErrorClue {
 }
 
 impl ReadError {
-    /// Creates the error for a value of the wrong type. The message omits the value, because it may be a
+    /// Creates an error, and records it in case serde swallows it.
+    fn reported(reason: String, clue: Option<ErrorClue>) -> Self {
+        let error = Self { reason, key: None, clue };
+        Refusal::Error(error.clone()).report();
+        error
+    }
+
+    /// Returns the reason for a value of the wrong type. The message omits the value, because it may be a
     /// secret.
-    fn mismatch(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
+    fn mismatch(found: Unexpected<'_>, expected: &dyn Expected) -> String {
         let found = match found {
             Unexpected::Str(_) | Unexpected::Char(_) | Unexpected::Bytes(_) => "text",
             Unexpected::Bool(_) => "true or false",
@@ -66,7 +73,7 @@ impl ReadError {
             Unexpected::UnitVariant => "a variant without content",
             _ => "another type",
         };
-        Self::custom(format_args!("{found} was found, but {expected} is needed"))
+        format!("{found} was found, but {expected} is needed")
     }
 
     /// Records that the error occurred at `key`, unless a more deeply nested key is already recorded. For a
@@ -83,7 +90,7 @@ impl ReadError {
 
 impl serde::de::Error for ReadError {
     fn custom<T: fmt::Display>(message: T) -> Self {
-        Self { reason: message.to_string(), key: None, clue: None }
+        Self::reported(message.to_string(), None)
     }
 
     fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
@@ -105,7 +112,7 @@ impl serde::de::Error for ReadError {
             Unexpected::Signed(number) => Some(ErrorClue::Number(number.to_string())),
             _ => None,
         };
-        Self { clue, ..Self::mismatch(found, expected) }
+        Self::reported(Self::mismatch(found, expected), clue)
     }
 
     /// Replaces serde's default message, which quotes the value. The value may be a secret that was meant for
@@ -124,7 +131,7 @@ impl serde::de::Error for ReadError {
     }
 
     fn missing_field(field: &'static str) -> Self {
-        Self { clue: Some(ErrorClue::Field(field)), ..Self::custom(MISSING) }
+        Self { reason: MISSING.to_owned(), key: None, clue: Some(ErrorClue::Field(field)) }
     }
 
     fn duplicate_field(field: &'static str) -> Self {

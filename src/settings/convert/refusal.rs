@@ -8,6 +8,8 @@ use std::mem::{self, ManuallyDrop};
 
 use serde::de::Expected;
 
+use super::read_error::ReadError;
+
 thread_local! {
     /// The values that the target type has rejected in the current deserialization attempt, in order. It is
     /// `None` between attempts.
@@ -35,8 +37,9 @@ impl Drop for OuterRefusals {
 }
 
 /// A value or name that the type being deserialized did not accept.
-#[derive(Clone, Copy)]
 pub(crate) enum Refusal {
+    /// Any error but a missing field. It is recorded in addition to the other variants.
+    Error(ReadError),
     /// The type being deserialized rejected a string. Holds the string's memory address, which identifies the
     /// node that it was borrowed from, and what the type expected instead.
     Text(usize, Needed),
@@ -113,7 +116,7 @@ mod tests {
     fn no_refusal_is_kept_outside_of_an_attempt() {
         let trace_unknown_variant = || trace::<Result<u8, u8>>(&["Unknown"]);
         let (_, refusals) = Refusal::during(trace_unknown_variant);
-        assert_eq!(refusals.len(), 1);
+        assert!(matches!(refusals[..], [Refusal::Name(..), Refusal::Error(_)]));
 
         trace_unknown_variant();
         assert!(replace_refusals(None).is_none());

@@ -8,6 +8,7 @@ mod file_writers;
 #[cfg(feature = "settings-file")]
 mod files;
 mod first_values;
+mod flattened_options;
 mod guards;
 mod history;
 #[cfg(feature = "http")]
