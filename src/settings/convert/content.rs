@@ -94,12 +94,31 @@ impl Content {
 
     /// Whether there is a node at `path`.
     pub(crate) fn contains(&self, path: &str) -> bool {
+        self.at(path).is_some()
+    }
+
+    /// Returns the node at `path`, if there is one.
+    pub(crate) fn at(&self, path: &str) -> Option<&Self> {
         let found = key::parts(path).try_fold(self, |content, name| match content {
             Self::Directory(children) => children.get(name),
             Self::List(items) => items.get(name.parse::<usize>().ok()?),
             Self::Missing(_) | Self::Value(_) | Self::TooDeep => None,
         });
-        found.and_then(Self::existing).is_some()
+        found.and_then(Self::existing)
+    }
+
+    /// Replaces the node at `path`, and creates the directories above it. Does nothing if a value or a list is in
+    /// the way.
+    pub(crate) fn put(&mut self, path: &str, value: Self) {
+        let mut place = self;
+        for name in key::parts(path) {
+            if place.existing().is_none() {
+                *place = Self::Directory(Children::new());
+            }
+            let Self::Directory(children) = place else { return };
+            place = children.entry(name.to_owned()).or_insert(Self::Missing(0));
+        }
+        *place = value;
     }
 
     pub(crate) fn as_directory(&self) -> Option<&Children> {

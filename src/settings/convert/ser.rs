@@ -1,5 +1,6 @@
 //! Serializes a Rust value into files and directories. This is the reverse of [`de`](super::de).
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -16,6 +17,9 @@ use crate::settings::secret::REDACTED;
 
 /// Each serialized value records the name of its type in [`Leaf::kind`]. This is the name for strings.
 pub(crate) const TEXT: &str = "text";
+
+/// Precedes the name of each field in [`ContentSerializer::MarkingFields`]. No encoded name begins with it.
+const FIELD_MARK: char = '_';
 
 /// The error for a Rust value that cannot be represented as files and directories.
 #[derive(Debug)]
@@ -45,6 +49,25 @@ pub(crate) fn content_with_marked_secrets<T: Serialize>(value: &T) -> Written {
 #[cfg(feature = "settings-file")]
 pub(crate) fn content_of_file<T: Serialize>(value: &T) -> Written {
     secret::exposed(|| ContentSerializer::Untyped.part(value))
+}
+
+/// Returns the paths of the fields of all structs in `value`, except within lists. An entry of a map and a variant of
+/// an enum are no fields, but can contain some.
+pub(crate) fn field_paths<T: Serialize>(value: &T) -> Written<BTreeSet<String>> {
+    let marked = secret::exposed(|| ContentSerializer::MarkingFields.part(value))?;
+    let mut paths = BTreeSet::new();
+    let mut open = vec![(String::new(), &marked)];
+    while let Some((path, content)) = open.pop() {
+        for (name, child) in content.as_directory().into_iter().flatten() {
+            let field = name.strip_prefix(FIELD_MARK);
+            let path = format!("{path}/{}", field.unwrap_or(name));
+            if field.is_some() {
+                paths.insert(path.clone());
+            }
+            open.push((path, child));
+        }
+    }
+    Ok(paths)
 }
 
 /// Marks the secrets in `content` by comparing it with `redacted`, the same value serialized with its secrets
@@ -116,6 +139,8 @@ enum ContentSerializer {
     /// For dynamic types such as `serde_json::Value`, and for a parsed file. These serialize `null` as a
     /// unit, so a unit is treated as a missing key.
     Untyped,
+    /// Like `Typed`, but puts [`FIELD_MARK`] before the names of fields, and includes the skipped ones.
+    MarkingFields,
 }
 
 impl ContentSerializer {
@@ -128,7 +153,7 @@ impl ContentSerializer {
             name.ends_with("::Value") && (name.starts_with("serde_") || name.starts_with("toml"));
         value.serialize(match self {
             _ if name == "()" => Self::Typed,
-            Self::Typed if is_untyped => Self::Untyped,
+            _ if is_untyped => Self::Untyped,
             _ => self,
         })
     }
@@ -150,6 +175,7 @@ impl ContentSerializer {
             serializer: self,
             variant,
             name,
+            marks_fields: self == Self::MarkingFields,
             entries: Children::new(),
             fields: Vec::new(),
             key: String::new(),
@@ -221,7 +247,7 @@ impl Serializer for ContentSerializer {
     }
 
     fn serialize_unit(self) -> Written {
-        if self == Self::Typed { self.text("unit", "") } else { self.serialize_none() }
+        if self == Self::Untyped { self.serialize_none() } else { self.text("unit", "") }
     }
 
     fn serialize_unit_struct(self, _: Name) -> Written {
@@ -262,8 +288,11 @@ impl Serializer for ContentSerializer {
         self.items(Some(variant))
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Written<MapSerializer> {
-        self.fields(None, "")
+    fn serialize_map(self, length: Option<usize>) -> Written<MapSerializer> {
+        // serde writes a struct with `flatten` as a map of unknown length.
+        let mut map = self.fields(None, "")?;
+        map.marks_fields &= length.is_none();
+        Ok(map)
     }
 
     fn serialize_struct(self, name: &'static str, _: usize) -> Written<MapSerializer> {
@@ -306,6 +335,7 @@ struct MapSerializer {
     variant: Option<&'static str>,
     /// The name of the struct. It is empty for a map or an enum variant.
     name: &'static str,
+    marks_fields: bool,
     entries: Children,
     /// The struct's field names in declaration order, which are needed to recognize `std::time::Duration`.
     fields: Vec<&'static str>,
@@ -315,7 +345,10 @@ struct MapSerializer {
 
 impl MapSerializer {
     fn add<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Result<(), WriteError> {
-        let name = names::encode(name);
+        let mut name = names::encode(name);
+        if self.marks_fields {
+            name.to_mut().insert(0, FIELD_MARK);
+        }
         let variant = self.variant;
         let located = |error: WriteError| below_variant(variant, error.below(&name));
         let content = self.serializer.part(value).map_err(located)?;
@@ -325,7 +358,7 @@ impl MapSerializer {
             Some(first) if content.existing().is_some() && *first != content => {
                 return Err(located(WriteError::custom("two different values have this key")));
             }
-            None if self.serializer == ContentSerializer::Typed || content.existing().is_some() => {
+            None if self.serializer != ContentSerializer::Untyped || content.existing().is_some() => {
                 self.entries.insert(name.into_owned(), content);
             }
             _ => {}
@@ -386,6 +419,10 @@ macro_rules! fields {
             ) -> Result<(), WriteError> {
                 self.fields.push(name);
                 self.add(name, value)
+            }
+
+            fn skip_field(&mut self, name: &'static str) -> Result<(), WriteError> {
+                if self.marks_fields { self.add(name, &None::<()>) } else { Ok(()) }
             }
 
             fn end(self) -> Written {

@@ -12,7 +12,7 @@
 //! 3. `round_trip.rs` checks that this content deserializes to the edited value, and plans again if not.
 //! 4. `write.rs` turns the content into a transaction. It also implements `Transaction::write`.
 //!
-//! `first_values.rs` fills a directory when its settings start for the first time.
+//! `first_values/` decides which fields get their first values when settings start.
 
 pub(super) mod first_values;
 pub(super) mod plan;

@@ -31,7 +31,7 @@ pub struct SettingsBuilder<T> {
     /// The name prefix of the environment variables that supply defaults for keys missing from the store.
     environment_defaults: Option<String>,
     has_guard: bool,
-    first_values: Option<Result<FirstValues, Error>>,
+    first_values: Option<Result<FirstValues<T>, Error>>,
     #[cfg(feature = "settings-file")]
     file: Option<FileOptions>,
 }
@@ -89,17 +89,17 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// Gives the settings their first values, which [`start`](SettingsBuilder::start) writes to the store. Pass
     /// them at every start: they never overwrite a key, even if several replicas start at once.
     ///
-    /// If the directory does not exist yet, it gets all of `values`, except for fields that the settings file or
-    /// [`environment_defaults`](SettingsBuilder::environment_defaults) supply. Later starts add only the keys
-    /// without which the type cannot be read, such as a new field. So an optional key or an entry of a map
-    /// stays away once an operator has deleted it. If a required key is missing while the directory contains keys
-    /// that the type does not know, `start` writes nothing and fails, because a field may have been renamed.
+    /// Each field gets its first value exactly once, when the first version that has the field starts. So a key
+    /// that an operator deletes stays away. The hidden key `_first_values` in the directory records the fields.
+    /// Those that the settings file or [`environment_defaults`](SettingsBuilder::environment_defaults) supply are
+    /// not written. If a version adds one field and stops reading another that has a value, `start` writes nothing
+    /// and fails, because the field may have been renamed.
     ///
     /// A [`Secret`](crate::Secret) is stored with its real value. Leave it empty if it has no first value, and
     /// must come from an operator or the environment.
     ///
-    /// `start` fails if the values are invalid, or cannot be written. But a mirror that reaches no leader, or a
-    /// process that may only read, still starts if it can read its settings without them.
+    /// `start` fails if the values are invalid, or cannot be written. But a process that reaches no leader, or
+    /// that may only read, still starts if it can read its settings without them.
     ///
     /// ```
     /// #[derive(serde::Serialize, serde::Deserialize)]
@@ -274,7 +274,7 @@ pub(crate) struct PreparedSettings<T> {
     pub(crate) dir: Key,
     pub(crate) reader: SettingsReader<T>,
     pub(crate) has_guard: bool,
-    pub(crate) first_values: Option<FirstValues>,
+    pub(crate) first_values: Option<FirstValues<T>>,
 }
 
 impl<T> fmt::Debug for SettingsBuilder<T> {

@@ -29,7 +29,7 @@ fn first() -> App {
     App { workers: 4, banner: Some("hello".to_owned()), limits, pool: Pool { min: 1, max: 9 } }
 }
 
-fn start<T: Serialize + DeserializeOwned + Send + Sync + 'static>(
+pub(super) fn start<T: Serialize + DeserializeOwned + Send + Sync + 'static>(
     store: &Store,
     first: T,
 ) -> Result<Live<T>, Error> {
@@ -37,7 +37,7 @@ fn start<T: Serialize + DeserializeOwned + Send + Sync + 'static>(
 }
 
 #[track_caller]
-fn assert_unreadable<T>(result: Result<Live<T>, Error>, expected: &str) {
+pub(super) fn assert_unreadable<T>(result: Result<Live<T>, Error>, expected: &str) {
     assert!(matches!(&result, Err(Error::Unreadable { key, .. }) if key == expected), "{result:?}");
 }
 
@@ -53,7 +53,7 @@ fn a_restart_keeps_edits_and_deletions() {
 }
 
 #[test]
-fn a_new_version_adds_only_its_required_fields() {
+fn a_directory_that_was_used_without_a_record_gets_only_the_required_fields() {
     let store = any_store();
     store.txn().set("/app/workers", 8).set("/app/pool/min", 2).commit().unwrap();
     let _old_version = store.settings::<serde_json::Value>("/app").guard().start().wait().unwrap();
@@ -188,6 +188,20 @@ fn variables_are_neither_hidden_nor_copied() {
     assert_eq!(*settings.start().wait().unwrap().load(), expected);
     assert_eq!(store.get("/app/workers").unwrap().parse(), Some(4));
     assert!(store.get("/app/pool/max").is_err());
+}
+
+#[test]
+fn a_refusal_names_the_layer_that_is_wrong() {
+    if !has_variables(&[("APP__WORKERS", "many")]) {
+        return;
+    }
+    let store = any_store();
+    let error = store.settings("/app").first_values(first()).environment("APP").start().wait().unwrap_err();
+    assert!(error.to_string().ends_with("correct the environment variable APP__WORKERS"), "{error}");
+
+    store.set("/app/workers", "many").unwrap();
+    let error = start(&store, first()).unwrap_err();
+    assert!(error.to_string().contains("correct /app/workers in the store; if no server runs"), "{error}");
 }
 
 #[cfg(feature = "settings-file")]

@@ -18,6 +18,7 @@ mod live;
 #[cfg(feature = "settings-file")]
 mod optional_file;
 mod problems;
+mod releases;
 mod round_trip;
 mod types;
 #[cfg(all(feature = "connect", feature = "http", feature = "settings-file"))]

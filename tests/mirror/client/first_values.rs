@@ -39,10 +39,34 @@ fn a_mirror_with_first_values_starts_from_its_cache() {
 fn a_mirror_writes_first_values_only_if_it_has_the_right() {
     let member = member_with_users();
     member.store.set("/public/port", 80).unwrap();
-    assert_starts_without_writing(&member.mirror("/public"), "/public");
+    let reader = member.mirror("/public");
+    assert_starts_without_writing(&reader, "/public");
+
+    // The directory lacks only its record.
+    let all = reader.settings("/public").first_values(BTreeMap::<String, u16>::new()).start().wait().unwrap();
+    assert_eq!(all.load()["port"], 80);
 
     let writer = member.connector().user("web", PASSWORD).mirror("/app").connect().unwrap();
     let limits = BTreeMap::from([("free".to_owned(), 100)]);
     writer.settings("/app").first_values(limits).start().wait().unwrap();
     assert_eq!(member.store.get("/app/free").unwrap().parse(), Some(100));
+}
+
+#[test]
+fn a_mirror_with_a_cache_writes_no_first_values_to_an_emptied_server() {
+    let directory = directory();
+    let database_at = |member: &Member| {
+        let mirror = member.connector().cache(directory.path().join("cache")).connect().unwrap();
+        let first = BTreeMap::from([("database".to_owned(), "localhost".to_owned())]);
+        let app = mirror.settings("/app").first_values(first).start().wait().unwrap().load();
+        mirror.close();
+        app["database"].clone()
+    };
+    let lost = Member::start();
+    lost.store.set("/app/database", "production").unwrap();
+    assert_eq!(database_at(&lost), "production");
+
+    let emptied = Member::start();
+    assert_eq!(database_at(&emptied), "production");
+    assert!(emptied.store.get("/app").is_err());
 }

@@ -12,8 +12,9 @@
 //! current content for the same reason, the floor is the state that those replicas still run with.
 //!
 //! Start reading in `plan`, which lists the states that this rule allows. `on_member` and `on_mirror` collect
-//! the inputs for the plan, and `search` tries its states one by one.
+//! the inputs for the plan, and `search` tries its states one by one. `first_values` fills in new fields.
 
+mod first_values;
 pub(crate) mod on_member;
 #[cfg(feature = "connect")]
 pub(crate) mod on_mirror;
@@ -27,6 +28,7 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::SettingsProgress;
 use crate::base::node::Node;
+use crate::engine::Refusal;
 use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::convert::bad_keys::BadKeys;
@@ -142,13 +144,14 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
             let view = store.latest().await?;
             let mut content = directory::find(view.root(), &dir);
             if let Some(first_values) = &first_values {
-                match first_values.completed(&store, &view, &dir, &reader).await {
-                    Ok(Some(completed)) => content = completed.to_node(&dir),
-                    Ok(None) => {}
-                    Err(Error::Unreadable { key, reason }) => {
+                let cached = cached_states(&store, &dir);
+                let search =
+                    StartSearch { store: &store, dir: &dir, reader: &reader, cached, has_leader: true };
+                if let Some(plan) = search.predict_first_values(first_values, &view).await? {
+                    if let Some(Refusal { key, reason }) = plan.rename {
                         return Ok(vec![Problem { key, index: view.index(), reason }]);
                     }
-                    Err(error) => return Err(error),
+                    content = plan.content.to_node(&dir);
                 }
             }
 

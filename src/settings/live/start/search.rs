@@ -15,8 +15,6 @@ use crate::base::node::Node;
 use crate::engine::{Clock, sleep};
 use crate::error::Error;
 use crate::settings::Problem;
-use crate::settings::convert::read_error::is_about_missing_key;
-use crate::settings::edit::first_values::FirstValues;
 use crate::settings::live::directory;
 use crate::settings::live::handle::StartingValue;
 use crate::settings::live::reader::{CheckedValue, SettingsReader};
@@ -90,44 +88,26 @@ impl<T> StartSearch<'_, T> {
         }
     }
 
-    /// Like [`StartSearch::run`], but writes `first_values` if the directory does not exist, or if the settings
-    /// cannot start without them.
-    pub(super) async fn run_with_first_values(
-        &self,
-        own_record: &str,
-        first_values: &FirstValues,
-    ) -> Result<StartingValue<T>, Error> {
-        // Search first, because after a bad edit the last good values take precedence over first values.
-        let found = self.run(own_record).await;
-        let needs_first_values = match &found {
-            Ok(start) => start.problem.is_none() && directory::is_missing(&start.content),
-            Err(error) => matches!(error, Error::Unreadable { .. }),
-        };
-        if !needs_first_values {
-            return found;
-        }
+    /// Whether any replica has run with this directory, even one that has stopped. `index` is the store's index.
+    pub(super) async fn was_used(&self, index: Index) -> Result<bool, Error> {
+        // Every plan contains the floor, whatever the problem is.
+        let problem = Problem { key: self.dir.clone(), index, reason: String::new() };
+        let question = FallbackQuestion { directory: self.dir.clone(), problem, cached: Vec::new() };
+        let shows_use = |plan: FallbackPlan| plan.floor.is_some() || plan.awaits_reports;
 
-        // A mirror has a cache so that it can start during an outage, so it must not wait for a write now.
-        if self.store.engine().is_mirror() && !self.has_leader {
-            return found.map_err(|error| without_first_values(error, &Error::NoLeader));
+        #[cfg(feature = "connect")]
+        if let Some(mirror) = self.store.engine().mirror() {
+            return match mirror.fallback_plan(question).await {
+                Ok(plan) => Ok(shows_use(plan) || !self.cached.is_empty()),
+                // A member of version 0.3 forgets the mirrors that have stopped.
+                Err(Error::NotUpgraded { .. }) => Ok(true),
+                Err(error) => Err(error),
+            };
         }
-
-        match first_values.write(self.store, self.dir, self.reader).await {
-            Ok(()) => self.run(own_record).await,
-            Err(cause)
-                if matches!(cause.root_cause(), Error::Unauthorized { .. } | Error::ReadOnly { .. }) =>
-            {
-                found.map_err(|error| without_first_values(error, &cause))
-            }
-            // The error of an outage names no key, so say which one this start has needed the cluster for.
-            Err(cause) if is_outage(&cause) && found.is_err() => {
-                found.map_err(|error| without_first_values(error, &cause))
-            }
-            Err(error) => Err(error),
-        }
+        Ok(shows_use(on_member::read_plan(self.store, &question, Starter::Member, None)))
     }
 
-    fn current_content(&self) -> (Node, Index) {
+    pub(super) fn current_content(&self) -> (Node, Index) {
         let view = self.store.view();
         (directory::find(view.root(), self.dir), view.index())
     }
@@ -215,26 +195,5 @@ fn start_error(Problem { key, mut reason, .. }: Problem, floor: Option<Index>) -
         );
     }
     reason += &format!("; correct {key} and start again");
-    Error::Unreadable { key, reason }
-}
-
-fn is_outage(error: &Error) -> bool {
-    matches!(error.root_cause(), Error::NoLeader | Error::TimedOut | Error::NotConnected { .. })
-}
-
-/// Explains in the `error` of a start that its first values could not be written because of `cause`.
-fn without_first_values(error: Error, cause: &Error) -> Error {
-    let Error::Unreadable { key, reason } = error else { return error };
-    let not_written = format!("this process cannot write first values: {:#}", cause.root_cause());
-    if !is_about_missing_key(&reason) {
-        return Error::Unreadable { key, reason: format!("{reason}; {not_written}") };
-    }
-
-    // Replace the usual advice about a bad edit, because it would distract from the cause.
-    let remedy = if is_outage(cause) { "start again when the cluster is back" } else { "set the key" };
-    let reason = format!(
-        "the key is missing, and {not_written}; {remedy}, or, if the field is new, give it `#[serde(default)]` so \
-         that it needs no key"
-    );
     Error::Unreadable { key, reason }
 }

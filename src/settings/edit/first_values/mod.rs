@@ -1,0 +1,95 @@
+//! Implements [`SettingsBuilder::first_values`](crate::settings::SettingsBuilder::first_values).
+//!
+//! **Each field gets its first value exactly once.** A key can be missing because its field is new, or because somebody
+//! has deleted it. The content cannot tell these apart, so the directory keeps a [`record`] of its fields:
+//!
+//! - A field that is not in the record gets its first value.
+//! - A field that has had a value never gets it again.
+//! - A field with which replicas have run without a key stays so, until a version cannot be read without one.
+//!
+//! Start reading in [`plan`]. [`renames`] stops a version whose new field may be an old one under another name. The
+//! store is read and written in `live/start/first_values.rs`.
+
+pub(crate) mod plan;
+pub(crate) mod record;
+mod renames;
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::round_trip::READS_DIFFERENTLY;
+use super::write::refuse_at;
+use crate::base::model::key::Key;
+use crate::error::Error;
+use crate::settings::convert::content::Content;
+use crate::settings::convert::{de, ser};
+
+/// The path of the whole value. It counts as a field, because settings can also be one map, list or number.
+pub(crate) const WHOLE: &str = "";
+
+/// The first values of a settings directory, in the form of keys.
+pub(crate) struct FirstValues<T> {
+    content: Content,
+    /// The paths of the fields, such as `/pool/max`. They do not depend on the stored values, so a version that
+    /// restarts never finds a new one.
+    fields: BTreeSet<String>,
+    serialize: fn(&T) -> Option<Content>,
+}
+
+impl<T> FirstValues<T> {
+    /// Converts `value` to keys below `dir`. Fails if that is impossible, or if they would be read as another value.
+    pub(crate) fn new(dir: &Key, value: &T) -> Result<Self, Error>
+    where
+        T: Serialize + DeserializeOwned,
+    {
+        let serialize =
+            |value: &T| ser::content_with_marked_secrets(value).map_err(|error| error.refusal(dir));
+        let mut content = serialize(value)?;
+
+        // The keys need not be readable on their own, because a field that is not serialized may come from the
+        // environment. They are checked together with the other layers before they are written.
+        if let Ok(read_back) = de::read::<T>(&content.to_node(dir)) {
+            refuse_at(dir, content.difference(&serialize(&read_back)?), READS_DIFFERENTLY)?;
+        }
+        remove_empty_secrets(&mut content);
+
+        // Treat a field that `skip_serializing_if` has left out like one that is `None`.
+        let mut fields = ser::field_paths(value).map_err(|error| error.refusal(dir))?;
+        for path in &fields {
+            if !content.contains(path) {
+                content.put(path, Content::Missing(0));
+            }
+        }
+        fields.insert(WHOLE.to_owned());
+        Ok(Self { content, fields, serialize: |value| ser::content(value).ok() })
+    }
+
+    pub(crate) fn fields(&self) -> &BTreeSet<String> {
+        &self.fields
+    }
+}
+
+/// Whether `path` is `outer`, or lies below it.
+pub(crate) fn is_within(path: &str, outer: &str) -> bool {
+    path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Removes the fields that are empty secrets, as `Secret::default()` is. Such a value only fills a field of the
+/// struct. If it were stored, a service whose password was never set would run with an empty one.
+fn remove_empty_secrets(content: &mut Content) {
+    match content {
+        Content::Value(leaf) if leaf.is_secret && leaf.bytes.is_empty() => *content = Content::Missing(0),
+        Content::Directory(children) => children.values_mut().for_each(remove_empty_secrets),
+        Content::List(items) => {
+            // An item that is a secret itself stays, because a list cannot have a gap.
+            for item in items {
+                if !matches!(item, Content::Value(_)) {
+                    remove_empty_secrets(item);
+                }
+            }
+        }
+        _ => {}
+    }
+}

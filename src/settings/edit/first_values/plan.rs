@@ -1,0 +1,246 @@
+//! Decides which first values a directory gets, and what its record says afterwards. This module does no I/O.
+
+use super::record::FieldRecord;
+use super::{FirstValues, WHOLE, is_within};
+use crate::base::model::key;
+use crate::base::node::Node;
+use crate::engine::Refusal;
+use crate::settings::convert::content::{Children, Content};
+use crate::settings::convert::read_error::is_about_missing_key;
+use crate::settings::convert::source::{Layers, Source, is_variable_for};
+use crate::settings::live::directory;
+use crate::settings::live::reader::SettingsReader;
+
+/// A settings directory after it has received its first values. The content may still be invalid.
+pub(crate) struct FirstValuesPlan {
+    pub(crate) content: Content,
+    /// The paths that get their first value.
+    pub(crate) added: Vec<String>,
+    /// Whether any of them is a field that the directory has never had.
+    pub(crate) adds_new_field: bool,
+    pub(crate) record: FieldRecord,
+    /// Set if a field may have been renamed. The plan must then not be carried out.
+    pub(crate) rename: Option<Refusal>,
+}
+
+/// The inputs of a [`FirstValuesPlan`].
+pub(crate) struct FirstValuesPlanner<'a, T> {
+    pub(crate) first: &'a FirstValues<T>,
+    pub(crate) reader: &'a SettingsReader<T>,
+    pub(crate) stored: &'a Node,
+    pub(crate) record: &'a FieldRecord,
+}
+
+/// The paths of the new fields that have no key in the store.
+#[derive(Default)]
+struct NewFields {
+    with_value: Vec<String>,
+    /// Those whose first value is `None` or an empty secret, or that a layer below the store supplies.
+    without_value: Vec<String>,
+}
+
+impl<T> FirstValuesPlanner<'_, T> {
+    pub(crate) fn plan(&self) -> FirstValuesPlan {
+        let mut content =
+            if directory::is_missing(self.stored) { Content::Missing(0) } else { Content::of(self.stored) };
+        let NewFields { with_value, without_value } = self.new_fields();
+        let required = self.add_required(&mut content);
+        let mut added = self.add_fitting(&mut content, with_value);
+        let adds_new_field = !added.is_empty();
+
+        // Even if other layers supply all fields of a struct, the record needs a directory.
+        let is_struct = without_value.iter().any(|path| key::parts(path).count() == 1);
+        if content.existing().is_none() && is_struct {
+            content = Content::Directory(Children::new());
+        }
+
+        // Without a record, any leftover key looks like an old name. That is too little evidence to stop a version
+        // that can read the directory as it is.
+        let mut new_names = required.clone();
+        if !self.record.is_reconstructed {
+            new_names.extend(added.iter().cloned().chain(without_value));
+        }
+        new_names.sort();
+        new_names.dedup();
+        let rename = self.possible_rename(&content, &new_names);
+
+        added.extend(required);
+        FirstValuesPlan { record: self.next_record(&content), content, added, adds_new_field, rename }
+    }
+
+    fn new_fields(&self) -> NewFields {
+        let missing = directory::empty(self.stored.key());
+        let from_file = self.reader.with_file(&missing);
+        let defaults = Source::new(Layers { variables: None, ..self.reader.layers(&missing, &from_file) });
+        let has_defaults = !defaults.node.is_dir() || !defaults.children(&[]).is_empty();
+        let has_keys = !self.stored.is_dir() || self.stored.children().next().is_some();
+
+        let mut found = NewFields::default();
+        let stored = (has_keys || !self.record.is_new(WHOLE)).then_some(self.stored);
+        self.find_new_fields(
+            WHOLE,
+            self.record.is_new(WHOLE),
+            stored,
+            has_defaults.then_some(defaults),
+            &mut found,
+        );
+        found
+    }
+
+    /// Searches at and below `path`. `stored` and `defaults` are what the store and the layers below it have there.
+    fn find_new_fields(
+        &self,
+        path: &str,
+        is_new: bool,
+        stored: Option<&Node>,
+        defaults: Option<Source<'_>>,
+        found: &mut NewFields,
+    ) {
+        let first = self.first.content.at(path);
+        if is_new && stored.is_none() {
+            // The store takes precedence over the defaults, so a first value would hide them for good.
+            let has_value = first.is_some() && defaults.is_none();
+            let list = if has_value { &mut found.with_value } else { &mut found.without_value };
+            list.push(path.to_owned());
+        }
+
+        // If an optional struct is absent, a new field in it must not bring it back.
+        let exists = stored.or(defaults.map(|defaults| defaults.node)).is_some_and(Node::is_dir);
+        let Some(Content::Directory(children)) = first.filter(|_| exists) else { return };
+
+        // Whoever has written a map or an enum has chosen its entries, unless they have only supplied its secrets.
+        let are_entries_new =
+            is_new && defaults.is_none() && stored.is_some_and(|stored| only_fills_gaps(stored, children));
+        let defaults = defaults.map(|defaults| defaults.children(&[])).unwrap_or_default();
+        for name in children.keys() {
+            let path = format!("{path}/{name}");
+            let is_new =
+                if self.first.fields.contains(&path) { self.record.is_new(&path) } else { are_entries_new };
+            let stored = stored.and_then(|stored| stored.child(name));
+            let default = defaults.iter().find(|(other, _)| is_variable_for(other, name));
+            self.find_new_fields(&path, is_new, stored, default.map(|(_, source)| *source), found);
+        }
+    }
+
+    /// Adds the fields that have never had a value, and without which the type cannot be read. Returns their paths.
+    fn add_required(&self, content: &mut Content) -> Vec<String> {
+        // serde reports one missing field at a time. The loop ends because each round adds another first value.
+        let mut added = Vec::new();
+        while let Err(Refusal { key, reason }) = self.read(content)
+            && is_about_missing_key(&reason)
+        {
+            let path = format!("/{}", key::below(&key, self.stored.key()).unwrap_or_default());
+            let has_first_value = self.first.fields.contains(&path) && self.first.content.contains(&path);
+            if !has_first_value || self.record.was_set(&path) || content.contains(&path) {
+                break;
+            }
+            *content = self.with_first_values(content, [&path]);
+            if !content.contains(&path) {
+                break;
+            }
+            added.push(path);
+        }
+        added
+    }
+
+    /// Adds the first values at those `paths` that fit the stored values, and returns these paths.
+    ///
+    /// A field does not fit if it is stored under an alias, or belongs to another variant of an enum than the stored
+    /// one. serde reveals neither, so this tries it out.
+    fn add_fitting(&self, content: &mut Content, mut paths: Vec<String>) -> Vec<String> {
+        if paths.iter().any(|path| path != WHOLE)
+            && let Some(before) = self.written_back(content)
+        {
+            let is_kept =
+                |path: &String| before.contains(path) && !paths.iter().any(|new| is_within(path, new));
+            let kept: Vec<_> = before.parts().map(|(path, _)| path).filter(is_kept).collect();
+            let try_out = |paths: &[String]| {
+                let after = self.written_back(&self.with_first_values(content, paths))?;
+                kept.iter().all(|path| after.contains(path)).then_some(after)
+            };
+
+            // A new struct that lacks its secret does fit. It stays in the plan, so that the start asks for the secret.
+            let lacks_key = |path: &String| {
+                self.read(&self.with_first_values(content, [path]))
+                    .is_err_and(|bad| is_about_missing_key(&bad.reason))
+            };
+
+            // Some fields are valid only together, so try them one by one only if necessary.
+            if try_out(&paths).is_none() {
+                paths.retain(|path| try_out(std::slice::from_ref(path)).is_some() || lacks_key(path));
+            }
+            match try_out(&paths) {
+                Some(after) => paths.retain(|path| after.contains(path)),
+                None => paths.retain(lacks_key),
+            }
+        }
+        *content = self.with_first_values(content, &paths);
+        paths
+    }
+
+    fn with_first_values<'p>(
+        &self,
+        content: &Content,
+        paths: impl IntoIterator<Item = &'p String>,
+    ) -> Content {
+        let mut content = content.clone();
+        for path in paths {
+            if let Some(value) = self.first.content.at(path) {
+                content.put(path, value.clone());
+            }
+        }
+        content
+    }
+
+    fn next_record(&self, content: &Content) -> FieldRecord {
+        let mut fields = self.record.fields.clone();
+        let used = self.written_back(content).unwrap_or(Content::Missing(0));
+        for (path, field) in &mut fields {
+            // A field that the first values no longer contain may still be read, for example through an alias.
+            field.is_current =
+                field.is_current && content.contains(path) && self.is_read(content, &used, path);
+        }
+        for path in &self.first.fields {
+            let field = fields.entry(path.clone()).or_default();
+            field.is_current = true;
+            field.was_set |= content.contains(path);
+        }
+        FieldRecord { fields, is_reconstructed: false }
+    }
+
+    /// Reads `content` with all other layers, and serializes the value again. The result shows which keys the type
+    /// has used, even through `flatten`. Returns `None` if the content cannot be read.
+    pub(super) fn written_back(&self, content: &Content) -> Option<Content> {
+        (self.first.serialize)(&self.read(content).ok()?)
+    }
+
+    /// Whether the type reads the key at `path` of `content`. `used` is the result of [`Self::written_back`].
+    pub(super) fn is_read(&self, content: &Content, used: &Content, path: &str) -> bool {
+        if used.contains(path) {
+            return true;
+        }
+
+        // An alias or a skipped field is not written back, but the type notices if its key is spoiled.
+        let mut spoiled = content.clone();
+        match content.at(path) {
+            Some(Content::Value(_)) => spoiled.put(path, Content::numbered([Content::numbered([])])),
+            _ => spoiled.put(path, Content::untyped("?")),
+        }
+        self.read(&spoiled).is_err()
+    }
+
+    fn read(&self, content: &Content) -> Result<T, Refusal> {
+        let node = content.to_node(self.stored.key());
+        self.reader.read(&node, &self.reader.with_file(&node)).map(|reading| reading.value)
+    }
+}
+
+/// Whether the directory `stored` has keys, but only for fields to which `first` gives no value.
+fn only_fills_gaps(stored: &Node, first: &Children) -> bool {
+    stored.children().next().is_some()
+        && stored.children().all(|child| match first.get(child.name()) {
+            Some(Content::Missing(_)) => true,
+            Some(Content::Directory(first)) => only_fills_gaps(child, first),
+            _ => false,
+        })
+}
