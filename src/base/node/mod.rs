@@ -2,7 +2,8 @@
 //! *directory* contains other nodes.
 //!
 //! Start reading at [`Node`]. `children/` implements the sorted map inside a directory, `metadata.rs` stores
-//! deadlines and v3 stamps, and `leased.rs` recognizes the keys that belong to locks and leases.
+//! deadlines and v3 stamps, `leased.rs` recognizes the keys that belong to locks and leases, and `list.rs`
+//! orders numbered children.
 //!
 //! ```text
 //!   Node ──► NodeData { key, created, modified, metadata, content }
@@ -17,6 +18,7 @@
 
 mod children;
 pub(crate) mod leased;
+pub(crate) mod list;
 mod metadata;
 
 use std::fmt;

@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal as _, Write};
 use anstyle::{AnsiColor, Style};
 
 use super::history::at_index_failure;
+use crate::base::node::list::sort_items;
 use crate::cli::args::Tree;
 use crate::cli::client::{Get, ResponseNode};
 use crate::cli::context::CommandContext;
@@ -12,6 +13,7 @@ use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format, count};
 use crate::cli::secrets::Mask;
 use crate::cli::terminal;
+use crate::cli::transfer::document;
 use crate::state::tree::v3;
 
 /// Directories are shown in bold blue, as in the Unix command `ls`.
@@ -97,8 +99,11 @@ struct Drawing<'a, W> {
 impl<W: Write> Drawing<'_, W> {
     /// Draws the children of `node`, on lines that start with `margin`.
     fn children(&mut self, node: &ResponseNode, margin: &str, level: usize) -> io::Result<()> {
-        let mut children = node.nodes.iter().peekable();
-        while let Some(child) = children.next() {
+        let mut children = Vec::from_iter(node.nodes.iter().map(|child| (document::name(&child.key), child)));
+        sort_items(&mut children);
+
+        let mut children = children.into_iter().peekable();
+        while let Some((name, child)) = children.next() {
             let is_last = children.peek().is_none();
             let (branch, below) = if is_last { ("└── ", "    ") } else { ("├── ", "│   ") };
             if child.dir {
@@ -114,7 +119,6 @@ impl<W: Write> Drawing<'_, W> {
             }
 
             write!(self.out, "{DIMMED}{margin}{branch}{DIMMED:#}")?;
-            let name = child.key.rsplit('/').next().unwrap_or_default();
             describe(&mut self.out, child, name, self.tree, self.mask)?;
             self.children(child, &format!("{margin}{below}"), level + 1)?;
         }

@@ -6,6 +6,7 @@ use std::collections::btree_map::Entry;
 use std::fmt;
 
 use crate::base::model::key::KEY_PARTS_MAX;
+use crate::base::node::list::sort_items;
 use crate::cli::terminal;
 
 /// Children of a directory, by name.
@@ -57,6 +58,13 @@ impl Document {
         }
         (0..children.len()).map(|number| children.get(&number.to_string())).collect()
     }
+}
+
+/// Returns `children` in the order in which a file shows them: by name, or by number if they are a list.
+pub(crate) fn in_order(children: &Children) -> Vec<(&str, &Document)> {
+    let mut ordered: Vec<_> = children.iter().map(|(name, child)| (name.as_str(), child)).collect();
+    sort_items(&mut ordered);
+    ordered
 }
 
 /// Converts the fields of an object into the children of a directory. The result does not depend on the order

@@ -5,6 +5,7 @@
 
 use super::shape::ShapeKind;
 use crate::base::node::Node;
+use crate::base::node::list::sort_items;
 use crate::settings::live::directory;
 
 /// The sources that settings are read from, each as a tree of nodes.
@@ -241,14 +242,6 @@ fn has_list_names(directory: &Node) -> bool {
     numbers.sort_unstable();
     let counts_from = |first| numbers.iter().enumerate().all(|(n, number)| *number == n + first);
     counts_from(0) || counts_from(1) || names().all(is_in_order)
-}
-
-/// Puts `items`, which must already be sorted by name, into list order. If all names are numbers, they are
-/// sorted numerically. Otherwise the order stays as it is.
-pub(crate) fn sort_items<T>(items: &mut [(&str, T)]) {
-    if items.iter().all(|(name, _)| name.parse::<u64>().is_ok()) {
-        items.sort_by_cached_key(|(name, _)| name.parse::<u64>().ok());
-    }
 }
 
 /// Returns true if `part`, a segment of an environment variable's name, matches the key name `name`. The

@@ -9,9 +9,10 @@ use std::collections::{BTreeSet, VecDeque};
 
 use crate::base::model::key::Key;
 use crate::base::node::Node;
+use crate::base::node::list::sort_items;
 use crate::error::Error;
 use crate::settings::convert::content::{self, Children, Content};
-use crate::settings::convert::source::{find_variable, is_variable_for, sort_items};
+use crate::settings::convert::source::{find_variable, is_variable_for};
 use crate::settings::convert::{json, names};
 use crate::settings::layers::environment::Environment;
 

@@ -138,3 +138,19 @@ fn a_filter_covers_all_readable_children() {
     site.restrict(&["/d/a*"]);
     assert_eq!(keys(&site.get("nodes/d?filter=web")["children"]), ["/d/a-Web", "/d/awebs"]);
 }
+
+#[test]
+fn a_list_is_paged_in_the_order_of_its_numbers() {
+    let site = Site::with(&["/l/1", "/l/2", "/l/10", "/l/12", "/l/_note"]);
+    for (query, expected) in [
+        ("limit=3", &["/l/1", "/l/2", "/l/10"][..]),
+        ("offset=3", &["/l/12", "/l/_note"]),
+        ("from=3&limit=1", &["/l/10"]),
+        ("filter=2", &["/l/2", "/l/12"]),
+    ] {
+        assert_eq!(keys(&site.get(&format!("nodes/l?{query}"))["children"]), expected, "{query}");
+    }
+
+    site.store.set("/l/name", 1).unwrap();
+    assert_eq!(keys(&site.get("nodes/l?limit=2")["children"]), ["/l/1", "/l/10"]);
+}

@@ -176,6 +176,13 @@ fn comment_start(line: &str) -> usize {
 
 /// Formats `children` as a `.env` file, with values quoted so that a shell reads them unchanged.
 pub(super) fn write(children: &Children) -> Result<String, FormatError> {
+    // The number of a list item is one part of a name such as `APP__RULES__10`. With zeros in front, it sorts
+    // after `APP__RULES__2`.
+    let pad =
+        |part: &str| part.parse::<u64>().map_or_else(|_| part.to_owned(), |number| format!("{number:020}"));
+    let mut children: Vec<_> = children.iter().collect();
+    children.sort_by_cached_key(|(name, _)| name.split("__").map(pad).collect::<Vec<_>>().join("__"));
+
     let mut text = String::new();
     for (name, child) in children {
         let value = match child {

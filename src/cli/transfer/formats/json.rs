@@ -1,15 +1,16 @@
 //! Reads and writes JSON files.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
+use serde::Serialize;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
-use serde_json::{Map, Value};
 
 use super::metadata::{self, Metadata};
 use super::nested::{Converter, Parsed};
-use super::text_of;
-use crate::cli::transfer::document::{Children, Document, FormatError, check_level, levels};
+use super::ordered::OrderedDocument;
+use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
 
 /// Parses JSON from which the comments have been removed already. A top-level field named `//` does not
 /// become a key: it is returned as the metadata of an export if it is an object, and ignored otherwise.
@@ -139,33 +140,22 @@ pub(super) fn write(
     metadata: Option<&Metadata>,
     lists: bool,
 ) -> Result<String, FormatError> {
-    const VALID: &str = "text, numbers and objects can be written as JSON";
-    let value = match (document, metadata) {
-        (Document::Directory(children), Some(metadata)) => {
-            let mut fields = fields(children, lists)?;
-            fields.insert(metadata::FIELD.to_owned(), serde_json::to_value(metadata).expect(VALID));
-            Value::Object(fields)
-        }
-        _ => value(document, lists)?,
-    };
-    Ok(serde_json::to_string_pretty(&value).expect(VALID) + "\n")
-}
-
-fn value(document: &Document, lists: bool) -> Result<Value, FormatError> {
-    if lists && let Some(elements) = document.elements() {
-        return elements.into_iter().map(|element| value(element, lists)).collect();
+    #[derive(Serialize)]
+    struct WithMetadata<'a> {
+        #[serde(flatten)]
+        metadata: BTreeMap<&'a str, &'a Metadata>,
+        #[serde(flatten)]
+        keys: OrderedDocument<'a>,
     }
-    match document {
-        Document::Value(bytes) => Ok(text_of(bytes)?.into()),
-        Document::Directory(children) => Ok(Value::Object(fields(children, lists)?)),
-    }
-}
 
-fn fields(children: &Children, lists: bool) -> Result<Map<String, Value>, FormatError> {
-    let field = |(name, child): (&String, &Document)| {
-        Ok((name.clone(), value(child, lists).map_err(|error| error.below(name))?))
+    let text = match (document, metadata) {
+        (Document::Directory(children), Some(metadata)) => serde_json::to_string_pretty(&WithMetadata {
+            metadata: [(metadata::FIELD, metadata)].into(),
+            keys: OrderedDocument::map(children, lists)?,
+        }),
+        _ => serde_json::to_string_pretty(&OrderedDocument::new(document, lists)?),
     };
-    children.iter().map(field).collect()
+    Ok(text.expect("text, numbers and objects can be written as JSON") + "\n")
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ mod json;
 mod json_comments;
 mod metadata;
 mod nested;
+mod ordered;
 #[cfg(feature = "cli")]
 pub(crate) mod plain;
 mod properties;
@@ -282,6 +283,23 @@ mod tests {
         }
         let flat = parse("port=8080\non=true\n", TextFormat::Env).unwrap();
         assert_eq!(parse("port = 8080\non: true\n", TextFormat::Properties).unwrap(), flat);
+    }
+
+    #[test]
+    fn every_format_writes_a_list_in_the_order_of_its_numbers() {
+        let list = Document::list(('a'..='l').map(|letter| Document::text(format!("@{letter}"))));
+        let letters = |text: String| text.split('@').skip(1).map(|rest| &rest[..1]).collect::<String>();
+        for format in ALL {
+            for metadata in [None, Some(&Metadata::default())] {
+                assert_eq!(
+                    letters(write(&list, metadata, format, false).unwrap()),
+                    "abcdefghijkl",
+                    "{format:?}"
+                );
+            }
+        }
+        let variables = Variables::of(&list, "APP").unwrap();
+        assert_eq!(letters(write_variables(&variables, None, "APP").unwrap()), "abcdefghijkl");
     }
 
     #[test]

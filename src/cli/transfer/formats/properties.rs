@@ -8,7 +8,7 @@ use std::num::NonZeroUsize;
 
 use super::several::{FilePart, choose};
 use super::text_of;
-use crate::cli::transfer::document::{Children, Document, FormatError, add};
+use crate::cli::transfer::document::{Children, Document, FormatError, add, in_order};
 
 /// Parses a `.properties` file. If it contains several documents, `number` selects one, counted from 1.
 /// Returns `None` if the file contains no properties.
@@ -114,7 +114,7 @@ fn unescaped(text: &str) -> Result<String, &'static str> {
 pub(super) fn write(document: &Document) -> Result<String, FormatError> {
     let Document::Directory(children) = document else { return Ok(String::new()) };
     let mut text = String::new();
-    for (name, child) in children {
+    for (name, child) in in_order(children) {
         let Document::Value(value) = child else {
             let reason = "is a directory, which a .properties file cannot hold; export it by itself, or use --format yaml";
             return Err(FormatError::new(reason).below(name));

@@ -5,9 +5,9 @@ use toml_parser::parser::{RecursionGuard, parse_document};
 use toml_parser::{ParseError, Source};
 
 use super::nested::{Converter, Parsed};
-use super::text_of;
+use super::ordered::OrderedDocument;
 use crate::base::model::key::KEY_PARTS_MAX;
-use crate::cli::transfer::document::{Children, Document, FormatError, check_level, levels};
+use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
 
 pub(super) fn read(text: &str, converter: &mut Converter) -> Result<Option<Document>, FormatError> {
     check_nesting(text)?;
@@ -68,26 +68,8 @@ pub(super) fn write(document: &Document, lists: bool) -> Result<String, FormatEr
     let Document::Directory(children) = document else {
         return Err(FormatError::new("is a single value, but a TOML file needs a directory"));
     };
-    Ok(toml::to_string_pretty(&table(children, lists)?).expect("text and tables can be written as TOML"))
-}
-
-fn value(document: &Document, lists: bool) -> Result<toml::Value, FormatError> {
-    if lists && let Some(elements) = document.elements() {
-        let elements = elements.into_iter().map(|element| value(element, lists));
-        return Ok(toml::Value::Array(elements.collect::<Result<_, _>>()?));
-    }
-    match document {
-        Document::Value(bytes) => Ok(text_of(bytes)?.into()),
-        Document::Directory(children) => table(children, lists),
-    }
-}
-
-fn table(children: &Children, lists: bool) -> Result<toml::Value, FormatError> {
-    let mut table = toml::Table::new();
-    for (name, child) in children {
-        table.insert(name.clone(), value(child, lists).map_err(|error| error.below(name))?);
-    }
-    Ok(toml::Value::Table(table))
+    let table = OrderedDocument::map(children, lists)?;
+    Ok(toml::to_string_pretty(&table).expect("text and tables can be written as TOML"))
 }
 
 #[cfg(test)]

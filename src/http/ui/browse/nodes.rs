@@ -11,6 +11,7 @@ use super::visible::Visible;
 use super::{BrowseRequest, edits};
 use crate::base::model::event::{Action, Change};
 use crate::base::node::leased::is_leased;
+use crate::base::node::list::{item_rank, sort_items};
 use crate::base::node::{Children, Node};
 use crate::compat::{json_writer, key_encoding};
 use crate::http::v2::error::ApiError;
@@ -23,6 +24,10 @@ pub(super) const PREVIEW_BYTES: usize = 200;
 
 /// Maximum total size of the whole values in a list of changes. Further values are truncated as in a list of nodes.
 const CHANGED_BYTES_MAX: usize = 16 << 20;
+
+/// The largest directory that is put into list order. Each request has to sort all its children, whereas a
+/// page in the order of names costs the same in a directory of any size.
+const LIST_ITEMS_MAX: usize = 10_000;
 
 /// What is needed to describe nodes to one user.
 #[derive(Clone, Copy)]
@@ -55,20 +60,67 @@ pub(super) fn page(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
     }
 
     // The page starts at the name in `from`, or at `offset`. Offsets count only the children that the user sees.
-    let ranges = visible_ranges(visible, node, children, filter);
-    let count_before = |end: usize| ranges.iter().map(|range| (range.start..range.end.min(end)).len()).sum();
-    let total: usize = count_before(children.len());
-    let offset = match parameters.0.first("from") {
-        Some(name) => count_before(position(children, &key_encoding::to_tree(name))),
+    let from = parameters.0.first("from").map(key_encoding::to_tree);
+    let from = from.as_deref();
+    let order = list_order(visible, children, filter, from)
+        .unwrap_or_else(|| name_order(visible_ranges(visible, node, children, filter), children, from));
+    let total: usize = order.ranges.iter().map(Range::len).sum();
+    let offset = match order.offset {
+        Some(offset) => offset,
         None => parameters.number("offset", 209)?.unwrap_or(0).min(total as u64) as usize,
     };
 
-    let positions = ranges.into_iter().flatten().skip(offset).take(limit);
+    let positions = order.ranges.into_iter().flatten().skip(offset).take(limit);
     let page = positions.filter_map(|position| children.iter_from(position).next());
     body["children"] = page.map(|child| preview(request, child)).collect();
     body["total"] = total.into();
     body["offset"] = offset.into();
     Ok(body)
+}
+
+/// The children that a request can list, in the order in which they are shown.
+struct ListingOrder {
+    /// Their positions in the directory.
+    ranges: Vec<Range<usize>>,
+    /// How many of them come before the name `from`, if the request has one.
+    offset: Option<usize>,
+}
+
+/// Orders the children by number. Returns `None` unless those that the user sees are a list.
+fn list_order(
+    visible: &Visible,
+    children: &Children<Node>,
+    filter: &[u8],
+    from: Option<&str>,
+) -> Option<ListingOrder> {
+    if children.len() > LIST_ITEMS_MAX {
+        return None;
+    }
+
+    let mut items = Vec::new();
+    for (position, child) in children.iter().enumerate().filter(|(_, child)| visible.contains(child)) {
+        item_rank(child.name())?;
+        if matches_filter(child, filter) {
+            items.push((child.name(), position..position + 1));
+        }
+    }
+    sort_items(&mut items);
+
+    // Prefer the order of names if it is the same, because there `from` may also be the start of a name.
+    if items.is_sorted_by_key(|(_, range)| range.start) {
+        return None;
+    }
+
+    let rank = |name| (item_rank(name).unwrap_or(u64::MAX), name);
+    let offset = from.map(|from| items.partition_point(|(name, _)| rank(*name) < rank(from)));
+    Some(ListingOrder { ranges: items.into_iter().map(|(_, range)| range).collect(), offset })
+}
+
+/// Leaves the children at the positions `ranges` in the order of their names.
+fn name_order(ranges: Vec<Range<usize>>, children: &Children<Node>, from: Option<&str>) -> ListingOrder {
+    let count_before = |end: usize| ranges.iter().map(|range| (range.start..range.end.min(end)).len()).sum();
+    let offset = from.map(|name| count_before(position(children, name)));
+    ListingOrder { ranges, offset }
 }
 
 /// Returns the positions of the children of `dir` that the user may see and that match `filter`. They are

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 
 use super::BASE64;
-use crate::cli::transfer::document::Document;
+use crate::cli::transfer::document::{Document, in_order};
 
 /// The longest name that is written as `name: value`. YAML limits names in that form to 1,024 characters, so
 /// longer ones use the explicit form `? name`.
@@ -29,7 +29,7 @@ fn block(text: &mut String, document: &Document, lists: bool, level: usize) {
         return;
     }
     let Document::Directory(children) = document else { return };
-    for (name, document) in children {
+    for (name, document) in in_order(children) {
         indent(text, level);
         let start = text.len();
         if needs_no_quotes(name) {
