@@ -1,13 +1,16 @@
 //! The functions with which a template reads the store, the environment and the name of the host.
 
+use std::collections::BTreeMap;
 use std::env::{self, VarError};
+use std::fmt;
 use std::sync::Arc;
 
-use minijinja::value::{Rest, Value};
+use minijinja::value::{Enumerator, Object, ObjectExt as _, Rest, Value};
 use minijinja::{ErrorKind, State, context};
 
 use super::{Result, invalid};
 use crate::base::node::Node;
+use crate::base::node::list::sort_items;
 use crate::cli::commands::render::reader::KeyReader;
 
 /// Environment variables in which this program, the library or etcdctl expect credentials.
@@ -56,7 +59,7 @@ fn exists(_: &State, keys: &KeyReader, key: &str) -> Result<Value> {
 /// The template function `list(directory)`, which describes each child. A missing directory counts as empty.
 fn list(state: &State, keys: &KeyReader, directory: &str) -> Result<Value> {
     match find(keys, directory)? {
-        Some(node) if node.is_dir() => node.children().map(|child| list_item(state, child)).collect(),
+        Some(node) if node.is_dir() => children(&node).map(|child| list_item(state, child)).collect(),
         Some(node) => Err(invalid(format!("not a directory: {}", node.key()))),
         None => Ok(Vec::<Value>::new().into()),
     }
@@ -72,7 +75,7 @@ fn glob(state: &State, keys: &KeyReader, pattern: &str) -> Result<Value> {
 
     let mut matches: Vec<&Node> = start.iter().collect();
     for part in &parts[fixed..] {
-        matches = matches.into_iter().flat_map(Node::children).collect();
+        matches = matches.into_iter().flat_map(children).collect();
         state.consume_fuel(matches.len() as u64)?;
         matches.retain(|node| matches_wildcards(node.name(), part));
     }
@@ -173,8 +176,43 @@ fn content(state: &State, node: &Node) -> Result<Value> {
     if !node.is_dir() {
         return text(node);
     }
-    let children = node.children().map(|child| Ok((child.name(), content(state, child)?)));
-    children.collect::<Result<Vec<_>>>().map(Value::from_pairs)
+
+    let mut pairs = Vec::new();
+    for child in children(node) {
+        pairs.push((Value::from(child.name()), content(state, child)?));
+    }
+    let names = pairs.iter().map(|(name, _)| name.clone()).collect();
+    Ok(Value::from_object(DirectoryMap { names, children: pairs.into_iter().collect() }))
+}
+
+/// Iterates over the children of `directory` by name, or by number if they are a list.
+fn children(directory: &Node) -> impl Iterator<Item = &Node> {
+    let mut children: Vec<_> = directory.children().map(|child| (child.name(), child)).collect();
+    sort_items(&mut children);
+    children.into_iter().map(|(_, child)| child)
+}
+
+/// A directory as a map that keeps the order of a list. minijinja's own maps sort their names as text.
+struct DirectoryMap {
+    names: Vec<Value>,
+    children: BTreeMap<Value, Value>,
+}
+
+/// Templates see this through the filter `pprint`.
+impl fmt::Debug for DirectoryMap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.names.iter().map(|name| (name, &self.children[name]))).finish()
+    }
+}
+
+impl Object for DirectoryMap {
+    fn get_value(self: &Arc<Self>, name: &Value) -> Option<Value> {
+        self.children.get(name).cloned()
+    }
+
+    fn enumerate(self: &Arc<Self>) -> Enumerator {
+        self.mapped_rev_enumerator(|map| Box::new(map.names.iter().cloned()))
+    }
 }
 
 fn text(node: &Node) -> Result<Value> {

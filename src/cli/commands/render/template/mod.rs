@@ -2,10 +2,13 @@
 //!
 //! [`functions`] gives a template its input, such as `get` and `env`. [`filters`] contains our own filters,
 //! which convert and quote values. [`strict`] adapts the filters and tests of minijinja, so that a missing key
-//! is an error in them, too.
+//! is an error in them, too. [`compare`] compares a value, which is text, with a number, and [`operators`]
+//! makes operators such as `>` use it.
 
+mod compare;
 mod filters;
 mod functions;
+mod operators;
 mod strict;
 #[cfg(test)]
 mod tests;
@@ -48,7 +51,11 @@ impl Template {
 
         strict::install(&mut environment);
         filters::install(&mut environment);
+        compare::install(&mut environment);
 
+        // Report syntax errors in the text that the user has written, before it is changed.
+        environment.template_from_named_str(name, &source).map_err(|error| failure(name, &error))?;
+        let source = operators::replace_comparisons(&source);
         environment.add_template_owned(name.to_owned(), source).map_err(|error| failure(name, &error))?;
         Ok(Self(environment))
     }

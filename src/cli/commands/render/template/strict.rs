@@ -4,8 +4,8 @@
 //! many filters treat such a value as empty text or as an omitted argument, which would give a wrong file. It
 //! also writes `False` and `None` as Python does, which few configuration formats understand.
 //!
-//! Templates get only what is listed here. If minijinja gains a filter or a test, one of our tests fails until
-//! it is added.
+//! Templates get only what is listed here, and the tests of `compare.rs`. If minijinja gains a filter or a
+//! test, one of our tests fails until it is added.
 
 use std::sync::LazyLock;
 
@@ -50,16 +50,13 @@ enum TestInput {
     Defined,
     /// Text is refused. Otherwise `"3" is odd` would be false.
     Numbers,
-    /// Text is not compared with a number. Otherwise any text would be greater than any number.
-    Comparable,
 }
 
-const TESTS: [(TestInput, &str); 5] = [
+const TESTS: [(TestInput, &str); 4] = [
     (TestInput::Anything, "defined undefined boolean float int integer mapping number string"),
-    (TestInput::Defined, "== != eq equalto ne sameas in startingwith endingwith"),
+    (TestInput::Defined, "sameas startingwith endingwith"),
     (TestInput::Defined, "true false none iterable sequence lower upper safe escaped"),
     (TestInput::Numbers, "odd even divisibleby"),
-    (TestInput::Comparable, "< <= > >= lt le gt ge lessthan greaterthan"),
 ];
 
 /// An environment with minijinja's unchanged filters and tests. They are called through it, because the
@@ -165,7 +162,7 @@ pub(super) fn add_filter(
 
 /// Runs `call` with access to minijinja's unchanged filters and tests, and charges its work to the template
 /// that runs in `state`.
-fn call_builtin<T>(state: &State, call: impl FnOnce(&mut State) -> Result<T>) -> Result<T> {
+pub(super) fn call_builtin<T>(state: &State, call: impl FnOnce(&mut State) -> Result<T>) -> Result<T> {
     // Some filters behave differently within `{% autoescape %}`. minijinja derives that mode from the
     // extension of a template's name.
     let template = BUILTINS.get_template(match state.auto_escape() {
@@ -251,14 +248,12 @@ fn printable(value: &Value) -> Result<Value> {
 }
 
 fn check_test_arguments(state: &State, name: &str, input: TestInput, arguments: &[Value]) -> Result<()> {
-    let contains = |kind| arguments.iter().any(|argument| argument.kind() == kind);
     let needs_numbers = match input {
         TestInput::Anything => return Ok(()),
         TestInput::Defined => false,
         TestInput::Numbers => true,
-        TestInput::Comparable => contains(ValueKind::Number),
     };
-    if needs_numbers && contains(ValueKind::String) {
+    if needs_numbers && arguments.iter().any(|argument| argument.kind() == ValueKind::String) {
         return Err(invalid(format!("the test {name} got text; convert it with int or float")));
     }
     arguments.iter().try_for_each(|argument| check_defined(state, argument))
@@ -303,7 +298,7 @@ fn attribute(item: &Value, path: &str) -> Result<Value> {
 }
 
 /// Fails if `value` itself is undefined.
-fn check_defined(state: &State, value: &Value) -> Result<()> {
+pub(super) fn check_defined(state: &State, value: &Value) -> Result<()> {
     // Let one of minijinja's strict filters decide. Its error names the expression that is undefined, and it
     // accepts the result of an `if` expression without `else`, which is meant to be empty.
     if value.is_undefined() {
@@ -314,7 +309,7 @@ fn check_defined(state: &State, value: &Value) -> Result<()> {
 
 /// Fails if `value` or anything nested in it is undefined. `depth` is the number of lists and maps that
 /// enclose `value`.
-fn check_complete(state: &State, value: &Value, depth: usize) -> Result<()> {
+pub(super) fn check_complete(state: &State, value: &Value, depth: usize) -> Result<()> {
     check_defined(state, value)?;
     if depth > 0 {
         state.consume_fuel(1)?;

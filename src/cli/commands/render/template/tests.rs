@@ -61,6 +61,9 @@ impl Sample {
         ] {
             store.set(key, value).unwrap();
         }
+        for (number, letter) in ('a'..='l').enumerate() {
+            store.set(format!("/rules/{number}"), letter.to_string()).unwrap();
+        }
         let view = store.view();
         Self(Arc::new(KeyReader::new(store, view)))
     }
@@ -196,11 +199,11 @@ fn items_can_be_selected_by_an_attribute_that_only_some_have() {
         ("selectattr('1.port', 'eq', '81')", "api"),
         ("selectattr('1.port', 'ne', '81')", "web-a web-b"),
         ("rejectattr('1.port', 'in', ['81', '82'])", "web-b"),
+        ("selectattr('1.port', 'gt', 81)", "web-a"),
         ("selectattr(0, 'eq', 'api')", "api"),
     ] {
         sample.gives(&format!("{services} | {filter} | map('first') | join(' ')"), names);
     }
-    sample.refuses(&format!("{services} | selectattr('1.port', 'gt', 100)"));
 }
 
 #[test]
@@ -269,7 +272,6 @@ fn conversions_follow_typed_settings_or_fail() {
     }
     sample.refuses("'1' | int(base=99)");
     sample.refuses("get('/app/pin') is odd");
-    sample.refuses("get('/app/pin') is gt(9999)");
 }
 
 #[test]
@@ -331,4 +333,88 @@ fn int_suggests_float_only_where_that_helps() {
         let error = Sample::new().render(&format!("{{{{ '{text}' | int }}}}")).unwrap_err();
         assert_eq!(error.contains("drop a fraction"), helps, "{text}: {error}");
     }
+}
+
+#[test]
+fn a_list_keeps_the_order_of_its_numbers() {
+    let sample = Sample::new();
+    for items in [
+        "list('/rules') | map(attribute='value')",
+        "glob('/r*/*') | map(attribute='value')",
+        "tree('/').rules | items | map('last')",
+    ] {
+        sample.gives(&format!("{items} | join"), "abcdefghijkl");
+    }
+    sample.gives("(tree('/rules') | json)[-31:]", r#""9": "j", "10": "k", "11": "l"}"#);
+    for usage in ["string", "pprint", "length", "reverse | list"] {
+        sample.gives(&format!("tree('/services/api') | {usage} == {{'port': '81'}} | {usage}"), "true");
+    }
+}
+
+#[test]
+fn text_that_is_compared_with_a_number_or_a_boolean_is_read_as_one() {
+    let sample = Sample::new();
+    for expression in [
+        "get('/app/pin') < 10000",
+        "not get('/app/pin') > 10000",
+        "5000.5 >= tree('/app').pin > 5",
+        "get('/app/pin') == 4711",
+        "get('/app/pin') is lt(9999)",
+        "get('/app/pin') in [1, 4711]",
+        "4711 in [get('/app/pin')]",
+        "secret not in [1, 4711]",
+        "secret != 0",
+        "'0.5' < 1",
+        "'yes' == true",
+        "'1.0' != '1'",
+        "'a' < 'b'",
+        "'5' | list > '10' | list",
+    ] {
+        sample.gives(expression, "true");
+    }
+    for expression in ["secret > 10", "10 is le(secret)", "get('/app/pin') > '10000'"] {
+        sample.refuses(expression);
+        assert!(sample.render(&format!("{{{{ {expression} }}}}")).unwrap_err().contains("| int"));
+    }
+    sample.refuses("1 in 2");
+}
+
+/// `N` is the number 5 for the unchanged minijinja, and the text `5` for us. So the results differ both if a
+/// comparison is overlooked, and if its replacement has another meaning.
+#[test]
+fn comparisons_are_found_wherever_the_syntax_allows_them() {
+    let sample = Sample::new();
+    let expressions = [
+        "N>10",
+        "1 + 2 * 3 > N > -1",
+        "not N > 10 and N == 5 or N != 5",
+        "not not(N)>=1e+1",
+        "(N > 9 if N < 6.5 else N < 9)",
+        "N not\n in [5, 6]",
+        "(N < 9) == (N in (5,))",
+        "{'a': {'b': N > 9}}.a.b",
+        "[0, 1][(N > 9) | int:][0]",
+        "dict(a=N > 9, b=1).a",
+        "{'if': N}.if < {'not': 9}.not and {'in': N}.in < 9",
+        "1 is not in [2] and 1 is odd == (N < 9)",
+        r#"'ä\' > }} %}' | length > N and "\\" != '<'"#,
+    ];
+    let places = [
+        "{{ X }}",
+        " {{-X-}} {{+ X +}}",
+        "{%- if X -%} a {% elif X%} b {% else %} c {% endif %}",
+        "{% set recursive = X %}{{ recursive == true }}",
+        "{% with a = X, b = X %}{{ a }}{{ b }}{% endwith %}",
+        "{% for a, b in [(1, X)] if X recursive %}{{ b }}{% endfor %}",
+        "{% macro m(a=X) %}{{ a }}{{ X }}{% endmacro %}{{ m() }}{{ m(X) }}",
+        "{ a > b } {# it's {{ #}{{ X }}{%- raw %}{{ a > ' }}{% if %}{% endraw -%} {{ X }}",
+    ];
+    for place in places {
+        for expression in expressions {
+            let text = place.replace('X', expression);
+            let expected = Environment::new().render_str(&text.replace('N', "5"), ()).expect(&text);
+            assert_eq!(sample.render(&text.replace('N', "'5'")), Ok(expected.to_lowercase()), "{text}");
+        }
+    }
+    assert!(sample.render("{{ 1\nnot\nin\n[] }}{{ missing }}").unwrap_err().starts_with("in:5: "));
 }
