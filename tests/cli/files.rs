@@ -365,8 +365,45 @@ fn edit_writes_the_edited_value() {
             fs::remove_file(kept).unwrap();
         }
     }
-    let (code, _, err) = run(editor(&server, "true"), &["edit", "/app"], "");
-    assert!(code == 1 && err.contains("is a directory"), "{err}");
+}
+
+#[test]
+fn edit_of_a_directory_writes_only_what_the_user_has_changed() {
+    let server = with_services();
+    good(&server, &["set", "/app/_hidden/a", "1"]);
+    good(&server, &["set", "--ttl", "1000", "/app/brief", "2"]);
+    let edit = |script: &str| {
+        let mut editor = editor(&server, script);
+        editor.env("TMPDIR", server.scratch());
+        run(editor, &["edit", "/app"], "")
+    };
+    let set = format!("{} --endpoints {} set >/dev/null", env!("CARGO_BIN_EXE_spinney"), server.url);
+    assert_eq!(edit("true").1, "/app is unchanged\n");
+
+    let text = "{name: spinney, port: 1, db: [a], _hidden: {b: 5}}";
+    let (code, out, err) = edit(&format!("{set} /app/name 3; {set} /app/new 4; echo '{text}' > $1"));
+    assert!(code == 0 && out.contains("- /app/db/host = "), "{out}{err}");
+    assert_eq!(good(&server, &["get", "/app/_hidden/a"]) + &good(&server, &["get", "/app/brief"]), "1\n2\n");
+
+    for (script, status, reason) in [
+        (": > $1", 1, "the text is empty"),
+        ("echo 'a: [' > $1", 1, "The edited text is in"),
+        (&format!("{set} /app/port 1; echo 'port: 2' > $1"), 4, "another client has changed it"),
+    ] {
+        let (code, _, err) = edit(script);
+        assert!(code == status && err.contains(reason), "{script}: {err}");
+    }
+    let shown = edit("grep -v '^#' $1").1;
+    assert_eq!(shown, "db:\n  - \"a\"\nname: \"3\"\nnew: \"4\"\nport: \"1\"\n/app is unchanged\n");
+}
+
+#[test]
+fn tree_and_edit_show_a_list_in_the_order_of_its_numbers() {
+    let server = Server::spinney(&[]);
+    good(&server, &["mkdir", "/list"]);
+    let (_, out, err) = run(editor(&server, "echo '[a,b,c,d,e,f,g,h,i,j,k]' > $1"), &["edit", "/list"], "");
+    assert!(out.contains("+ /list/9 = \"j\"\n+ /list/10 = \"k\""), "{out}{err}");
+    assert!(good(&server, &["tree", "/list"]).contains("├── 9 = \"j\"\n└── 10 = \"k\""));
 }
 
 #[test]

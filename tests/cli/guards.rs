@@ -3,13 +3,14 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use serde::Deserialize;
 use spinney::{Node, Store};
 
 use crate::history::serve;
 use crate::own::run;
 use crate::servers::spinney;
 use crate::skipped;
-use crate::support::directory;
+use crate::support::{directory, wait_until};
 use crate::terminal::on_terminal;
 
 /// Refuses a port that is no number.
@@ -97,4 +98,55 @@ fn the_editor_opens_again_after_a_guard_has_refused_the_value() {
     let (code, _, err) = run(command, &words, "");
     assert!(code == 4 && err.contains("The edited text is in "), "{err}");
     assert_eq!(store.get("/app/port").unwrap().text(), Some("8080"));
+}
+
+#[test]
+fn set_names_edit_for_a_setting_of_several_keys_and_edit_changes_it() {
+    #[derive(Debug, Deserialize, PartialEq)]
+    struct App {
+        port: u16,
+        hosts: Vec<String>,
+        tls: Option<Tls>,
+        storage: Storage,
+    }
+    #[derive(Debug, Deserialize, PartialEq)]
+    struct Tls {
+        cert: String,
+        key: String,
+    }
+    #[derive(Debug, Deserialize, PartialEq)]
+    enum Storage {
+        Memory,
+        Disk { path: String },
+    }
+
+    let store = Store::in_memory();
+    store.txn().set("/app/port", 80).set("/app/hosts/0", "a").set("/app/storage", "Memory").commit().unwrap();
+    let app = store.settings::<App>("/app").guard().start().wait().unwrap();
+    let (_server, url) = serve(&store);
+    let names_edit = |key, value| {
+        let (code, _, err) = run(spinney(), &["--endpoints", &url, "set", key, value], "");
+        assert_eq!(code, 4, "{key}: {err}");
+        err.contains(&format!("spinney --endpoints {url} edit /app"))
+    };
+    wait_until("the store knows the settings", || names_edit("/app/hosts", "a,b"));
+    for (key, value) in [("/app/tls/cert", "c"), ("/app/storage", "Disk"), ("/app/storage/Disk/path", "p")] {
+        assert!(names_edit(key, value), "{key}");
+    }
+    assert!(!names_edit("/app/port", "8O"));
+
+    let mut edit = spinney();
+    edit.env(
+        "VISUAL",
+        "echo '{port: 80, hosts: [b, a], tls: {cert: c, key: k}, storage: {Disk: {path: p}}}' >",
+    );
+    let (code, _, err) = run(edit, &["--endpoints", &url, "edit", "/app"], "");
+    assert_eq!(code, 0, "{err}");
+    let expected = App {
+        port: 80,
+        hosts: vec!["b".into(), "a".into()],
+        tls: Some(Tls { cert: "c".into(), key: "k".into() }),
+        storage: Storage::Disk { path: "p".into() },
+    };
+    wait_until("the edit is active", || *app.load() == expected);
 }

@@ -76,6 +76,20 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Comma
     Ok(())
 }
 
+/// Returns what `export` writes of the directory `key` without any flags, or `None` if its name is not UTF-8.
+pub(super) fn plain_document(key: &str, node: StoredNode, format: TextFormat) -> Option<Document> {
+    let mut exporter = Exporter {
+        directory: key.trim_end_matches('/'),
+        format,
+        all: false,
+        has_leases: false,
+        with_ttl: false,
+        metadata: Metadata::default(),
+        omitted: OmittedKeys::default(),
+    };
+    exporter.document(node)
+}
+
 /// Formats the exported directory `key` in the requested format. Returns the file's text, and notes for the
 /// user about how keys were converted into variables.
 fn format_file(

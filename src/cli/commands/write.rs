@@ -3,12 +3,14 @@
 use std::ffi::OsString;
 use std::io;
 
+use crate::base::model::key::Key;
 use crate::cli::args::{Directory, Mk, Set, Update};
-use crate::cli::client::{Exist, Put};
+use crate::cli::client::{ClusterClient, Exist, Get, Put, whole_directory};
 use crate::cli::context::{self, CommandContext};
 use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format};
-use crate::cli::verdict::{self, Undo};
+use crate::cli::terminal::shell_word;
+use crate::cli::verdict::{self, Undo, VerdictFailure};
 
 pub(crate) fn set(context: &CommandContext, set: &Set) -> Result<(), CommandFailure> {
     let prev_value = set.swap_with_value.as_ref().map_or(&b""[..], |value| value.as_encoded_bytes());
@@ -37,9 +39,41 @@ fn put_value(
     let key = context::key(key)?;
     let value = context::value(value)?;
     let put = Put { key, value: Some(&value), ..put };
-    let answer = cluster.put(&put, context.deadline()).map_err(|error| CommandFailure::server(&error))?;
+    let with_hint = |failure: CommandFailure| match edit_hint(context, &cluster, key) {
+        Some(hint) => CommandFailure::with_code(format_args!("{}{hint}", failure.text()), failure.code()),
+        None => failure,
+    };
+
+    let answer = cluster.put(&put, context.deadline()).map_err(|error| match error.code() {
+        // These codes are etcd's "Not a file" and "Not a directory", and the refusal of a guard.
+        Some(102 | 104 | 209) if put.ttl == 0 => with_hint(CommandFailure::server(&error)),
+        _ => CommandFailure::server(&error),
+    })?;
     let print = || Ok(output::show(&mut io::stdout().lock(), &answer, &context.format)?);
-    Ok(verdict::finish(context, &cluster, key, Undo::Automatic, print)?)
+    verdict::finish(context, &cluster, key, Undo::Automatic, print).map_err(|failure| match failure {
+        VerdictFailure::TakenBack(failure) => with_hint(failure),
+        VerdictFailure::Other(failure) => failure,
+    })
+}
+
+/// Returns the line that suggests `edit` after a write to `key` was refused. A list, an optional struct or an
+/// enum with data consists of several keys, which are valid only if they change together.
+///
+/// Only keys of typed settings get this line, so that all others fail exactly as in etcdctl.
+fn edit_hint(context: &CommandContext, cluster: &ClusterClient, key: &[u8]) -> Option<String> {
+    let written = Key::parse(str::from_utf8(key).ok()?).ok()?;
+    let directories = cluster.outline(key, context.deadline()).ok()?.directories;
+    let directory = directories.iter().filter(|directory| written.is_within(directory)).max()?;
+
+    // A key that holds a number is none of those, so the hint would only distract from a typo.
+    let stored = cluster.get(&Get { key, ..Get::default() }, context.deadline());
+    if stored.is_ok_and(|stored| stored.node.value.parse::<f64>().is_ok()) {
+        return None;
+    }
+
+    let flags: String = context.connection_flags().iter().map(|flag| format!(" {flag}")).collect();
+    let directory = shell_word(&whole_directory(directory));
+    Some(format!("to change a list, a struct or a variant as a whole: spinney{flags} edit {directory}"))
 }
 
 pub(crate) fn mkdir(context: &CommandContext, directory: &Directory) -> Result<(), CommandFailure> {

@@ -8,7 +8,7 @@ use crate::cli::client;
 use crate::compat::key_encoding;
 
 /// A key as it was read from the store, together with all keys below it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct StoredNode {
     pub(crate) key: String,
     /// True if the stored key is not valid UTF-8. In that case, `key` contains U+FFFD in place of the invalid
@@ -26,7 +26,7 @@ pub(crate) struct StoredNode {
 }
 
 /// The value of a stored key, or its children if it is a directory.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum StoredContent {
     Directory(Vec<StoredNode>),
     Value(Vec<u8>),

@@ -94,6 +94,19 @@ pub(crate) enum Precondition {
 }
 
 impl ImportStep {
+    /// Returns the change that gives the stored value `node` a new `value`, and keeps its TTL.
+    pub(crate) fn overwrite(node: &StoredNode, value: &[u8]) -> Self {
+        Self {
+            key: node.key.clone(),
+            is_dir: false,
+            before: Some(node.value().to_vec()),
+            after: Some(value.to_vec()),
+            ttl_before: node.ttl,
+            ttl: node.ttl,
+            precondition: Precondition::Index(node.modified),
+        }
+    }
+
     pub(crate) fn is_removal(&self) -> bool {
         self.after.is_none()
     }
@@ -225,8 +238,10 @@ impl ImportPlan {
 
         // If a stored name is not UTF-8, an exported file may contain it with U+FFFD in place of the invalid
         // bytes. Skip such a name, so that it does not create a second key.
-        for (name, child) in children.iter().filter(|(name, _)| !damaged.contains(name.as_str())) {
-            self.compare(&document::below(key, name), existing.get(name.as_str()).copied(), child)?;
+        for (name, child) in
+            document::in_order(children).into_iter().filter(|(name, _)| !damaged.contains(name))
+        {
+            self.compare(&document::below(key, name), existing.get(name).copied(), child)?;
         }
         Ok(())
     }

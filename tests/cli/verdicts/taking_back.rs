@@ -160,6 +160,11 @@ fn the_text_of_the_editor_is_kept_and_can_be_corrected() {
     };
     assert!(code == Some(0) && shown.ends_with("applied by 1 of 1 replica\n"), "{shown}");
     assert_eq!(fleet.value("/app/pool"), "30");
+
+    fs::write(&editor, "if grep -q 4O \"$1\"; then n=40; else n=4O; fi; echo pool: $n > \"$1\"").unwrap();
+    let (shown, _) =
+        on_terminal(&program(), &patient(&["--verify", "edit", "/app"]), ("[y/N] ", "y\n")).unwrap();
+    assert_eq!(fleet.value("/app/pool"), "40", "{shown}");
 }
 
 /// Returns a fleet whose replica is a guest, and whose user `ann:secret` has these permissions.

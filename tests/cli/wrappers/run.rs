@@ -166,6 +166,19 @@ fn a_setting_whose_ttl_is_renewed_is_not_lost_silently() {
 }
 
 #[test]
+fn an_edit_leaves_a_setting_with_a_ttl_a_setting_and_a_registration_a_registration() {
+    let site = Site::new();
+    assert_eq!(site.run("spinney set --ttl 600 /app/level debug").0, 0);
+    assert_eq!(site.run("spinney set --ttl 600 /app/host a && spinney update --ttl 600 /app/host a").0, 0);
+    for key in ["/app/level", "/app/host"] {
+        assert_eq!(site.run(&format!("VISUAL='echo edited >' spinney edit {key}")).0, 0);
+        assert!(site.store.get_latest(key).unwrap().deadline().is_some());
+    }
+    let (_, said) = site.run("spinney run --env /app -- printenv APP__LEVEL");
+    assert!(said.starts_with("edited\n") && said.contains("left out /app/host,"), "{said}");
+}
+
+#[test]
 fn signals_are_forwarded_while_a_question_about_a_new_key_is_unanswered() {
     let site = Site::new();
     site.store.set("/app/a", 1).unwrap();

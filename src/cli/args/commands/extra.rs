@@ -85,11 +85,12 @@ pub(crate) struct Settings {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The editor is $VISUAL, $EDITOR or vi. If another client changes the value meanwhile, the edited text is \
-        not written but kept in a file. A missing key is created.\n\nExamples:\n  spinney edit /config"
+    after_help = "The editor is $VISUAL, $EDITOR or vi. A directory opens as one YAML document, and is saved as one \
+        edit. If another client changes one of the edited keys meanwhile, the text is not written but kept in a file. A \
+        missing key is created.\n\nExamples:\n  spinney edit /app/greeting\n  spinney edit /app"
 )]
 pub(crate) struct Edit {
-    /// Key to edit
+    /// Key or directory to edit
     pub(crate) key: OsString,
 }
 

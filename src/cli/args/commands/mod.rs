@@ -75,7 +75,7 @@ pub(crate) enum Command {
     Render(Render),
     /// List the holders and waiters of locks, and registered keys
     Locks(Locks),
-    /// Edit a value in an editor
+    /// Edit a value or a directory in an editor
     Edit(Edit),
     /// List the edits of a key or directory, with their authors
     History(History),
