@@ -255,7 +255,22 @@ fn keys_become_the_variables_that_the_library_reads() {
         [("db/maxConns", "5"), ("log-level", "$(x)"), ("empty", ""), ("_hidden", "1"), ("pythonpath", "/p")];
     let expected = "APP__DB__MAXCONNS=5;APP__EMPTY=;APP__LOG_LEVEL=$(x);APP__PYTHONPATH=/p;";
     assert_eq!(variables_of("APP", &files).unwrap(), expected);
-    assert_eq!(variables_of("", &files).unwrap(), expected.replace("APP__", ""));
+    assert!(variables_of("", &files).unwrap().starts_with(&expected.replace("APP__", "")));
+}
+
+#[test]
+fn without_a_prefix_a_name_is_also_passed_as_it_was_written() {
+    let files = [("PORT", "1"), ("TF_VAR_region", "2"), ("db/url", "3")];
+    assert_eq!(variables_of("", &files).unwrap(), "DB__URL=3;PORT=1;TF_VAR_REGION=2;TF_VAR_region=2;");
+}
+
+#[test]
+fn one_error_names_all_dangerous_variables_and_no_ordinary_ones() {
+    let dangerous = ["CLASSPATH", "GCONV_PATH", "GIT_SSH_COMMAND", "LD_DATA_PATH", "NODE_PATH", "PATH"];
+    let ordinary = ["DB_PATH", "db/path", "APP_LOG_PATH", "GIT_SHA", "SSH_PORT"];
+    let files: Vec<_> = dangerous.iter().chain(&ordinary).map(|name| (*name, "1")).collect();
+    let error = variables_of("", &files).unwrap_err();
+    assert_eq!(error.lines().filter_map(|line| line.rsplit(' ').next()).collect::<Vec<_>>(), dangerous);
 }
 
 #[test]

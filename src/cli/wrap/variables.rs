@@ -15,17 +15,31 @@ use crate::settings::{is_variable_for, variable_key};
 /// Maximum size of `NAME=VALUE` on Linux.
 const VARIABLE_BYTES_MAX: usize = (128 << 10) - 1;
 
-/// Maximum total size of the variables. Linux usually refuses to start a program whose arguments and
-/// environment exceed 2 MiB.
+/// Maximum total size of the variables. Each can have two names, and Linux usually refuses to start a program
+/// whose arguments and environment exceed 2 MiB.
 const TOTAL_BYTES_MAX: usize = 1 << 20;
+
+/// Maximum number of refused keys that one error names. More usually mean that the directory is the wrong one.
+const REFUSALS_MAX: usize = 50;
 
 /// Names of environment variables that can make a loader, shell, interpreter or client run other code or
 /// contact another host. A key may set one only if the user allows it. A `*` at either end of a name matches
 /// any text.
-const DANGEROUS: &str = "*PATH LD_* DYLD_* GLIBC_* MALLOC_* HOME TMPDIR XDG_* HOSTALIASES RES_OPTIONS LOCALDOMAIN \
+const DANGEROUS: &str = "LD_* DYLD_* GLIBC_* MALLOC_* HOME TMPDIR XDG_* HOSTALIASES RES_OPTIONS LOCALDOMAIN \
     SHELL SHELLOPTS BASH* ENV IFS PS4 PROMPT_COMMAND ZDOTDIR EDITOR VISUAL *PAGER BROWSER LESS* *ASKPASS GIT_* SSH_* \
     PYTHON* PERL* RUBY* GEM_* BUNDLE_* NODE_OPTIONS NODE_EXTRA_* NODE_TLS_* NPM_CONFIG_* *JAVA_OPTIONS JAVA_* LUA_* \
     PHPRC PHP_INI_* DOTNET_* CORECLR_* OPENSSL_* SSL_CERT_* *CA_BUNDLE *_PROXY ETCD* SPINNEY_*";
+
+/// Common names that match [`DANGEROUS`] only by their spelling.
+const ORDINARY: &str = "GIT_SHA GIT_SHA1 GIT_HASH GIT_COMMIT GIT_COMMIT_* GIT_REV GIT_REVISION GIT_REF GIT_BRANCH \
+    GIT_TAG GIT_VERSION GIT_REPO* GIT_URL GIT_TOKEN SSH_HOST SSH_PORT SSH_USER PYTHONUNBUFFERED \
+    PYTHONDONTWRITEBYTECODE PYTHON_VERSION RUBY_VERSION JAVA_VERSION BUNDLE_ID LESSON* TRUST_PROXY";
+
+/// Words for data, as opposed to code. They make a name such as `DB_PATH` or `APP_LOG_PATH` ordinary. Any other
+/// path is dangerous, because too many programs load code from one, as from `GCONV_PATH` or `NODE_PATH`.
+const DATA_WORDS: &str = "API ASSET ASSETS BACKUP BASE CALLBACK CONTEXT COOKIE DATA DATABASE DB DOWNLOAD EXPORT \
+    FILE FILES HEALTH IMAGE IMAGES INPUT LOG LOGIN LOGS MEDIA METRICS MOUNT OUTPUT PID PUBLIC REPORT ROOT SOCKET \
+    SQLITE STATE STATIC STORAGE UPLOAD UPLOADS URL WEBHOOK";
 
 /// Environment variables, as a map from name to value.
 pub(crate) type Variables = BTreeMap<String, OsString>;
@@ -37,40 +51,53 @@ pub(crate) struct VariableLayer<'a> {
     pub(crate) files: Vec<Node>,
 }
 
-/// Returns one environment variable for each file. If several layers give the same variable, the last wins.
+/// Returns the environment variables of all files. If several layers give the same variable, the last wins.
 ///
 /// If a prefix is empty, a key could set a dangerous variable such as `PATH`. That is an error unless
-/// `allowed` lists the variable. Error messages name the key, but never contain its value, which may be a
-/// secret.
+/// `allowed` lists the variable. The error has a line for each refused key. It never contains a value, which
+/// may be a secret.
 pub(crate) fn read(layers: &[VariableLayer], allowed: &[String]) -> Result<Variables, String> {
     let mut files = BTreeMap::new();
+    let mut refusals = Vec::new();
     for layer in layers {
-        files.extend(name_files(layer, allowed)?);
+        let named = name_files(layer, allowed, &mut refusals);
+        files.extend(named.into_iter().map(|(name, file)| (name, (file, layer))));
     }
 
     let mut variables = Variables::new();
     let mut total = 0;
-    for (name, file) in files {
-        if file.value().contains(&0) {
-            return Err(refusal(file, &name, "its value has a NUL byte; encode the value"));
-        }
-
+    for (name, (file, layer)) in &files {
         let bytes = name.len() + 1 + file.value().len();
-        total += bytes;
-        if bytes > VARIABLE_BYTES_MAX || total > TOTAL_BYTES_MAX {
+        if file.value().contains(&0) {
+            refusals.push(refusal(file, name, "its value has a NUL byte; encode the value"));
+        } else if bytes > VARIABLE_BYTES_MAX || total + bytes > TOTAL_BYTES_MAX {
             let problem = "the limit is 128 KiB for one variable, and 1 MiB for all; use `spinney render`";
-            return Err(refusal(file, &name, problem));
+            refusals.push(refusal(file, name, problem));
+        } else {
+            total += bytes;
+            let value = OsStr::from_bytes(file.value());
+            variables.insert(name.clone(), value.to_owned());
+
+            // Such a key may come from a .env file, whose program expects the exact name, as `TF_VAR_region`.
+            if layer.prefix.is_empty() && file.key().parent().as_ref() == Some(layer.directory) {
+                variables.insert(file.name().to_owned(), value.to_owned());
+            }
         }
-        variables.insert(name, OsStr::from_bytes(file.value()).to_owned());
     }
-    Ok(variables)
+
+    if refusals.len() > REFUSALS_MAX {
+        let others = refusals.split_off(REFUSALS_MAX);
+        refusals.push(format!("and {} more", others.len()));
+    }
+    if refusals.is_empty() { Ok(variables) } else { Err(refusals.join("\n")) }
 }
 
-/// Returns the files of `layer` by the names of their variables, or an error if a name is refused.
+/// Returns the files of `layer` by the names of their variables. Adds a line to `refusals` for each bad name.
 fn name_files<'a>(
     layer: &'a VariableLayer,
     allowed: &[String],
-) -> Result<BTreeMap<String, &'a Node>, String> {
+    refusals: &mut Vec<String>,
+) -> BTreeMap<String, &'a Node> {
     let prefix = layer.prefix;
     let mut files = BTreeMap::new();
     for file in &layer.files {
@@ -86,9 +113,9 @@ fn name_files<'a>(
         } else {
             continue;
         };
-        return Err(refusal(file, &name, &problem));
+        refusals.push(refusal(file, &name, &problem));
     }
-    Ok(files)
+    files
 }
 
 /// Returns the name of the variable for `key`, which lies below the `--env` directory `directory`.
@@ -117,7 +144,15 @@ fn is_readable_name(name: &str, prefix: &str, path: &[&str]) -> bool {
 }
 
 fn is_dangerous(name: &str) -> bool {
-    DANGEROUS.split_whitespace().any(|pattern| match (pattern.strip_prefix('*'), pattern.strip_suffix('*')) {
+    let word_before_path =
+        name.strip_suffix("_PATH").and_then(|start| start.trim_end_matches('_').rsplit('_').next());
+    let may_lead_to_code =
+        name.ends_with("PATH") && !word_before_path.is_some_and(|word| is_listed(word, DATA_WORDS));
+    may_lead_to_code || is_listed(name, DANGEROUS) && !is_listed(name, ORDINARY)
+}
+
+fn is_listed(name: &str, patterns: &str) -> bool {
+    patterns.split_whitespace().any(|pattern| match (pattern.strip_prefix('*'), pattern.strip_suffix('*')) {
         (Some(end), _) => name.ends_with(end),
         (_, Some(start)) => name.starts_with(start),
         _ => name == pattern,

@@ -1,7 +1,8 @@
 //! Users, TLS and Unix sockets, and what a command learns of them.
 
 use super::Site;
-use crate::servers::Server;
+use crate::servers::{Server, etcdctl};
+use crate::skipped;
 use crate::support::addresses::own_host;
 use crate::support::certificates::Authority;
 use crate::support::wait_until;
@@ -37,6 +38,29 @@ fn only_a_nested_wrapper_gets_the_password_unless_a_flag_passes_it() {
         assert!(
             code == 125 && said.contains("not authorized") && !said.contains("Connector"),
             "{line}: {said}"
+        );
+    }
+}
+
+#[test]
+fn a_wrapped_etcdctl_may_name_its_endpoints_and_does_not_print_the_password() {
+    let Some(_) = etcdctl() else { return skipped("etcdctl") };
+    let site = Site::new();
+    site.store.set("/app/a", "found").unwrap();
+    let get = "etcdctl --dial-timeout 1m --command-timeout 1m get /app/a --print-value-only";
+    let url = &site.server.url;
+    let found = (0, "found\n".to_owned());
+    assert_eq!(site.run(&format!("spinney lock --ttl 600 /job -- {get} --endpoints {url}")), found);
+
+    assert_eq!(site.run("spinney role add guest").0, 0);
+    site.server.enable_authentication("reader", "/app/*");
+    // These are the manual's lines for scripts.
+    let remedy = "unset ETCDCTL_ENDPOINTS; export ETCDCTL_USER=\"$ETCDCTL_USERNAME\"; unset ETCDCTL_USERNAME";
+    site.script("job", &format!("{remedy}; {get} --endpoints {url}"));
+    for job in [get, &format!("{get} --user=root:root"), "sh job"] {
+        assert_eq!(
+            site.run(&format!("spinney -u reader:reader run --env /app --pass-password -- {job}")),
+            found
         );
     }
 }

@@ -79,6 +79,7 @@ fn replace_process(
     let program = &flags.command[0];
     let mut command = Command::new(program);
     context.share_connection(command.envs(variables), flags.passes_password_to(program))?;
+    wrap::etcdctl::adapt_variables(&mut command, &flags.command);
     Ok(wrap::cannot_run(program, &command.args(&flags.command[1..]).exec()))
 }
 
