@@ -86,6 +86,14 @@ test("search finds names and values, and says when it stops", async (t) => {
   await see(page, "Nothing found");
 });
 
+test("a search result shows the end of a long key", async (t) => {
+  await store.set({ [`/${"production/".repeat(15)}tail`]: "x" });
+  const page = await open(t, "search?q=tail");
+  const end = await page.locator("main mark").boundingBox();
+  const cell = await page.locator("main td.path").boundingBox();
+  assert.ok(end && cell && end.x + end.width <= cell.x + cell.width);
+});
+
 test("a directory gets a TTL, and is downloaded", async (t) => {
   await store.set({ "/pack/a": "1", "/pack/_hidden": "2" });
   const page = await open(t, "keys/pack");

@@ -107,6 +107,21 @@ test("a directory that exceeds a transaction is restored, after a warning of lat
   assert.equal((await store.node("/large/1")).nodes.length, 50);
 });
 
+test("a rename is reverted from the history of the new name", async (t) => {
+  await store.set({ "/moved/old/port": "80" });
+  await store.txn([{ set: "/moved/new/port", value: "80" }, { remove: "/moved/old", recursive: true }]);
+  const page = await open(t, "history/moved/new");
+  await button(page, "Revert this part…").click();
+  await see(page, "This undoes only part of the edit.");
+  await button(page, "Cancel").click();
+
+  await button(page, "Revert whole edit…").click();
+  await button(page, "Revert").click();
+  await see(page, "Reverted /moved.");
+  assert.equal(await store.get("/moved/old/port"), "80");
+  assert.equal(await store.node("/moved/new"), undefined);
+});
+
 test("an edited key still ends with its v3 lease", async (t) => {
   const { ID } = await store.call("POST", "v3/lease/grant", { TTL: 600 });
   await store.call("POST", "v3/kv/put", { key: btoa("/leased"), value: btoa("old"), lease: ID });

@@ -24,14 +24,16 @@ fn a_user_with_deep_rights_sees_only_that_part_of_the_history() {
     let mut site = Site::with(&[]);
     site.store.txn().set("/app/db/url", 1).note("classified").commit().unwrap();
     site.store.txn().set("/app/web/port", 1).set("/app/db/url", 2).commit().unwrap();
+    assert_eq!(site.get("edits/app/web")["edits"][0]["whole_scope"], "/app");
+    assert_eq!(site.get("edits/app")["edits"][0]["whole_scope"], json!(null));
     site.restrict(&["/app/web/*"]);
 
     for route in ["edits", "edits/app", "edits/app/web"] {
         let edits = site.get(route)["edits"].take();
         assert_eq!(keys(&edits[0]["changes"]), ["/app/web/port"]);
         assert_eq!(
-            json!([edits[0]["total"], edits[0]["scope"], edits[1]]),
-            json!([1, "/app/web/port", null])
+            json!([edits[0]["total"], edits[0]["scope"], edits[0]["whole_scope"], edits[1]]),
+            json!([1, "/app/web/port", null, null])
         );
     }
     assert_eq!(site.call("edits/app/db").0, 401);

@@ -63,6 +63,7 @@ fn page(store: &Store, key: &Key, mut visible: Visible, query: Option<&str>) -> 
         let mut fields = heading(edit);
         fields["previous"] = edit.previous.get().into();
         fields["scope"] = scope(key, &edit.changes).as_str().into();
+        fields["whole_scope"] = whole_scope(store, key, edit, &visible).as_ref().map(Key::as_str).into();
         fields["total"] = edit.changes.len().into();
         fields["changes"] = changes.map(|change| format.change(change)).collect();
         described.push(fields);
@@ -91,6 +92,15 @@ fn heading(edit: &Edit) -> Value {
         "author_kind": edit.author.as_ref().map(Author::kind),
         "note": edit.note,
     })
+}
+
+/// If `edit` has also changed keys beside `viewed`, as a rename does, returns the deepest key that contains all
+/// its changes. Only those that the user may see count.
+fn whole_scope(store: &Store, viewed: &Key, edit: &Edit, visible: &Visible) -> Option<Key> {
+    let is_visible = |change: &Change| visible.contains(&change.node);
+    let whole = store.engine().state().edits().edits(edit.index, is_visible).next()?;
+    let is_partial = whole.changes.iter().any(|change| !change.key().is_nested_with(viewed));
+    is_partial.then(|| scope(&Key::root(), &whole.changes))
 }
 
 /// Returns the deepest key at or below `viewed` that contains all `changes`. Reverting that key undoes them.

@@ -44,6 +44,7 @@
 /**
  * @typedef {object} User
  * @property {boolean} auth Whether authentication is enabled.
+ * @property {boolean} [open] Whether guests may write all keys although authentication is enabled.
  * @property {string} [user] The name, which is missing for a guest.
  * @property {boolean} [root]
  * @property {string[]} [read] Patterns of the keys that the user may read, such as `/app/*`.
@@ -72,6 +73,7 @@
  * @property {string} [author_kind] What `author` names, such as "user" or "member".
  * @property {string} [note]
  * @property {string} scope The deepest key that contains all changes.
+ * @property {string} [whole_scope] The same for the whole edit, if only a part of it is listed.
  * @property {number} total The number of changes, of which `changes` is one page.
  * @property {KeyChange[]} changes
  */

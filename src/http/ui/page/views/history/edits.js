@@ -3,7 +3,9 @@
 import {
   apiPath, formatDuration, formatTime, h, mayRead, mayWrite, query, remember, setState, storeNow,
 } from "../../lib/index.js";
-import { button, emptyState, heading, inlineText, keyText, paginate, whenLoaded } from "../../parts/index.js";
+import {
+  button, emptyState, heading, inlineText, keyText, notice, paginate, whenLoaded,
+} from "../../parts/index.js";
 import { describeChange } from "../review/change.js";
 import { openReviewDialog } from "../review/dialog.js";
 
@@ -71,7 +73,7 @@ function timelineEntry(key, edit) {
     h("span", `Index ${index}`),
   );
   return h("li", { key: index, "data-index": index },
-    h("header", h("div.grow", title, facts), revertButton(edit)),
+    h("header", h("div.grow", title, facts), revertButtons(edit)),
     changeList(key, edit),
   );
 }
@@ -100,10 +102,31 @@ function changeList(key, edit) {
 }
 
 /**
- * Renders the button that reverts an edit, if the user has the permissions for that.
+ * Renders the button that reverts an edit. If this history shows only a part of the edit, such as the new
+ * name of a rename, the user chooses between the whole edit and that part.
  * @param {Edit} edit
  */
-function revertButton({ scope, index, previous, changes }) {
+function revertButtons(edit) {
+  const { scope, whole_scope: wholeScope } = edit;
+  if (!wholeScope) return revertButton("Revert…", edit, scope);
+
+  const warning = notice("bad", "This undoes only part of the edit.", [
+    "Its other changes in ", keyText(wholeScope), " stay. For a rename, this leaves both names or neither.",
+  ]);
+  return [
+    revertButton("Revert whole edit…", edit, wholeScope),
+    revertButton("Revert this part…", edit, scope, [warning]),
+  ];
+}
+
+/**
+ * Renders a button that restores `scope` as it was before an edit, if the user has the permissions for that.
+ * @param {string} label
+ * @param {Edit} edit
+ * @param {string} scope
+ * @param {Child[]} [warnings]
+ */
+function revertButton(label, { index, previous, changes }, scope, warnings) {
   // The permission `/app/*` covers the directory `/app`, but matches it only with a slash at its end.
   const isDir = changes.some(({ key, before, after }) => key !== scope || before?.dir || after?.dir);
   const path = isDir && scope !== "/" ? `${scope}/` : scope;
@@ -115,6 +138,7 @@ function revertButton({ scope, index, previous, changes }) {
     submitLabel: "Revert",
     successMessage: ["Reverted ", keyText(scope), "."],
     defaultNote: `Revert edit ${index}`,
+    warnings,
   });
-  return button("Revert…", () => openReviewDialog(subject), { iconName: "undo" });
+  return button(label, () => openReviewDialog(subject), { iconName: "undo" });
 }
