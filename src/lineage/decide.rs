@@ -1,6 +1,6 @@
 //! [`decide`]: what a member does next, given what it has heard from others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::founders::{founder_replies, shows_existing_cluster};
 use super::phase::Phase;
@@ -87,16 +87,16 @@ fn decide_without_data(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -
 
     // Only a peer that has a leader can add this member.
     let mut addresses = Vec::new();
-    let mut clusters = BTreeSet::new();
+    let mut serving = Vec::new();
     for reply in &existing {
         if let (Some(peer), Some(address)) = (reply.profile(), reply.address())
             && peer.phase == Phase::Serving
         {
             addresses.push(address.to_owned());
-            clusters.insert(peer.data.cluster);
+            serving.push(&peer.data);
         }
     }
-    if clusters.len() > 1 {
+    if serving.iter().any(|data| data.conflict_with(serving[0]).is_some()) {
         return Decision::Wait(WaitReason::NotAdded("its peers serve different clusters".to_owned()));
     }
     if addresses.is_empty() {

@@ -134,13 +134,6 @@ impl Profile {
         !self.addresses.is_empty()
     }
 
-    /// Whether the member is about to start with a restored or recovered directory that has never served. The log of
-    /// such a directory contains no term yet.
-    #[must_use]
-    pub fn is_unused_restore(&self) -> bool {
-        self.data.lineage.has_ancestors() && self.data.terms.is_empty() && !self.is_listening()
-    }
-
     /// Whether the member has data and has not stopped. Only such a member can compete with another one for
     /// clients.
     #[must_use]

@@ -21,6 +21,7 @@ pub(super) enum Retirement {
 pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply) -> Option<Retirement> {
     let peer = reply.profile()?;
     let data = &own.profile.data;
+    let is_starting = own.profile.phase == Phase::Starting;
     let stop_now = |kind| Some(Retirement::Now(StopReason::because_of(kind, config, data, reply)));
 
     // Never stop because of an empty peer, since it has no data that could replace the local data.
@@ -32,7 +33,7 @@ pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply)
         None if is_running_original(&own.profile, peer) => return stop_now(StopKind::RunsElsewhere),
         None if knows_lost_boot(own, peer) => return stop_now(StopKind::LostData),
         None => return None,
-        Some(Conflict::Supersedes) if own.profile.is_unused_restore() && peer.phase.has_leader() => {
+        Some(Conflict::Supersedes) if is_starting && own.first_start.is_prevented_by(peer) => {
             return Some(Retirement::Now(StopReason::former_cluster_serves(config, data, reply)));
         }
         Some(Conflict::Supersedes) => return None,
@@ -47,9 +48,13 @@ pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply)
         },
     };
 
-    // Restored data counts as soon as its member listens. Before that, its start may still be refused. Any other
+    // Restored data counts while its member runs and listens. Before that, its start may still be refused. Any other
     // data counts only if it has a leader.
-    let is_rival = if kind == StopKind::Superseded { peer.is_listening() } else { peer.phase.has_leader() };
+    let is_rival = if kind == StopKind::Superseded {
+        peer.is_listening() && peer.runs_with_data()
+    } else {
+        peer.phase.has_leader()
+    };
     if !is_rival {
         return None;
     }
@@ -57,7 +62,7 @@ pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply)
     // Two members that were both running meet when a partition or a pause ends. What they know about their leaders
     // is outdated then, so the rival has to last.
     let claim = RivalClaim { boot: peer.boot, at: peer.running_time };
-    let is_either_starting = own.profile.phase == Phase::Starting || peer.phase == Phase::Starting;
+    let is_either_starting = is_starting || peer.phase == Phase::Starting;
     if is_either_starting || own.rival_claims.iter().any(|earlier| claim.confirms(*earlier)) {
         return stop_now(kind);
     }

@@ -10,11 +10,13 @@
 //! The member refuses to take part for as long as the file exists, whatever it contains. The file therefore
 //! need not be written atomically: even an empty file, left by a full disk, has the right effect. Versions
 //! before 0.4 ignore the file.
+//!
+//! A refused [first start](super::FirstStart) is not permanent, so it leaves a separate, empty file instead.
 
 use std::io::{self, Read, Write};
 
 use super::stop_reason::{StopKind, StopReason};
-use crate::consensus::wal::{Disk, STOP_FILE, WalError};
+use crate::consensus::wal::{Disk, REFUSED_FILE, STOP_FILE, WalError};
 
 const FIRST_LINE: &str = "spinney stop reason 1";
 
@@ -32,20 +34,25 @@ const STORED_KINDS: [(StopKind, &str); 4] = [
 
 /// Stores `reason` durably. Does nothing if the reason may no longer apply after a restart.
 pub fn write(disk: &dyn Disk, reason: &StopReason) -> Result<(), WalError> {
+    if reason.is_refused_restore {
+        let created = disk.create(REFUSED_FILE).and_then(|mut file| file.sync());
+        return created.and_then(|()| disk.sync_directory()).map_err(io_error(disk, "create", REFUSED_FILE));
+    }
+
     let Some((_, kind)) = STORED_KINDS.iter().find(|(kind, _)| *kind == reason.kind()) else { return Ok(()) };
     let text = format!("{FIRST_LINE}\n{kind}\n{}\n{}\n", checksum(kind, &reason.finding), reason.finding);
 
-    let mut file = disk.create(STOP_FILE).map_err(io_error(disk, "create"))?;
+    let mut file = disk.create(STOP_FILE).map_err(io_error(disk, "create", STOP_FILE))?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync());
 
     // Sync the directory even if writing the content has failed, because the mere existence of the file keeps
     // the member stopped.
-    disk.sync_directory().and(written).map_err(io_error(disk, "write"))
+    disk.sync_directory().and(written).map_err(io_error(disk, "write", STOP_FILE))
 }
 
 /// Returns the stored reason, if the member has stopped before.
 pub fn read(disk: &dyn Disk) -> Result<Option<StopReason>, WalError> {
-    if !exists(disk)? {
+    if !exists(disk, STOP_FILE)? {
         return Ok(None);
     }
 
@@ -64,17 +71,24 @@ pub fn read(disk: &dyn Disk) -> Result<Option<StopReason>, WalError> {
     Ok(Some(StopReason::new(StopKind::Unknown, finding, &disk.path(""))))
 }
 
-/// Removes the stored reason, if there is one.
-pub fn clear(disk: &dyn Disk) -> Result<(), WalError> {
-    if !exists(disk)? {
-        return Ok(());
-    }
-    disk.remove(STOP_FILE).and_then(|()| disk.sync_directory()).map_err(io_error(disk, "remove"))
+/// Whether a start of this restored or recovered directory was refused, and none has succeeded since.
+pub(super) fn was_start_refused(disk: &dyn Disk) -> Result<bool, WalError> {
+    exists(disk, REFUSED_FILE)
 }
 
-fn exists(disk: &dyn Disk) -> Result<bool, WalError> {
+/// Removes the stored reason or refusal, if there is one.
+pub fn clear(disk: &dyn Disk) -> Result<(), WalError> {
+    for file in [STOP_FILE, REFUSED_FILE] {
+        if exists(disk, file)? {
+            disk.remove(file).and_then(|()| disk.sync_directory()).map_err(io_error(disk, "remove", file))?;
+        }
+    }
+    Ok(())
+}
+
+fn exists(disk: &dyn Disk, file: &str) -> Result<bool, WalError> {
     let names = disk.names().map_err(|source| WalError::io("list", disk.path(""), source))?;
-    Ok(names.iter().any(|name| name == STOP_FILE))
+    Ok(names.iter().any(|name| name == file))
 }
 
 fn parse(text: &str) -> Option<(StopKind, String)> {
@@ -91,8 +105,8 @@ fn checksum(kind: &str, finding: &str) -> String {
     format!("{:08x}", crc32fast::hash(format!("{kind}\n{finding}").as_bytes()))
 }
 
-fn io_error(disk: &dyn Disk, action: &'static str) -> impl FnOnce(io::Error) -> WalError {
-    move |source| WalError::io(action, disk.path(STOP_FILE), source)
+fn io_error(disk: &dyn Disk, action: &'static str, file: &str) -> impl FnOnce(io::Error) -> WalError {
+    move |source| WalError::io(action, disk.path(file), source)
 }
 
 #[cfg(test)]

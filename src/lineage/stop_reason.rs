@@ -21,7 +21,7 @@ pub struct StopReason {
     /// Address of the member that has caused the stop.
     known_at: Option<String>,
     /// True if a restored directory was refused because its former cluster serves. That needs its own advice.
-    is_refused_restore: bool,
+    pub(super) is_refused_restore: bool,
 }
 
 /// The kinds of [`StopReason`].
@@ -101,7 +101,7 @@ impl StopReason {
     /// Creates the reason why a restored or recovered directory may not start beside the sender of `reply`.
     pub(super) fn former_cluster_serves(config: &JoinConfig, own: &DataSummary, reply: &Reply) -> Self {
         let finding = format!(
-            "member {} was restored or recovered, but its former cluster still serves: its directory has {}",
+            "member {} was restored or recovered, but its former cluster still runs: its directory has {}",
             config.name,
             own.describe()
         );

@@ -194,15 +194,23 @@ fn a_recovered_member_opens_only_after_the_cluster_that_has_continued_is_stopped
     let trio = trio_with_first_recovered();
     let [second, third] = [1, 2].map(|n| trio.open(n));
     wait_until("the cluster continues", || second.set("/n/a", 2).is_ok());
-    for _ in 0..2 {
+    let assert_refused = || {
         let error = patiently(|| trio.builder(0).open()).unwrap_err().to_string();
-        assert!(error.contains("its former cluster still serves"), "{error}");
-    }
+        assert!(error.contains("its former cluster still runs"), "{error}");
+    };
+    assert_refused();
     wait_until("the cluster still serves", || third.set("/n/a", 3).is_ok());
 
+    // A supervisor keeps trying, also while the cluster has no leader.
     drop((second, third));
+    let second = patiently(|| trio.builder(1).open()).unwrap();
+    assert_refused();
+    assert_eq!(second.cluster().unwrap().stop_reason(), None);
+
+    drop(second);
     let recovered = patiently(|| trio.builder(0).open()).unwrap();
     assert_eq!(recovered.get("/n/a").unwrap().text(), Some("1"));
+    assert!(!trio.path(0).join("start-refused").exists());
 }
 
 /// Three initial members, not started yet. Their election timeout is long, so that a leader without a

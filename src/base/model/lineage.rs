@@ -78,15 +78,6 @@ pub enum Relation {
     Unknown,
 }
 
-impl Relation {
-    /// Returns whether the other store's data replaces this store's, because it comes from a more recent
-    /// restore or recovery.
-    #[must_use]
-    pub fn is_superseded(self) -> bool {
-        matches!(self, Self::Ancestor | Self::EarlierSibling)
-    }
-}
-
 impl Lineage {
     /// Returns the lineage of a store that has no ancestors, and is identified by its cluster id alone.
     #[must_use]
@@ -292,7 +283,10 @@ mod tests {
         }
         let newest = all.pop().unwrap();
         assert_eq!(newest.0.len(), HISTORIES_MAX);
-        assert!(all.iter().all(|ancestor| ancestor.relation_to(&newest).is_superseded()));
+        assert!(all.iter().all(|ancestor| matches!(
+            ancestor.relation_to(&newest),
+            Relation::Ancestor | Relation::EarlierSibling
+        )));
     }
 
     #[test]

@@ -451,7 +451,8 @@ fn open_error(config: &ServeConfig, error: &Error) -> String {
         Error::Log(WalError::InUse { .. }) => "; is a server running on it?",
         Error::Log(error) if error.is_damage() && config.peers.membership.is_some() => {
             "; move the directory away (it may hold the only copy of some writes), and start with \
-             --initial-cluster-state existing to receive the data from the other members"
+             --initial-cluster-state existing to receive the data from the other members; only if there are none, see \
+             `spinney help snapshot`"
         }
         Error::Log(error) if error.is_damage() => {
             "; move the directory away (it may hold the only copy of some writes); if this server has no cluster, \

@@ -112,6 +112,9 @@ pub use sync::Syncer;
 /// Name of the file in the data directory that records why the member has stopped permanently.
 pub(crate) const STOP_FILE: &str = "stop-reason";
 
+/// Name of the file that records that a restored directory was refused, because its former cluster served.
+pub(crate) const REFUSED_FILE: &str = "start-refused";
+
 /// Name of the file that records that `--force-new-cluster` was already applied to this data directory.
 pub(crate) const FORCED_FILE: &str = "forced-new-cluster";
 

@@ -8,7 +8,8 @@ use crate::base::model::ids::{BootId, MemberId};
 use crate::consensus::wal::{Disk, WalError};
 use crate::engine::offline::restored_index::restored_index;
 use crate::lineage::{
-    JoinConfig, OwnState, Phase, PhaseTracker, Profile, StopKind, StopReason, WaitReason, stop_file,
+    FirstStart, JoinConfig, OwnState, Phase, PhaseTracker, Profile, StopKind, StopReason, WaitReason,
+    stop_file,
 };
 use crate::state::replica::Replica;
 
@@ -27,6 +28,7 @@ pub(super) struct Standing {
     pub(super) forked_members: BTreeSet<MemberId>,
     has_stopped: bool,
     stored_boot: Option<BootId>,
+    first_start: FirstStart,
     /// True if the membership is managed automatically (the option `voters`). A removed member then joins
     /// again at its next start, so the removal is not stored on disk as a reason to stay stopped.
     rejoins_after_removal: bool,
@@ -39,6 +41,7 @@ impl Standing {
         config: JoinConfig,
         cluster: &ClusterConfig,
         stored_boot: Option<BootId>,
+        first_start: FirstStart,
     ) -> Self {
         Self {
             config,
@@ -50,8 +53,18 @@ impl Standing {
             forked_members: BTreeSet::new(),
             has_stopped: false,
             stored_boot,
+            first_start,
             rejoins_after_removal: cluster.voters.is_some(),
             disk,
+        }
+    }
+
+    /// Records that this member has finished comparing its data with its peers at startup.
+    pub(super) fn finish_starting(&mut self) {
+        self.phases.finish_starting();
+        if self.first_start == FirstStart::Refused && !self.has_stopped {
+            // If this fails, the next start only checks once more that the former cluster is stopped.
+            let _ = stop_file::clear(&*self.disk);
         }
     }
 
@@ -91,6 +104,7 @@ impl Standing {
             restored_index: restored_index(profile.data.index, changed_at, changed_at),
             profile,
             token: self.token.clone(),
+            first_start: self.first_start,
             stored_boot: self.stored_boot,
             // An initial member with an empty log is bootstrapping until the other initial members' replies
             // have shown whether it may take part. This becomes false as soon as Raft has decided, even

@@ -95,7 +95,9 @@ fn refusal(cluster: &mut Cluster, member: usize, words: &str) -> String {
     let before = files_in(&cluster.data(member));
     cluster.start(member, "new");
     let message = exit_message(cluster, member, words);
-    assert!(files_in(&cluster.data(member)) == before, "the directory was changed");
+    let mut after = files_in(&cluster.data(member));
+    after.retain(|name, _| name != "start-refused");
+    assert!(after == before, "the directory was changed");
     message
 }
 
@@ -110,7 +112,7 @@ fn assert_waits(cluster: &Cluster, member: usize, words: &str) {
 
 const LOST_DATA: &str = "has lost data that it had acknowledged";
 const SUPERSEDED: &str = "belongs to a cluster that a restore or a recovery has replaced";
-const STILL_SERVES: &str = "its former cluster still serves";
+const STILL_RUNS: &str = "its former cluster still runs";
 const FORKED: &str = "has writes that its cluster has lost";
 
 #[test]
@@ -261,7 +263,7 @@ fn two_members_were_recovered() {
     start(&mut cluster, &[0]);
     write(&cluster, 0, "/right");
     recover(&cluster, 1);
-    refusal(&mut cluster, 1, STILL_SERVES);
+    refusal(&mut cluster, 1, STILL_RUNS);
 
     // The later recovery wins only if the earlier one is not running.
     cluster.stop(0);
@@ -315,7 +317,7 @@ fn cluster_with_one_restored_disk() -> Cluster {
 #[ignore = "long"]
 fn a_backup_was_restored_beside_the_running_cluster() {
     let mut cluster = cluster_with_one_restored_disk();
-    let message = refusal(&mut cluster, 2, STILL_SERVES);
+    let message = refusal(&mut cluster, 2, STILL_RUNS);
     for way_on in ["--initial-cluster-state existing", "stop all its members first"] {
         assert!(message.contains(way_on), "{message}");
     }
@@ -323,7 +325,7 @@ fn a_backup_was_restored_beside_the_running_cluster() {
 
     let drill = cluster.new_member();
     restore_backup(&cluster, drill);
-    refusal(&mut cluster, drill, STILL_SERVES);
+    refusal(&mut cluster, drill, STILL_RUNS);
     write(&cluster, 1, "/after");
 }
 

@@ -3,8 +3,8 @@
 use spinney::internals::BootId;
 use spinney::internals::entry::LogPosition;
 use spinney::internals::lineage::{
-    DataSummary, Decision, JoinConfig, KnownMember, Lineage, OwnState, Phase, Profile, Reply, ReplySource,
-    RivalClaim, RunningTime, SecondCluster, StopKind, Target, WaitReason, decide,
+    DataSummary, Decision, FirstStart, JoinConfig, KnownMember, Lineage, OwnState, Phase, Profile, Reply,
+    ReplySource, RivalClaim, RunningTime, SecondCluster, StopKind, Target, WaitReason, decide,
 };
 use spinney::internals::raft::InitialMemberReply;
 use spinney::{ClusterId, Index, MemberId, RESTORE_INDEX_JUMP, Timestamp};
@@ -200,7 +200,9 @@ fn of_two_relatives_only_a_superseded_one_without_a_leader_stops() {
             return stop.is_none();
         }
         (stop == Some(StopKind::Superseded))
-            == (other.supersedes(one) && matches!(one.phase(), Phase::Starting | Phase::Leaderless))
+            == (other.supersedes(one)
+                && other.phase() != Phase::Stopped
+                && matches!(one.phase(), Phase::Starting | Phase::Leaderless))
     });
 }
 
@@ -258,13 +260,15 @@ fn a_member_does_not_stop_on_the_word_of_a_peer() {
 }
 
 #[test]
-fn an_unused_restore_is_refused_exactly_if_its_former_cluster_has_a_leader() {
+fn a_first_start_is_refused_beside_a_former_leader_and_then_beside_any_former_member() {
     for_all_meetings(&[Phase::Starting], RUNNING, |one, other, source| {
-        let mut unused = Member { data: one.data.clone(), state: one.state.clone() };
-        unused.state.profile.addresses.clear();
-        unused.state.profile.data.terms = Default::default();
+        let is_refused = |first_start| {
+            let one = Member { data: one.data.clone(), state: OwnState { first_start, ..one.state.clone() } };
+            one.stop_for(other, source).is_some()
+        };
         let has_leader = matches!(other.phase(), Phase::Serving | Phase::Electing);
-        !one.supersedes(other) || unused.stop_for(other, source).is_some() == has_leader
+        !one.supersedes(other)
+            || (is_refused(FirstStart::Pending) == has_leader && is_refused(FirstStart::Refused))
     });
 }
 

@@ -2,7 +2,9 @@
 
 use spinney::internals::BootId;
 use spinney::internals::entry::EntryId;
-use spinney::internals::lineage::{Decision, Reply, Target, WaitReason, decide, founder_replies, stop_file};
+use spinney::internals::lineage::{
+    DataSummary, Decision, FirstStart, Reply, Target, WaitReason, decide, founder_replies, stop_file,
+};
 use spinney::internals::raft::{RaftConfig, is_initial_member};
 use spinney::internals::replica::{Input, ReplicaConfig, StartMode, UnopenedReplica};
 use spinney::internals::wal::{Identity, Recovery, WalConfig};
@@ -71,7 +73,10 @@ impl World {
         };
         let disk = machine.directory.shared_disk();
         let unopened = UnopenedReplica::read(disk, config, identity, mode, self.random.next()).unwrap();
-        let standing = Standing::new(machine.config.clone(), unopened.stored_boot(), self.rejoins);
+        let first_start =
+            FirstStart::of(&machine.directory.disk, &DataSummary::of(unopened.replica())).unwrap();
+        let standing =
+            Standing::new(machine.config.clone(), unopened.stored_boot(), first_start, self.rejoins);
         (unopened, standing)
     }
 
@@ -116,7 +121,10 @@ impl World {
             Decision::Wait(reason) if own.is_bootstrapping => Err(NotRunning::Waiting(reason)),
             Decision::Bootstrap(_) | Decision::Serve | Decision::Wait(_) => {
                 self.check_no_original_runs(replica, &facts);
-                self.check_no_former_cluster_serves(&facts, &answers);
+                // A directory whose first start has crashed after its first entry counts as used.
+                if replica.raft().last() == replica.last_snapshot() {
+                    self.check_no_former_cluster_serves(&facts, &answers);
+                }
                 let founders = founder_replies(&own.profile, &standing.config, &replies);
                 if own.is_bootstrapping {
                     standing.phases.finish_starting();
@@ -134,7 +142,6 @@ impl World {
 
     fn launch(&mut self, at: usize, unopened: UnopenedReplica, standing: Standing) {
         let machine = &mut self.machines[at];
-        machine.directory.is_unused = false;
         machine.process =
             Some(Process::new(at, unopened.open().unwrap(), standing, machine.directory.clone()));
         self.with_process(at, |process, truth, _| process.begin(truth));

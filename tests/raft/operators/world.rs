@@ -69,7 +69,7 @@ pub(super) struct Directory {
     pub(super) disk: SimulatedDisk,
     pub(super) history: Option<History>,
     pub(super) has_writes: bool,
-    /// Whether it was restored or recovered, and no member has run with it since.
+    /// Whether it was restored or recovered, and has not served since.
     pub(super) is_unused: bool,
     /// A reason for which no member may run with this directory again.
     pub(super) final_stop: Option<StopKind>,

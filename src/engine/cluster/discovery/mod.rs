@@ -313,7 +313,7 @@ fn dial_members_of(local: &mut LocalMember, peer: &Profile) {
 }
 
 /// Records whether the member that sent `reply` has committed log entries that contradict ours, which means
-/// that it stores writes that we lack. That member will exit, so this one has to warn the operator about the
+/// that it stores writes that we lack. That member may exit, so this one has to warn the operator about the
 /// lost writes.
 fn note_fork(local: &mut LocalMember, own: &DataSummary, reply: &Reply) {
     let Some(peer) = reply.profile() else { return };

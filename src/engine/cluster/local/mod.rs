@@ -151,7 +151,7 @@ impl LocalMember {
     /// clients.
     pub(crate) fn finish_starting(&mut self) {
         if self.standing.phases.is_starting() {
-            self.standing.phases.finish_starting();
+            self.standing.finish_starting();
             self.status.update(|status| status.is_checking_peers = false);
         }
     }
@@ -184,7 +184,7 @@ impl LocalMember {
     /// Stores why the replica has stopped, tells the peers, and publishes the reason in the status. Only the
     /// first call has an effect.
     ///
-    /// This is the only place where the event loop waits for a disk sync. The reason must be on disk first,
+    /// The event loop waits for a disk sync here. The reason must be on disk first,
     /// because the program may exit as soon as it sees the status.
     pub(crate) fn record_stop(&mut self, reason: StopReason) {
         if self.standing.has_stopped() {

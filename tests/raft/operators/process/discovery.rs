@@ -69,7 +69,7 @@ impl Process {
 
     pub(crate) fn begin_round(&mut self, replies: Vec<TracedReply>) {
         if replies.is_empty() {
-            self.standing.phases.finish_starting();
+            self.standing.finish_starting(&mut self.directory);
         }
         self.discovery.ticks_until_round = PAUSE_TICKS;
         self.discovery.in_flight = replies;
@@ -117,7 +117,7 @@ impl Process {
 
     fn finish_round(&mut self, truth: &mut Truth) {
         let replies = std::mem::take(&mut self.discovery.arrived);
-        self.standing.phases.finish_starting();
+        self.standing.finish_starting(&mut self.directory);
         match decide(&self.own_state(), &self.standing.config, &replies) {
             Decision::Bootstrap(founders) => self.step(Input::BootstrapReplies(founders), truth),
             Decision::Wait(reason) => self.standing.waiting = Some(reason),

@@ -96,7 +96,7 @@ impl Process {
             has_data: self.replica.state().tree().index().get() > 0,
             writes: Rc::clone(&self.writes),
             has_leader: self.replica.raft().leader().is_some(),
-            is_unused: false,
+            is_unused: self.directory.is_unused,
         }
     }
 

@@ -2,7 +2,8 @@
 
 use spinney::internals::BootId;
 use spinney::internals::lineage::{
-    JoinConfig, OwnState, Phase, PhaseTracker, Profile, StopKind, StopReason, WaitReason, stop_file,
+    FirstStart, JoinConfig, OwnState, Phase, PhaseTracker, Profile, StopKind, StopReason, WaitReason,
+    stop_file,
 };
 use spinney::internals::replica::Replica;
 use spinney::{Index, MemberId};
@@ -20,10 +21,16 @@ pub(in crate::operators) struct Standing {
     pub(super) is_forgotten: bool,
     pub(super) rejoins: bool,
     stored_boot: Option<BootId>,
+    first_start: FirstStart,
 }
 
 impl Standing {
-    pub(crate) fn new(config: JoinConfig, stored_boot: Option<BootId>, rejoins: bool) -> Self {
+    pub(crate) fn new(
+        config: JoinConfig,
+        stored_boot: Option<BootId>,
+        first_start: FirstStart,
+        rejoins: bool,
+    ) -> Self {
         let phases = PhaseTracker::new(&raft_config());
         Self {
             config,
@@ -34,7 +41,16 @@ impl Standing {
             is_forgotten: false,
             rejoins,
             stored_boot,
+            first_start,
         }
+    }
+
+    pub(crate) fn finish_starting(&mut self, directory: &mut Directory) {
+        if self.phases.is_starting() && self.stopped.is_none() {
+            stop_file::clear(&directory.disk).unwrap();
+            directory.is_unused = false;
+        }
+        self.phases.finish_starting();
     }
 
     pub(crate) fn stop(&mut self, reason: &StopReason, directory: &mut Directory) {
@@ -58,6 +74,7 @@ impl Standing {
                 ..Profile::of(replica, &self.config, phase, is_connected)
             },
             token: String::new(),
+            first_start: self.first_start,
             stored_boot: self.stored_boot,
             is_bootstrapping: !replica.raft().bootstrap_peers().is_empty(),
             is_forgotten: self.is_forgotten,
