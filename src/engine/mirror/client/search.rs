@@ -39,6 +39,10 @@ const URGENT_START_INTERVAL: Duration = Duration::from_millis(100);
 const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const TIMEOUT_MAX: Duration = Duration::from_secs(8);
 
+/// How often each address must fail before a mirror follows a restored cluster. A member without a leader takes
+/// seconds to fail twice, which is enough for an election.
+const FAILURES_BEFORE_RESTORED: u32 = 2;
+
 /// Maximum number of addresses that are learned from members.
 const LEARNED_MAX: usize = 64;
 
@@ -129,6 +133,8 @@ pub(super) struct Search {
     endpoints: Vec<Endpoint>,
     /// The connection attempts in progress, oldest first.
     running: Vec<RunningAttempt>,
+    /// Whether this search has met a cluster that was restored or recovered from the mirror's own.
+    has_met_restored: bool,
     random: Random,
 }
 
@@ -138,7 +144,8 @@ impl Search {
         configured.sort();
         configured.dedup();
         let endpoints = configured.into_iter().map(|address| Endpoint::new(address, true)).collect();
-        let mut search = Self { endpoints, running: Vec::new(), random: Random::new(seed) };
+        let mut search =
+            Self { endpoints, running: Vec::new(), has_met_restored: false, random: Random::new(seed) };
         search.shuffle();
         search
     }
@@ -270,6 +277,23 @@ impl Search {
         self.endpoints.iter().all(|endpoint| endpoint.failures > 0)
     }
 
+    /// Records that a server offers a restored or recovered cluster, and returns whether the mirror may follow it.
+    ///
+    /// The restore may be a drill or a mistake, and there is no way back from it. So all addresses must fail first.
+    /// Earlier failures do not count, because the mirror itself may have been cut off then.
+    pub(super) fn may_follow_restored(&mut self, now: Duration) -> bool {
+        if !self.has_met_restored {
+            self.restart(now);
+            self.has_met_restored = true;
+        }
+        self.endpoints.iter().all(|endpoint| endpoint.failures >= FAILURES_BEFORE_RESTORED)
+    }
+
+    /// Whether a member without a leader is the best that this search can expect.
+    pub(super) fn has_no_better_choice(&self) -> bool {
+        self.has_tried_all() && !self.has_met_restored
+    }
+
     pub(super) fn is_configured(&self, address: &Address) -> bool {
         self.endpoints.iter().any(|endpoint| endpoint.is_configured && endpoint.address == *address)
     }
@@ -346,6 +370,7 @@ impl Search {
     fn restart(&mut self, now: Duration) {
         self.cancel();
         self.shuffle();
+        self.has_met_restored = false;
         let pause_share = self.random_share();
         for endpoint in &mut self.endpoints {
             endpoint.failures = 0;

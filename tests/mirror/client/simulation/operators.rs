@@ -1,7 +1,8 @@
 //! Operators wipe servers, restore backups, boot old copies, and leave stray servers at a mirror's addresses.
 //!
-//! The mirror never takes a stranger's data or goes back. It reports what it skips, and it follows again by itself as soon
-//! as one address has data that continues its own. The model judges by what has happened, and not by comparing lineages.
+//! The mirror never takes a stranger's data or goes back, and it stays with its own history while an address serves
+//! that. It reports what it skips, and it follows again by itself as soon as one address has data that continues its
+//! own. The model judges by what has happened, and not by comparing lineages.
 
 use spinney::internals::lineage::Lineage;
 use spinney::internals::mirror::{Attempt, Changes, ConnectError, Position, Prefixes, Session};
@@ -134,6 +135,16 @@ impl World {
         }
 
         assert!(data.continues(&self.content), "{data:?} replaces {:?}", self.content);
+        let is_own_served = self
+            .servers
+            .iter()
+            .flatten()
+            .any(|own| own.restored_at == self.content.restored_at && own.continues(&self.content));
+        assert!(
+            !is_own_served || data.restored_at == self.content.restored_at,
+            "{:?} is left for {data:?}",
+            self.content
+        );
         self.content = data;
         self.session.accept_position(position, true).unwrap();
         self.session.set_position(now, position);
@@ -165,3 +176,45 @@ fn a_mirror_follows_only_the_successors_of_its_data(count: u64) {
 }
 
 quick_and_long!(a_mirror_follows_only_the_successors_of_its_data, 50, 2_000);
+
+/// Returns whether a mirror ends up at the restored server on port 1. It reaches no server during the first minute, and
+/// then its own members give so many answers without a leader.
+fn follows_restored_server(seed: u64, mut leaderless_answers: u32) -> bool {
+    let own = Data::empty(1);
+    let restored = own.restored(2);
+    let mut session = new_session(seed);
+    session.set_cache_position(own.position(), Some(own.lineage.clone()));
+    session.set_position(time(0), own.position());
+
+    let mut has_met_restored = false;
+    for now in (0..120_000).step_by(STEP as usize) {
+        while let Some(attempt) = session.next_attempt(time(now)) {
+            let is_restored = port_of(&attempt) == 1;
+            has_met_restored |= is_restored && now > 60_000;
+            if !has_met_restored {
+                session.finish_attempt(time(now), attempt, Err(ConnectError::Transient(String::new())));
+                continue;
+            }
+
+            let data = if is_restored { &restored } else { &own };
+            let mut greeting = greeting(data.index, is_restored || leaderless_answers == 0);
+            greeting.welcome.cluster = data.position().cluster;
+            greeting.lineage = Some(data.lineage.clone());
+            if session.finish_attempt(time(now), attempt, Ok(greeting)) {
+                return is_restored;
+            }
+            if !is_restored {
+                leaderless_answers -= 1;
+            }
+        }
+    }
+    panic!("seed {seed}: the mirror follows nobody");
+}
+
+#[test]
+fn a_mirror_waits_for_an_election_but_not_for_a_lost_majority() {
+    for seed in seeds(0..20) {
+        assert!(!follows_restored_server(seed, 3), "seed {seed}");
+        assert!(follows_restored_server(seed, u32::MAX), "seed {seed}");
+    }
+}

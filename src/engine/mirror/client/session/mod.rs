@@ -306,7 +306,8 @@ impl<T> Session<T> {
         if !self.awaits_attempt(hello.connection) {
             return false;
         }
-        let checked = result.and_then(|greeting| self.check(&address, &hello, &greeting).map(|()| greeting));
+        let checked =
+            result.and_then(|greeting| self.check(now, &address, &hello, &greeting).map(|()| greeting));
         let Greeting { welcome, lineage, is_old_member } = match checked {
             Ok(greeting) => greeting,
             Err(error) => {
@@ -346,7 +347,13 @@ impl<T> Session<T> {
     }
 
     /// Checks that the mirror should follow the member at `address`, which has responded to `hello`.
-    fn check(&self, address: &Address, hello: &Hello, greeting: &Greeting) -> Result<(), ConnectError> {
+    fn check(
+        &mut self,
+        now: Duration,
+        address: &Address,
+        hello: &Hello,
+        greeting: &Greeting,
+    ) -> Result<(), ConnectError> {
         let welcome = &greeting.welcome;
         // Check that the member is not behind the mirror. Use the mirror's position from when `hello` was
         // sent, if it has one. The current connection may have delivered more changes since then, which would
@@ -360,9 +367,17 @@ impl<T> Session<T> {
             self.provenance_at(cached).check_member(greeting)?;
         }
 
+        // Another cluster that has passed these checks was restored or recovered.
+        let is_restored = self.position.or(self.cached).is_some_and(|own| own.cluster != welcome.cluster);
+        if is_restored && self.link.is_none() && !self.search.may_follow_restored(now) {
+            let why = "it was restored or recovered, and the former cluster may still serve";
+            return Err(ConnectError::Transient(why.to_owned()));
+        }
+
         // A member without a leader may have stale data. That is better than no data at all, but a mirror
         // that already has data first looks for a member with a leader.
-        let can_wait = self.link.is_some() || (self.position.is_some() && !self.search.has_tried_all());
+        let can_wait =
+            self.link.is_some() || (self.position.is_some() && !self.search.has_no_better_choice());
         if !welcome.has_leader && can_wait {
             return Err(ConnectError::Transient("it has no leader".to_owned()));
         }
