@@ -34,7 +34,11 @@ impl SecondCluster {
             return None;
         }
 
-        let sender = reply.describe_sender();
+        let mut sender = reply.describe_sender();
+        if reply.target().is_none() {
+            // A server that runs with the flags of another one also advertises the address of that one.
+            sender = format!("a server that claims to be {sender}");
+        }
         let finding =
             format!("this member has {}, and {sender} has {}", own.data.describe(), peer.data.describe());
         Some(Self { id: peer.data.cluster, finding })
@@ -46,7 +50,8 @@ impl fmt::Display for SecondCluster {
         write!(
             f,
             "two clusters serve, and do not see each other's writes: {}; stop the wrong one, and keep its directories, \
-             which may hold the only copy of some writes; if you need both, give them separate addresses and secrets",
+             which may hold the only copy of some writes; until then, either may stop for the other if it loses its \
+             leader; if you need both, give them separate addresses and secrets",
             self.finding
         )
     }

@@ -56,8 +56,8 @@ impl fmt::Display for WaitReason {
             Self::Founders(names) => write!(
                 f,
                 "the data directory was empty: waiting for {} to confirm that this member has lost no data; start all \
-                 members with the same setting `peers`; if one is lost for good, empty this directory, which holds no \
-                 keys, and start with setting `join`",
+                 members with the same setting `peers` and setting `cluster_token`; if one is lost for good, empty this \
+                 directory, which holds no keys, and start with setting `join`",
                 names.join(" and ")
             ),
             Self::NoLeaderToJoin { peer } => write!(

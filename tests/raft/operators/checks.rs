@@ -153,8 +153,13 @@ impl World {
                 }
             }
         }
-        for &at in &self.truth.healthy {
-            if readers.iter().all(|reader| reader.facts().machine != at) {
+        let serves = |at: &usize| readers.iter().any(|reader| reader.facts().machine == *at);
+        for at in self.truth.healthy.iter().filter(|at| !serves(at)) {
+            // A member that has met a later start of its leader, from a copy, refuses that leader. The others serve.
+            let refuses_leader = self.awake(*at).is_some_and(|member| {
+                readers.iter().any(|it| it.is_leader() && member.knows_later_boot_of(it))
+            });
+            if !refuses_leader || !self.truth.healthy.iter().any(serves) {
                 return Err(format!("rule 7: m{at} does not serve"));
             }
         }
