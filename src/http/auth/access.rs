@@ -15,6 +15,8 @@ use axum::http::request::Parts;
 use super::credentials;
 use super::registry::{self, Registry};
 use super::rights::Rights;
+#[cfg(feature = "v3")]
+use super::token::TokenAge;
 use crate::engine::VERSION_WITH_UNCHANGED;
 use crate::error::Error;
 use crate::http::context::ApiContext;
@@ -33,20 +35,26 @@ const CONDITION_KEY_BYTES_MAX: usize = 4 << 10;
 pub(in crate::http) struct Requester<'a> {
     pub(super) context: &'a ApiContext,
     parts: &'a Parts,
-    #[cfg_attr(not(feature = "v3"), allow(dead_code, reason = "only the v3 API issues tokens"))]
-    accepts_tokens: bool,
+    /// `None` if the route accepts no tokens.
+    #[cfg(feature = "v3")]
+    tokens: Option<TokenAge>,
 }
 
 impl<'a> Requester<'a> {
     /// Creates a requester that is identified by its password or its client certificate.
     pub(in crate::http) fn new(context: &'a ApiContext, parts: &'a Parts) -> Self {
-        Self { context, parts, accepts_tokens: false }
+        Self {
+            context,
+            parts,
+            #[cfg(feature = "v3")]
+            tokens: None,
+        }
     }
 
     /// Creates a requester that may also present a token of the v3 API.
     #[cfg(feature = "v3")]
-    pub(in crate::http) fn with_tokens(context: &'a ApiContext, parts: &'a Parts) -> Self {
-        Self { context, parts, accepts_tokens: true }
+    pub(in crate::http) fn with_tokens(context: &'a ApiContext, parts: &'a Parts, age: TokenAge) -> Self {
+        Self { context, parts, tokens: Some(age) }
     }
 
     /// Returns the rights according to this member's own users and roles, which may be stale.
@@ -63,8 +71,8 @@ impl<'a> Requester<'a> {
     /// Verifies the credentials against `registry`, and returns the rights that it grants.
     pub(in crate::http) async fn rights_in(self, registry: Registry) -> Rights {
         #[cfg(feature = "v3")]
-        if self.accepts_tokens
-            && let Some(sender) = super::token::identify(self.context, self.parts, &registry)
+        if let Some(age) = self.tokens
+            && let Some(sender) = super::token::identify(self.context, self.parts, &registry, age)
         {
             return Rights::decide(sender, registry);
         }

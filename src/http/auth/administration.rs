@@ -7,6 +7,7 @@
 use serde::Serialize;
 
 use super::access::Requester;
+use super::passwords::StoredPassword;
 use super::registry::{RecordKind, Registry};
 use super::rights::{Denial, Rights};
 use crate::base::model::key::{AUTH_ENABLED, Key};
@@ -37,6 +38,20 @@ impl<'a> Administrator<'a> {
     /// The users and roles against which the administrator was checked.
     pub(in crate::http) fn registry(&self) -> &Registry {
         self.rights.registry()
+    }
+
+    /// Returns the hash to store as the password of the user `name`. If the password is the current one, so is the
+    /// hash. Deployment tools set passwords at each run, and a new hash would end all tokens of the user.
+    pub(in crate::http) async fn hash_password(&self, name: &str, password: &str) -> String {
+        let passwords = self.requester.context.passwords();
+        if let Some(user) = self.registry().user(name.as_bytes()) {
+            let modified = self.registry().modified(RecordKind::Users, name.as_bytes());
+            let stored = StoredPassword { user: name, modified, hash: &user.password };
+            if passwords.verify(None, stored, password.as_bytes()).await {
+                return user.password;
+            }
+        }
+        passwords.hash(password.to_owned()).await
     }
 
     /// Applies the changes that `plan` records, and returns its result. `plan` may be called several times.

@@ -71,11 +71,11 @@ async fn put(
             let message = "User JSON contains both roles and grant/revoke";
             return Err(AuthError::new(StatusCode::BAD_REQUEST, message));
         }
-        (true, false) => (update(context, administrator, requested).await?, StatusCode::OK),
+        (true, false) => (update(administrator, requested).await?, StatusCode::OK),
         // etcd returns status 200, not 201, for a user that is created with roles.
         (false, true) => (create(context, administrator, requested).await?, StatusCode::OK),
         (false, false) if administrator.registry().user(name).is_some() => {
-            (update(context, administrator, requested).await?, StatusCode::OK)
+            (update(administrator, requested).await?, StatusCode::OK)
         }
         (false, false) => (create(context, administrator, requested).await?, StatusCode::CREATED),
     };
@@ -103,20 +103,24 @@ async fn create(
     Ok(user)
 }
 
-async fn update(
-    context: &ApiContext,
-    administrator: Administrator<'_>,
-    requested: User,
-) -> Result<User, AuthError> {
+async fn update(administrator: Administrator<'_>, requested: User) -> Result<User, AuthError> {
     let name = requested.user.as_bytes();
     let hash = match requested.password.as_str() {
         "" => None,
-        password => Some(context.passwords().hash(password.to_owned()).await),
+        password => Some(administrator.hash_password(&requested.user, password).await),
     };
     let merge = |user: &User| user.merge(&requested, hash.clone());
     administrator
         .change(|registry, changes| {
-            edits::update(changes, RecordKind::Users, name, registry.user(name), merge)
+            match registry.user(name) {
+                // As in etcd, a request with a password succeeds even if it changes nothing.
+                Some(user) if hash.is_some() => {
+                    let user = merge(&user)?;
+                    changes.put(RecordKind::Users, name, &user)?;
+                    Ok(user)
+                }
+                user => edits::update(changes, RecordKind::Users, name, user, merge),
+            }
         })
         .await
 }

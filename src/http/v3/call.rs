@@ -15,6 +15,7 @@ use axum::http::request::Parts;
 use tokio::time::sleep;
 
 use super::wire::{self, Code, Encoding, Message, Requests, Responses, Status};
+use crate::http::auth::token::TokenAge;
 use crate::http::auth::{Requester, Rights};
 use crate::http::context::{ApiContext, WatchPermit};
 use crate::http::transport::busy_poll::Load;
@@ -48,6 +49,7 @@ pub(super) struct Call {
     pub(super) context: Arc<ApiContext>,
     pub(super) parts: Parts,
     pub(super) load: Load,
+    pub(super) token_age: TokenAge,
     /// The memory that the handler has reserved for its response.
     pub(super) prepaid: Prepaid,
 }
@@ -58,7 +60,7 @@ impl Call {
     }
 
     pub(super) fn requester(&self) -> Requester<'_> {
-        Requester::with_tokens(&self.context, &self.parts)
+        Requester::with_tokens(&self.context, &self.parts, self.token_age)
     }
 
     /// Verifies the caller's credentials, and returns its rights on this member, which may be stale. A token
@@ -129,6 +131,12 @@ pub(super) struct IncomingCall {
 }
 
 impl IncomingCall {
+    /// Lets this call accept a token that has expired, but is otherwise valid.
+    pub(super) fn with_expired_tokens(mut self) -> Self {
+        self.call.token_age = TokenAge::Any;
+        self
+    }
+
     /// Serves a method with one request and one response.
     pub(super) fn unary<Q, R, F>(self, handler: impl FnOnce(Call, Q) -> F + Send + 'static) -> ResponseFuture
     where

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
 
 use super::Call;
 use super::header::header;
@@ -18,9 +19,8 @@ use crate::store::v3::PendingV3;
 /// Maximum TTL in seconds, as in etcd: about 285 years.
 const TTL_SECONDS_MAX: i64 = 9_000_000_000;
 
-/// The minimum TTL of a lease, in election timeouts, so that a lease survives a change of leader. The
-/// library's own locks follow the same rule.
-const ELECTIONS_MIN: u32 = 3;
+/// etcd's minimum TTL with its default timeouts.
+const TTL_MIN_OF_ETCD: Duration = Duration::from_secs(2);
 
 /// Maximum number of lease renewals in flight on one stream. Renewals run concurrently because a client
 /// renews all its leases at once, and processing them one by one could take longer than their TTL.
@@ -36,7 +36,7 @@ pub(super) async fn create(
     rights: &mut Rights,
     request: LeaseGrantRequest,
 ) -> Result<LeaseGrantResponse, Status> {
-    let ttl_min = (ELECTIONS_MIN * call.store().election_timeout()).as_secs_f64().ceil() as i64;
+    let ttl_min = shortest_ttl(call.store().election_timeout()).as_secs_f64().ceil() as i64;
     let id = if request.id == 0 { random_id() } else { request.id };
     let ttl = request.ttl.max(ttl_min).max(1);
     let reply = submit(call, rights, |rights| {
@@ -49,6 +49,13 @@ pub(super) async fn create(
     })
     .await?;
     Ok(LeaseGrantResponse { header: header(&call.context, reply.revision), id, ttl })
+}
+
+/// Returns the minimum TTL, with which a lease survives a change of leader. `longest_election` is twice the
+/// flag `--election-timeout`, so the minimum is three times that flag.
+fn shortest_ttl(longest_election: Duration) -> Duration {
+    // Short timeouts leave a client little time to reconnect, so they get up to twice as much.
+    TTL_MIN_OF_ETCD.clamp(longest_election * 3 / 2, longest_election * 3)
 }
 
 pub(super) async fn revoke(call: Call, LeaseId { id }: LeaseId) -> Result<HeaderResponse, Status> {

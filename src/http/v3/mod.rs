@@ -49,6 +49,7 @@ use self::call::{Call, IncomingCall, ResponseFuture};
 use self::concurrency::{election, lock};
 pub(super) use self::watch::SharedEvents;
 use self::wire::{Code, Encoding, Status};
+use super::auth::token::TokenAge;
 use super::context::ApiContext;
 use super::transport::busy_poll::Load;
 use super::transport::response::{self, ApiResponse};
@@ -66,7 +67,7 @@ const METHODS: &[Method] = &[
     ("/etcdserverpb.KV/Compact", &["kv/compaction"], |call| call.unary(kv::compact)),
     ("/etcdserverpb.Lease/LeaseGrant", &["lease/grant"], |call| call.unary(lease::grant)),
     ("/etcdserverpb.Lease/LeaseRevoke", &["lease/revoke", "kv/lease/revoke"], |call| call.unary(lease::revoke)),
-    ("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], |call| call.stream(lease::keep_alive)),
+    ("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], |call| call.with_expired_tokens().stream(lease::keep_alive)),
     ("/etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], |call| call.unary(lease::time_to_live)),
     ("/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], |call| call.unary(lease::list)),
     ("/v3lockpb.Lock/Lock", &["lock/lock"], |call| call.waiting(lock::lock)),
@@ -153,7 +154,13 @@ pub(super) async fn handle(
         };
     };
 
-    let call = Call { context: Arc::clone(context), parts: parts.clone(), load, prepaid: Default::default() };
+    let call = Call {
+        context: Arc::clone(context),
+        parts: parts.clone(),
+        load,
+        token_age: TokenAge::WithinLifetime,
+        prepaid: Default::default(),
+    };
     let answer = call::within(wire::timeout(&parts.headers), async {
         if call.requires_leader() && !call.store().leader_and_version().0 {
             return Err(Status::NO_LEADER);

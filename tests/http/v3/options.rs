@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use spinney::Store;
+use spinney::http::{Limits, Server};
 
 use super::client::{Client, b64};
 use super::requests::{by_both, etcd_error, items, key, keys_of, manage, merged, range, revision};
@@ -36,6 +37,44 @@ fn a_token_expires_after_the_configured_lifetime() {
         let read = client.with("token", login["token"].as_str().unwrap()).call("kv/range", key("a"));
         assert_eq!(read.err().map(|error| error.code), error);
     }
+}
+
+#[test]
+fn an_expired_token_only_renews_leases_and_ends_with_its_password_or_user() {
+    let (store, _running, address) = serve_with(|limits| limits.v3_token_lifetime = Duration::ZERO);
+    manage(address, "users/root", json!({"user": "root", "password": "root"}));
+    manage(address, "users/amy", json!({"user": "amy", "password": "amy", "roles": ["root"]}));
+    let root = Client::json(address).with("authorization", &format!("Basic {}", b64("root:root")));
+    root.call("auth/enable", json!({})).unwrap();
+    root.grant(1);
+
+    // Like a restarted server, this one has never seen the token.
+    let mut limits = Limits::default();
+    limits.v3_extends_tokens = true;
+    let (_other, other) = harness::start(Server::new(store).limits(limits));
+    let log_in = |password: &str| {
+        let login = root.call("auth/authenticate", json!({"name": "amy", "password": password})).unwrap();
+        Client::json(other).with("authorization", login["token"].as_str().unwrap())
+    };
+    let renew = |client: &Client| client.call("lease/keepalive", json!({"ID": 1}));
+    let invalid = etcd_error(16, "invalid auth token");
+
+    let amy = log_in("amy");
+    assert_eq!(renew(&amy).unwrap()["TTL"], "3600");
+    for method in ["kv/range", "kv/put", "lease/grant", "lease/revoke", "lease/timetolive", "auth/user/list"]
+    {
+        assert_eq!(amy.call(method, merged(key("a"), json!({"ID": 1}))), invalid, "{method}");
+    }
+
+    manage(address, "users/amy", json!({"user": "amy", "password": "amy"}));
+    root.call("auth/user/changepw", json!({"name": "amy", "password": "amy"})).unwrap();
+    assert_eq!(renew(&amy).unwrap()["TTL"], "3600");
+    root.call("auth/user/changepw", json!({"name": "amy", "password": "new"})).unwrap();
+    assert_eq!(renew(&amy), invalid);
+
+    let amy = log_in("new");
+    root.call("auth/user/delete", json!({"name": "amy"})).unwrap();
+    assert_eq!(renew(&amy), invalid);
 }
 
 #[test]

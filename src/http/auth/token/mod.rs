@@ -27,9 +27,31 @@ use crate::http::context::ApiContext;
 /// The context string for deriving the key that signs tokens. Changing it invalidates all existing tokens.
 const KEY_CONTEXT: &str = "spinney v3 token 1";
 
+/// How old the token of a request may be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::http) enum TokenAge {
+    WithinLifetime,
+    /// The token may have expired. This is only for renewing leases: some clients, such as Patroni, do not log in
+    /// again when a renewal is refused, and would lose their leases.
+    Any,
+}
+
 /// Identifies the sender of a request by its token. Returns `None` if the request contains no token.
-pub(super) fn identify(context: &ApiContext, parts: &Parts, registry: &Registry) -> Option<Sender> {
-    Some(match accept(context, token_of(parts)?, |name| registry.user(name)) {
+pub(super) fn identify(
+    context: &ApiContext,
+    parts: &Parts,
+    registry: &Registry,
+    age: TokenAge,
+) -> Option<Sender> {
+    let token = token_of(parts)?;
+    let find = |name: &[u8]| registry.user(name);
+    let mut user = accept(context, token, find);
+    if user.is_none() && age == TokenAge::Any {
+        // No token had expired at time 0. This does not count as a use, so the token stays expired.
+        user = verify(token, Timestamp::new(0), find);
+    }
+
+    Some(match user {
         Some(user) => Sender::Verified { name: user.user, hash: user.password },
         None => Sender::Unproven(Denial::InvalidLogin),
     })

@@ -70,7 +70,7 @@ pub(in crate::http::v3) async fn change_password(
 
     // A request without a password removes the old one. It must not open the account to everyone.
     let hash =
-        if password.is_empty() { String::new() } else { call.context.passwords().hash(password).await };
+        if password.is_empty() { String::new() } else { administrator.hash_password(&name, &password).await };
     let changed = administrator.change(|registry, changes| {
         save(changes, &User { password: hash.clone(), ..find(registry, &name)? })
     });
