@@ -80,3 +80,11 @@ test("a user edits within the roles, and is the author", async (t) => {
   await button(page, "Download").click();
   await Promise.all([page.waitForEvent("download"), button(page.getByRole("dialog"), "Download").click()]);
 });
+
+test("a banner warns while guests may change all keys", async (t) => {
+  const all = { kv: { write: ["/*"] } };
+  await root.call("PUT", "v2/auth/roles/guest", { role: "guest", grant: all });
+  t.after(() => root.call("PUT", "v2/auth/roles/guest", { role: "guest", revoke: all }));
+
+  await see(await open(t, "keys"), "Anyone can still change all keys without a password.");
+});

@@ -33,6 +33,7 @@ mod roles;
 pub(in crate::http) mod token;
 mod turns;
 mod users;
+mod v3_rules;
 
 use axum::body::Body;
 use axum::http::request::Parts;
@@ -54,6 +55,13 @@ pub(in crate::http) use record::{ROOT, Role, User};
 pub(in crate::http) use registry::RecordKind;
 pub(in crate::http) use registry::{AUTH_DIRECTORY, Registry};
 pub(in crate::http) use rights::{Access, Denial, Rights};
+
+/// Whether authentication is enabled, but requests without credentials may still write all keys.
+#[cfg(any(feature = "cli", feature = "ui"))]
+pub(crate) fn is_open_to_guests(store: &crate::store::Store) -> bool {
+    let guest = Rights::decide(rights::Sender::Anonymous, Registry::current(store));
+    !guest.is_unchecked() && guest.patterns(Access::Write).any(|pattern| pattern == "/*")
+}
 
 /// Resource below `/v2/auth`.
 enum AuthResource<'a> {

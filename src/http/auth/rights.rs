@@ -1,17 +1,17 @@
 //! [`Rights`]: the one place that decides what a client may do, whichever API it uses.
 //!
 //! The decision is a pure function of a [`Sender`] and one state of the users and roles. `access.rs` chooses
-//! that state, and the handlers only say which keys a request touches.
+//! that state, and the handlers only say which keys a request touches. `v3_rules.rs` adds the stricter rules that
+//! apply if the v3 API has enabled authentication.
 
 use super::record::{GUEST, ROOT, Role, User, names};
 use super::registry::{RecordKind, Registry};
 use crate::base::model::edit::Author;
 use crate::base::model::key::Key;
-use crate::base::node::Node;
 use crate::compat::key_encoding;
+use crate::state::tree::Check;
 #[cfg(feature = "v3")]
 use crate::state::tree::v3::KeyRange;
-use crate::state::tree::{Check, OperationRef, PutMode};
 
 /// A user name is cut to this many characters when it is recorded as the author of an edit. A longer name
 /// might not fit into a log record together with the write.
@@ -244,48 +244,6 @@ impl Rights {
 
         // As in `/v2/keys`, a path may end with a slash. So the pattern `/app/*` includes the directory `/app`.
         self.allows_path(access, path) || (!key.is_root() && self.allows_path(access, &[path, b"/"].concat()))
-    }
-
-    /// Whether a request that is not recursive may reach into the directory at `path`, given that it has the
-    /// right to `path` itself. By the rules of v2 it may. By those of v3, it needs `access` to the content.
-    pub(in crate::http) fn allows_content(&self, access: Access, path: &[u8]) -> bool {
-        if !self.registry.is_enabled_through_v3() {
-            return true;
-        }
-        let directory = path.strip_suffix(b"/").unwrap_or(path);
-        self.allows_path(access, &[directory, b"/"].concat())
-    }
-
-    /// Whether a read that has the right to its path may return the `node` that it has found there.
-    pub(in crate::http) fn allows_found(&self, node: &Node) -> bool {
-        if !self.registry.is_enabled_through_v3() {
-            return true;
-        }
-
-        // A file is checked again, because the path `/app/` matches `/app/*`, but leads to the key `/app`.
-        let path = key_encoding::to_wire(node.key());
-        if node.is_dir() {
-            self.allows_content(Access::ReadAll, &path)
-        } else {
-            self.allows_path(Access::Read, &path)
-        }
-    }
-
-    /// Whether the sender may cause what `operation` does below its own key: it may create a key there, or
-    /// set the TTL of a directory, with which all keys in the directory expire.
-    pub(in crate::http) fn allows_effects_below(&self, operation: OperationRef<'_>) -> bool {
-        let directory = match operation {
-            OperationRef::CreateInOrder(create) => &create.directory,
-            OperationRef::Put(put) => {
-                let may_be_directory = put.dir || matches!(put.mode, PutMode::Update);
-                if put.ttl_ms.is_none() || !may_be_directory {
-                    return true;
-                }
-                &put.key
-            }
-            OperationRef::Delete(_) => return true,
-        };
-        self.allows_content(Access::WriteAll, &key_encoding::to_wire(directory))
     }
 
     /// Whether the sender has `access` to at least one key.

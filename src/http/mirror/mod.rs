@@ -38,6 +38,7 @@ mod deadlines;
 mod feed;
 mod greeting;
 mod login;
+mod redaction;
 mod refusals;
 mod requests;
 mod rights;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::rights;
+use super::{redaction, rights};
 use crate::base::model::codec;
 use crate::base::model::edit::Author;
 use crate::base::model::event::Change;
@@ -189,7 +189,10 @@ impl<'a> MirrorRequests<'a> {
         self.conditions = conditions;
 
         while let Some(request) = self.waiting.pop_front() {
-            let verdict = rights::check_request(rights, &request.ask);
+            let verdict = rights::check_request(rights, &request.ask).and_then(|()| match &request.ask {
+                Ask::Write(command) => rights.confine(store, command),
+                _ => Ok(Vec::new()),
+            });
 
             // The missing right may just have been granted through another member.
             if matches!(verdict, Err(Error::Unauthorized { .. }))
@@ -203,7 +206,7 @@ impl<'a> MirrorRequests<'a> {
 
             let left = request.timing.left.saturating_sub(request.arrived_at.elapsed());
             let timing = TimeLimit { left, ..request.timing };
-            match verdict.and_then(|()| self.prepare(request.ask.clone(), timing, rights)) {
+            match verdict.and_then(|confining| self.prepare(request.ask.clone(), confining, timing, rights)) {
                 Ok(work) => self.running.push(RunningRequest { request, work }),
                 Err(error) => self.refuse(&request, error),
             }
@@ -223,8 +226,14 @@ impl<'a> MirrorRequests<'a> {
     }
 
     /// Checks the deadline of a request, and returns the future that produces its reply. A write is submitted
-    /// before this returns.
-    fn prepare(&mut self, ask: Ask, timing: TimeLimit, rights: &Rights) -> Result<ReplyFuture<'a>, Error> {
+    /// before this returns, with the additional conditions in `confining`.
+    fn prepare(
+        &mut self,
+        ask: Ask,
+        confining: Vec<Check>,
+        timing: TimeLimit,
+        rights: &Rights,
+    ) -> Result<ReplyFuture<'a>, Error> {
         if timing.left.is_zero() {
             return Err(not_applied(Error::TimedOut));
         }
@@ -244,12 +253,14 @@ impl<'a> MirrorRequests<'a> {
             Ask::Write(command) => {
                 store.check_foreign_limits(&command)?;
                 self.has_deferred_writes = true;
-                reply_with_changes(writer.defer(command))
+                reply_with_changes(writer.defer(command.only_if(confining)))
             }
             Ask::Revert(directory, index, note) => {
-                let revert =
-                    store.revert_with(Ok(directory), index, note, move |command| writer.submit(command));
-                reply_with_changes(on_thread(context, move || revert.wait()))
+                let writer_rights = rights.clone();
+                let submit = move |command| writer.submit(command, &writer_rights);
+                let revert = store.revert_with(Ok(directory), index, note, submit);
+                let rights = rights.clone();
+                reply_with_changes(on_thread(context, move || Ok(rights.readable_changes(revert.wait()?))))
             }
             Ask::Edits(key) => {
                 let edits = store.edits(key);
@@ -359,6 +370,7 @@ impl<'a> MirrorRequests<'a> {
             if let Err(refusal) = finished.check_read(rights) {
                 finished.result = Err(refusal);
             }
+            redaction::result(rights, &mut finished.result);
         }
         std::mem::take(&mut self.finished)
     }
@@ -371,6 +383,9 @@ impl FinishedRequest {
             // Reading a directory requires more rights, but only the read shows whether the key is one.
             (Some(Ask::Node(key)), Ok(Reply::Node(node))) if node.is_dir() => {
                 rights::check_key(rights, key, Access::ReadAll)
+            }
+            (Some(ask), Ok(Reply::Node(node))) if !node.is_dir() => {
+                rights::check_request(rights, ask).and(rights.check_file(Access::Read, node.key()))
             }
             (Some(ask), _) => rights::check_request(rights, ask),
             (None, _) => Ok(()),
@@ -424,9 +439,12 @@ struct FencedWriter {
 }
 
 impl FencedWriter {
-    /// Queues `command` like [`FencedWriter::defer`], and starts it at once.
-    fn submit(&self, command: Command) -> Waiter<Vec<Arc<Change>>> {
-        let waiter = self.defer(command);
+    /// Checks a command that this member has planned for the mirror, and starts it at once.
+    fn submit(&self, command: Command, rights: &Rights) -> Waiter<Vec<Arc<Change>>> {
+        let waiter = match rights.confine(&self.store, &command) {
+            Ok(confining) => self.defer(command.only_if(confining)),
+            Err(refusal) => return Waiter::new(std::future::ready(Err(refusal))),
+        };
         self.store.engine().start_deferred();
         waiter
     }

@@ -66,8 +66,10 @@ fn check_command(rights: &Rights, command: &Command) -> Result<(), Error> {
             OperationRef::CreateInOrder(create) => (&create.directory, Access::Write),
         };
         check_key(rights, key, access)?;
-        if !rights.allows_effects_below(operation) {
-            check_key(rights, key, Access::WriteAll)?;
+
+        // A mirror relies on the value in the result of a renewal, so it must not get a redacted one.
+        if matches!(operation, OperationRef::Put(put) if put.refresh && !put.dir) {
+            rights.check_file(Access::Read, key)?;
         }
     }
 

@@ -20,7 +20,7 @@ use super::greeting::{self, InitialSync};
 use super::login::MirrorLogin;
 use super::requests::{FinishedRequest, MirrorRequests, TimeLimit};
 use super::socket::{InputError, MirrorSocket};
-use super::{refusals, rights};
+use super::{redaction, refusals, rights};
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::engine::mirror::protocol::{
@@ -326,7 +326,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         }
 
         // Changes go before answers, so that the mirror has applied a write by the time it sees the result.
-        self.send_changes(changes, position).await?;
+        self.send_changes(redaction::changes(self.login.rights(), changes), position).await?;
         for finished in self.requests.take_finished(self.login.rights()) {
             self.send_answer(finished).await?;
         }
@@ -367,7 +367,12 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         if !self.login.is_stale(self.context.store()) {
             return Ok(());
         }
+        let was_readable = redaction::readable_prefix_keys(self.login.rights(), &self.hello.prefixes);
         Box::pin(self.login.renew(self.context)).await?;
+        if redaction::readable_prefix_keys(self.login.rights(), &self.hello.prefixes) != was_readable {
+            // The mirror's copy was redacted for other rights, so it needs a new image.
+            self.feed = None;
+        }
         if self.login.has_ended() {
             return Err(SessionEnd::Goodbye(None));
         }
@@ -421,7 +426,9 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         let past = store.past(Index::default(), usize::MAX);
         let reading = self.read_clocks();
         self.deadlines.observe(reading);
-        let image = Image::new(prefixes, view.root(), past.changes, past.first, position, reading.log_time);
+        let root = redaction::tree(self.login.rights(), prefixes, view.root());
+        let history = redaction::changes(self.login.rights(), past.changes);
+        let image = Image::new(prefixes, &root, history, past.first, position, reading.log_time);
         drop(view);
 
         let mut sending = pin!(async {

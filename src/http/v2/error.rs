@@ -116,6 +116,7 @@ impl From<Error> for ApiError {
                 Self::new(code, cause, *index)
             }
             Error::CompareFailed { cause, index, .. } => Self::new(101, cause.as_bytes(), *index),
+            Error::Unauthorized { .. } => Self::unauthorized(),
             Error::RootReadOnly { index } => Self::new(107, "/", *index),
             Error::TooLarge { .. } => {
                 Self::without_index(210, error.to_string()).with_status(StatusCode::PAYLOAD_TOO_LARGE)

@@ -1,6 +1,7 @@
 //! A seeded test of rights: each kind of request goes to a member that has missed a change of users or roles.
 //!
-//! The change is acknowledged before the requests are sent, so each must get the verdict of the new rights.
+//! The change is acknowledged before the requests are sent, so each must get the verdict of the new rights. No
+//! response may contain a value that those rights do not allow reading.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,6 +19,9 @@ use crate::support::{Random, is_long_run, seeds, wait_until, with_sizes_of_run};
 
 const AMY: &str = "/_spinney/auth/users/amy";
 
+/// The value of `/app/secret`.
+const SECRET: &str = "classified";
+
 /// Time for the requests to reach the lagging member. If they take longer, the round passes and proves less.
 const LAG: Duration = Duration::from_millis(60);
 
@@ -27,6 +31,8 @@ enum Setup {
     Disabled,
     HoldsRoot,
     HoldsRole,
+    /// The role may only write, and the rules of the v3 API apply.
+    WritesOnly,
     RoleIsEmpty,
     HoldsNoRole,
     OtherPassword,
@@ -56,12 +62,14 @@ impl Setup {
         let hash = if self == Self::OtherPassword { "other" } else { hash };
         let user = json!({"user": "amy", "password": hash, "roles": roles});
         let patterns = if self == Self::RoleIsEmpty { json!([]) } else { json!(["/app*"]) };
-        let role = json!({"role": "app", "permissions": {"kv": {"read": patterns, "write": patterns}}});
+        let readable = if self == Self::WritesOnly { json!([]) } else { patterns.clone() };
+        let role = json!({"role": "app", "permissions": {"kv": {"read": readable, "write": patterns}}});
 
         for (key, record) in [
             (AMY, if self == Self::Removed { None } else { Some(user.to_string()) }),
             ("/_spinney/auth/roles/app", Some(role.to_string())),
             ("/_spinney/auth/enabled", Some((self != Self::Disabled).to_string())),
+            ("/_spinney/auth/no-guests", (self == Self::WritesOnly).then(String::new)),
         ] {
             wait_until("the record is written", || match (store.get_latest(key), &record) {
                 (Ok(node), Some(record)) if node.text() == Some(record) => true,
@@ -103,6 +111,16 @@ fn key_requests(dir: &str) -> Vec<(String, Value)> {
     ]
 }
 
+/// Returns writes below `dir` whose responses describe the previous values.
+fn overwriting_requests(dir: &str) -> Vec<(String, Value)> {
+    let set = json!({"operations": [{"set": format!("{dir}/txn"), "value": "1"}]});
+    vec![
+        (format!("PUT /v2/keys{dir}/put?value=1"), Value::Null),
+        (format!("DELETE /v2/keys{dir}/delete"), Value::Null),
+        ("POST /spinney/v1/txn".to_owned(), set),
+    ]
+}
+
 /// Returns a request of each kind that needs the role `root`.
 fn administrative_requests(name: &str) -> Vec<(String, Value)> {
     vec![
@@ -115,12 +133,14 @@ fn administrative_requests(name: &str) -> Vec<(String, Value)> {
 }
 
 /// Sends a request as `amy`, and returns whether it was allowed. Returns `None` if an election got in the way.
-fn is_allowed(address: SocketAddr, request: &str, body: Value) -> Option<bool> {
+fn is_allowed(address: SocketAddr, request: &str, body: Value, setup: Setup) -> Option<bool> {
     let (method, target) = request.split_once(' ').unwrap();
     let body = if body.is_null() { None } else { Some(body) };
     let (status, answer) = call_as(address, &format!("Basic {}", b64("amy:amy")), method, target, body);
     let text = answer.to_string();
     assert!(!text.contains("argon2") && !text.contains("_spinney"), "{request}: {text}");
+    let shows_secret = text.contains(SECRET) || text.contains(&b64(SECRET));
+    assert!(setup.allows_keys() || !shows_secret, "{setup:?}: {request}: {text}");
 
     let refusals = ["Insufficient credentials", "permission denied", "authentication failed"];
     if refusals.iter().any(|refusal| text.contains(refusal)) {
@@ -170,13 +190,18 @@ impl LaggingCluster {
         let store = self.cluster.store(leader);
         let address = self.addresses[lagging];
 
+        let old = &format!("{dir}-old");
+        for name in ["put", "delete", "txn"] {
+            wait_until("the old value is written", || store.set(format!("{old}/{name}"), SECRET).is_ok());
+        }
+
         // This read lets the follower catch up, and cache its verdict on the password.
         before.establish(&store, &self.hash);
-        is_allowed(address, "GET /v2/keys/app/secret?quorum=true", Value::Null);
+        is_allowed(address, "GET /v2/keys/app/secret?quorum=true", Value::Null, before);
         let _guard =
             self.cluster.store(lagging).guard(format!("{dir}/guarded"), |_| Ok::<(), String>(())).wait();
         let mut mirror = None;
-        if before.allows_login() && after.allows_login() {
+        if before.allows_login() && after.allows_login() && after != Setup::WritesOnly {
             mirror = Store::connector([format!("http://{address}")])
                 .mirror_nothing()
                 .user("amy", "amy")
@@ -187,8 +212,11 @@ impl LaggingCluster {
         self.cluster.isolate(&[lagging]);
         after.establish(&store, &self.hash);
         let revert = (format!("POST /spinney/v1/revert/app/secret?index={}", store.index()), Value::Null);
+        let writes_only = after == Setup::WritesOnly;
+        let guess = ("PUT /v2/keys/app/secret?prevValue=guess".to_owned(), Value::Null);
         let groups = [
-            (key_requests(dir), after.allows_keys()),
+            (if writes_only { vec![guess] } else { key_requests(dir) }, after.allows_keys()),
+            (overwriting_requests(old), after.allows_keys() || writes_only),
             (vec![revert], after.allows_keys()),
             (vec![("POST /v3/lease/leases".to_owned(), json!({}))], after.allows_login()),
             (vec![("POST /v3/lease/timetolive".to_owned(), json!({"ID": 1}))], after.allows_login()),
@@ -197,7 +225,7 @@ impl LaggingCluster {
         thread::scope(|scope| {
             for (requests, expected) in groups {
                 for (request, body) in requests {
-                    scope.spawn(move || self.expect(address, &request, body, expected, story));
+                    scope.spawn(move || self.expect(address, &request, body, after, expected, story));
                 }
             }
             if let Some(mirror) = &mirror {
@@ -209,14 +237,29 @@ impl LaggingCluster {
 
         // The page reads locally, so the new rights apply to it once the member has caught up.
         wait_until("the member catches up", || self.cluster.store(lagging).latest().wait().is_ok());
-        self.expect(address, "GET /spinney/v1/nodes/app/secret", Value::Null, after.allows_keys(), story);
+        self.expect(
+            address,
+            "GET /spinney/v1/nodes/app/secret",
+            Value::Null,
+            after,
+            after.allows_keys(),
+            story,
+        );
         if !after.allows_keys() {
             assert!(self.cluster.store(lagging).get(dir).is_err(), "{story}: a refused write was applied");
         }
     }
 
-    fn expect(&self, address: SocketAddr, request: &str, body: Value, expected: bool, story: &str) {
-        if let Some(was_allowed) = is_allowed(address, request, body) {
+    fn expect(
+        &self,
+        address: SocketAddr,
+        request: &str,
+        body: Value,
+        setup: Setup,
+        expected: bool,
+        story: &str,
+    ) {
+        if let Some(was_allowed) = is_allowed(address, request, body, setup) {
             assert_eq!(was_allowed, expected, "{story}: {request}");
             self.verdicts.fetch_add(1, Ordering::Relaxed);
         }
@@ -239,7 +282,7 @@ fn each_request_gets_the_verdict_of_the_latest_rights() {
     for member in 0..3 {
         wait_until("v3 is enabled", || cluster.store(member).enable_v3().is_ok());
     }
-    wait_until("the secret is written", || cluster.store(0).set("/app/secret", "1").is_ok());
+    wait_until("the secret is written", || cluster.store(0).set("/app/secret", SECRET).is_ok());
     let servers = [0, 1, 2].map(|member| harness::serve(&cluster.store(member)).0);
     let addresses = servers.each_ref().map(|server| server.addresses()[0]);
     let cluster =
@@ -257,6 +300,7 @@ fn each_request_gets_the_verdict_of_the_latest_rights() {
             (HoldsRole, RoleIsEmpty),
             (RoleIsEmpty, HoldsRole),
             (Disabled, HoldsNoRole),
+            (HoldsRole, WritesOnly),
         ];
         for (round, (before, after)) in random.shuffled(&changes).into_iter().enumerate() {
             cluster.run_round(&format!("seed{seed}-round{round}"), before, after, &mut random);

@@ -23,6 +23,8 @@ mod large_responses;
 mod lease;
 mod lock;
 mod options;
+#[cfg(feature = "connect")]
+mod other_routes;
 mod requests;
 mod space;
 mod status;

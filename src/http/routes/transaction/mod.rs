@@ -106,14 +106,19 @@ async fn transact(
         }
 
         let command = prepare(store, &body, to_path)?.into_command()?;
-        let command = store.sign(command, rights.author(), None).only_if(rights.write_conditions(store));
+        let confining = rights.confine(store, &command)?;
+        let command = store
+            .sign(command, rights.author(), None)
+            .only_if(confining)
+            .only_if(rights.write_conditions(store));
         let changes = store.engine().submit::<Vec<_>>(command).await.map_err(hide_failed_condition);
         if !retries.should_retry(&changes, requester, &mut rights).await {
             break (options, changes);
         }
     };
-    let changes =
+    let mut changes =
         changes.inspect_err(|error| context.stats().count_failed_proposal(error)).map_err(to_api_error)?;
+    changes.iter_mut().for_each(|change| rights.redact(change));
 
     let index = changes.last().map_or_else(|| context.store().index(), |change| change.index());
     Ok((index.max(Index::new(options.index.unwrap_or_default())), changes))
@@ -148,10 +153,17 @@ fn authorize(body: &[u8], to_path: ToPath, rights: &Rights) -> Result<TxnOptions
         let access = if is_recursive { Access::WriteAll } else { Access::Write };
         is_allowed = is_allowed && rights.check_v2_path(access, &to_path(&key)).is_ok();
 
-        // When a directory expires, so do the keys that others have put into it.
-        if matches!(action, TxnAction::Mkdir { ttl: Some(_) }) {
-            is_allowed = is_allowed && rights.allows_content(Access::WriteAll, &to_path(&key));
-        }
+        // A dry run builds no command for `Rights::confine`, so the rules of v3 are also checked here.
+        let allows_file =
+            |access| parse_key(&to_path(&key)).ok().is_none_or(|key| rights.allows_file(access, &key));
+        is_allowed = is_allowed
+            && match action {
+                _ if rights.is_unchecked() => true,
+                TxnAction::Check { value: Some(_), .. } => allows_file(Access::Read),
+                TxnAction::Set { .. } => allows_file(Access::Write),
+                TxnAction::Mkdir { ttl: Some(_) } => rights.allows_content(Access::WriteAll, &to_path(&key)),
+                _ => true,
+            };
     })?;
 
     if directory_checks > DIRECTORY_CHECKS_MAX {

@@ -29,7 +29,7 @@ use serde_json::Value;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::node::Node;
 use crate::compat::form::Parameters;
-use crate::http::auth::{Access, Requester};
+use crate::http::auth::{Access, Requester, is_open_to_guests};
 use crate::http::context::ApiContext;
 use crate::http::route::Browse;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
@@ -91,6 +91,7 @@ async fn whoami(context: &ApiContext, parts: &Parts) -> Result<ApiResponse, ApiE
     rights.check_credentials()?;
     Ok(json(serde_json::json!({
         "auth": !rights.is_unchecked(),
+        "open": is_open_to_guests(context.store()).then_some(true),
         "user": rights.user().map(|user| &user.user),
         "root": rights.check_root().is_ok(),
         "read": Vec::from_iter(rights.patterns(Access::Read)),
@@ -124,7 +125,7 @@ async fn read(
             None => (node.ok(), index),
         };
         visible.refresh(&store)?;
-        let Some(node) = node.filter(|node| visible.contains(node)) else {
+        let Some(node) = node.and_then(|node| visible.select(node)) else {
             return Err(ApiError::new(100, key.as_str(), index));
         };
 

@@ -51,7 +51,14 @@ impl Visible {
     }
 
     pub(super) fn may_read(&self, key: &Key) -> bool {
-        !key_encoding::is_reserved_key(key) && self.0.allows_path(Access::Read, &key_encoding::to_wire(key))
+        !key_encoding::is_reserved_key(key)
+            && self.0.allows_path(Access::Read, &key_encoding::to_wire(key))
+            && self.0.allows_file(Access::Read, key)
+    }
+
+    /// Returns `node` if the user may see it, without an own value that the user may not read.
+    pub(super) fn select(&self, node: Node) -> Option<Node> {
+        if self.contains(&node) { Some(self.0.hide_own_value(node)) } else { None }
     }
 
     /// Whether the user may read every key below `dir`.

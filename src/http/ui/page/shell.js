@@ -2,7 +2,7 @@
 // the tree of keys, and the bar that counts unsaved edits.
 
 import { capitalize, currentRoute, h, mayReadAnyKey, session, viewUrl } from "./lib/index.js";
-import { badge, emptyState, icon, lateFailureBanner, overlays, whenLoaded } from "./parts/index.js";
+import { badge, emptyState, icon, lateFailureBanner, notice, overlays, whenLoaded } from "./parts/index.js";
 import { clusterQuery, connectionBanner, connectionStatus, staleness } from "./views/cluster/health.js";
 import { keysView } from "./views/keys/node.js";
 import { tree } from "./views/keys/tree.js";
@@ -38,6 +38,7 @@ export function shell() {
     topBar(route),
     h("div.banner",
       connectionBanner(), loadFailureBanner(), lateFailureBanner(), deferred.views?.verdictBanner(),
+      guestsBanner(),
     ),
     h("div.panes", { "data-stale": isStale },
       showsTree && tree(route),
@@ -103,4 +104,10 @@ function searchBox(searchText) {
     h("input", { name: "q", value: searchText, "aria-label": label, placeholder: label, maxlength: 256 }),
     h("kbd", { "aria-hidden": true }, "/"),
   );
+}
+
+function guestsBanner() {
+  return session.me?.open && notice("warn", "Anyone can still change all keys without a password.", [
+    "To close the store, run ", h("code", "spinney -u root role revoke guest --path '/*' --readwrite"),
+  ]);
 }

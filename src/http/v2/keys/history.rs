@@ -78,7 +78,7 @@ async fn read_history(context: &ApiContext, parts: &Parts, path: &[u8]) -> Resul
 
     let response = match at {
         Some(index) => read_at(context, &mut permission.rights, key, scope, index).await,
-        None => list_changes(context, key, scope, &read),
+        None => list_changes(context, &mut permission.rights, key, scope, &read),
     };
     permission.confirm(context.store())?;
     response
@@ -87,6 +87,7 @@ async fn read_history(context: &ApiContext, parts: &Parts, path: &[u8]) -> Resul
 /// Responds with the recorded changes of `key`, or with a page of its edits.
 fn list_changes(
     context: &ApiContext,
+    rights: &mut Rights,
     key: Key,
     scope: ListingScope,
     read: &ParameterReader<'_>,
@@ -98,8 +99,13 @@ fn list_changes(
         let until = read.number("until", 203)?.map_or(index, Index::new);
         let limit = read.number("limit", 209)?.unwrap_or(EDITS_PER_PAGE).try_into().unwrap_or(usize::MAX);
 
-        // Fetch one edit more than requested, to find out whether there is another page.
-        let (oldest, mut edits) = store.newest_edits(&filter, until, limit.saturating_add(1));
+        // Fetch one edit more than requested, to find out whether there is another page. If some may turn out
+        // to be unreadable, fetch all.
+        let count =
+            if rights.allows_file(Access::Read, &filter.key) { limit.saturating_add(1) } else { usize::MAX };
+        let (oldest, mut edits) = store.newest_edits(&filter, until, count);
+        let rights = rights.refresh(store);
+        edits.retain_mut(|edit| rights.keeps_readable_part(edit));
         let has_more = edits.len() > limit;
         edits.truncate(limit);
         encode::edits(oldest, has_more, edits).into()
@@ -109,7 +115,7 @@ fn list_changes(
         let (oldest, edits) = store.newest_edits(&Filter { hidden: false, ..filter }, index, usize::MAX);
         let oldest = oldest.min(recent.0);
         let changes = Store::prepend_edits(edits.into_iter().rev(), recent);
-        encode::changes("oldest", oldest, changes, true).into()
+        encode::changes("oldest", oldest, rights.refresh(store).readable_changes(changes), true).into()
     };
     Ok(success(context, StatusCode::OK, body, index))
 }
@@ -127,8 +133,7 @@ async fn read_at(
     let found = context.threads().run(move || store.get_at(&wanted, index)).await??;
     let found = found.ok_or_else(|| ApiError::new(100, key_encoding::to_wire(&key), index))?;
 
-    let rights = rights.refresh(context.store());
-    rights.require(rights.allows_found(&found))?;
+    let found = rights.refresh(context.store()).readable_node(found).ok_or_else(ApiError::unauthorized)?;
     let body = listing::encode(found, scope, context.store().now());
     Ok(success(context, StatusCode::OK, body, index))
 }
@@ -168,7 +173,7 @@ async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<
         Some(last) if !is_dry_run => last.index(),
         _ => context.store().index(),
     };
-    let body = encode::changes("index", index, changes.clone(), false);
+    let body = encode::changes("index", index, rights.readable_changes(changes.clone()), false);
     let mut response = success(context, StatusCode::OK, body, index);
     if !is_dry_run {
         verdict::add_hint(context.store(), parts, &changes, &mut response);
@@ -203,6 +208,7 @@ impl RevertRequest {
         let author = rights.author();
         let conditions = rights.write_conditions(store);
         let writer = store.clone();
+        let rights = rights.clone();
 
         // A dry run is never split, because each part builds on the ones before it.
         let bytes_max = if self.is_dry_run { usize::MAX } else { store.engine().config().transaction_bytes };
@@ -213,7 +219,10 @@ impl RevertRequest {
             self.note.clone(),
             bytes_max,
             move |command| {
-                let command = command.only_if(conditions.clone());
+                let command = match rights.confine(&writer, &command) {
+                    Ok(confining) => command.only_if(confining).only_if(conditions.clone()),
+                    Err(refusal) => return std::future::ready(Err(refusal)),
+                };
                 // This check finds edits between `unchanged_since` and now. Later edits are caught by the command
                 // itself, which fails if the key has changed since the command was built. The earlier parts of a
                 // large revert are edits too, so only the first part of each attempt is checked.

@@ -140,10 +140,10 @@ async fn execute(
 ) -> Result<ApiResponse, ApiError> {
     match request {
         KeysRequest::Get { key, scope } => {
-            let ReadResult { node, index, now } = context.store().read(&key);
+            let ReadResult { mut node, index, now } = context.store().read(&key);
             permission.confirm(context.store())?;
-            if let Ok(node) = &node {
-                permission.rights.require(permission.rights.allows_found(node))?;
+            if let Ok(found) = node {
+                node = Ok(permission.rights.readable_node(found).ok_or_else(ApiError::unauthorized)?);
             }
             context.stats().count(RequestKind::Get, node.is_ok());
             let body = listing::encode(node?, scope, now);
@@ -228,19 +228,24 @@ async fn submit(
 
     let mut retries = WriteRetries::default();
     loop {
+        let mut confining = Vec::new();
         if !permission.rights.is_unchecked() {
-            permission.admit_effects_below(requester, &command).await?;
+            confining = permission.admit_command(requester, store, &command).await?;
         }
 
         let author = permission.rights.author();
-        let conditions = permission.rights.write_conditions(store);
+        let mut conditions = permission.rights.write_conditions(store);
+        conditions.append(&mut confining);
         // A write without conditions is never repeated, so its value does not have to be copied.
         if conditions.is_empty() {
             return Ok(send(command, author, conditions).await);
         }
 
-        let result = send(command.clone(), author, conditions).await.map_err(hide_failed_condition);
+        let mut result = send(command.clone(), author, conditions).await.map_err(hide_failed_condition);
         if !retries.should_retry(&result, requester, &mut permission.rights).await {
+            if let Ok(change) = &mut result {
+                permission.rights.redact(change);
+            }
             return Ok(result);
         }
         permission.admit(requester).await?;

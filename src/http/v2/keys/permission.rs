@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::http::auth::{Access, Denial, Requester, Rights};
 use crate::http::v2::error::ApiError;
-use crate::state::tree::Command;
+use crate::state::tree::{Check, Command, Delete, Put};
 use crate::store::Store;
 
 /// The rights of a request's sender, and the access to a path that the request needs.
@@ -38,17 +38,24 @@ impl<'a> PathPermission<'a> {
         }
     }
 
-    /// Checks the rights for what `command` does below its key.
-    pub(super) async fn admit_effects_below(
+    /// Checks the rights for all that `command` does, and returns the conditions of [`Rights::confine`].
+    pub(super) async fn admit_command(
         &mut self,
         requester: Requester<'_>,
+        store: &Store,
         command: &Command,
-    ) -> Result<(), ApiError> {
-        let check = |rights: &Rights| -> Result<(), ApiError> {
+    ) -> Result<Vec<Check>, ApiError> {
+        // If the sender may write only a directory of this name, the verdict depends on the current node.
+        if let Command::Put(Put { key, .. }) | Command::Delete(Delete { key, .. }) = command
+            && !self.rights.allows_file(Access::Write, key)
+        {
+            store.catch_up_with_leader().await?;
+        }
+
+        let check = |rights: &Rights| -> Result<_, ApiError> {
             // The path is checked again, because a refusal renews the rights.
             rights.check_v2_path(self.access, &self.path)?;
-            let is_allowed = command.operations().all(|operation| rights.allows_effects_below(operation));
-            Ok(rights.require(is_allowed)?)
+            Ok(rights.confine(store, command)?)
         };
         requester.admit(&mut self.rights, check).await
     }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use axum::body::Bytes;
 use http_body::{Body, Frame};
@@ -53,7 +53,7 @@ pub(super) fn start(
     permit: WatchPermit,
     event_cache: Arc<EncodedEventCache>,
 ) -> Result<WatchStart, ApiError> {
-    let (past, next) = search_history(store, index, &params)?;
+    let (past, next) = search_history(store, index, &params, &mut permission)?;
     permission.confirm(store)?;
     if !params.stream
         && let Some(change) = past.front()
@@ -89,6 +89,7 @@ fn search_history(
     store: &Store,
     index: Index,
     params: &WatchParams,
+    permission: &mut PathPermission<'_>,
 ) -> Result<(VecDeque<Arc<Change>>, Option<Index>), ApiError> {
     let mut found = VecDeque::new();
     let Some(since) = params.since else { return Ok((found, None)) };
@@ -100,10 +101,13 @@ fn search_history(
             return Err(ApiError::history_cleared(past.first, since, index));
         }
 
+        permission.confirm(store)?;
         let is_complete = past.changes.len() < HISTORY_BATCH;
         for change in past.changes {
             next = change.index().next();
-            if matches_past(&change, params) {
+            if matches_past(&change, params)
+                && let Some(change) = permission.rights.readable_change(change)
+            {
                 found.push_back(change);
                 if !params.stream {
                     return Ok((found, Some(next)));
@@ -177,12 +181,15 @@ impl WatchBody {
         if let Some(change) = self.past.pop_front() {
             return Poll::Ready(Some(Ok(self.encode_change(&change))));
         }
-        self.watch.poll_recv(context).map(|event| match event {
-            Some(event) => Some(Ok(self.encode(&event))),
-            // The store has closed. Abort the connection, because a normal end of the body would tell the
-            // client that no event will follow.
-            None => Some(Err(connection_aborted())),
-        })
+        while let Some(event) = ready!(self.watch.poll_recv(context)) {
+            if let Some(json) = self.encode(event) {
+                return Poll::Ready(Some(Ok(json)));
+            }
+        }
+
+        // The store has closed. Abort the connection, because a normal end of the body would tell the client
+        // that no event will follow.
+        Poll::Ready(Some(Err(connection_aborted())))
     }
 
     /// Returns the JSON of a change. For a large change, returns the first piece and keeps the rest in
@@ -197,25 +204,28 @@ impl WatchBody {
         piece.into()
     }
 
-    fn encode(&mut self, event: &Event) -> Bytes {
+    /// Returns the JSON of an event, or `None` if the client may not see it.
+    fn encode(&mut self, event: Event) -> Option<Bytes> {
         if let Err(denial) = self.permission.confirm(&self.store) {
             self.is_finished = true;
-            return ApiError::from(denial).body().into();
+            return Some(ApiError::from(denial).body().into());
         }
 
         match event {
             Event::Change(change) => {
+                let change = self.permission.rights.readable_change(change)?;
                 self.is_finished = !self.stream;
                 // When the watched key itself is removed, etcd sends the event to a stream twice. Do the
                 // same.
                 if self.stream && change.action.is_removal() && change.key() == self.watch.key() {
-                    self.past.push_back(Arc::clone(change));
+                    self.past.push_back(Arc::clone(&change));
                 }
-                self.encode_change(change)
+                Some(self.encode_change(&change))
             }
             Event::Resync(resync) => {
                 self.is_finished = true;
-                ApiError::history_cleared(resync.history_from, resync.missed_from, resync.index).body().into()
+                let error = ApiError::history_cleared(resync.history_from, resync.missed_from, resync.index);
+                Some(error.body().into())
             }
         }
     }

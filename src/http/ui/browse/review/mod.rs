@@ -113,6 +113,7 @@ fn write(store: &Store, commands: Vec<Command>, rights: &Rights) -> Result<Vec<A
             Err(error) => return Err(parts::interrupted(error)),
         }
     }
+    changes.iter_mut().for_each(|change| rights.redact(change));
     Ok(changes)
 }
 

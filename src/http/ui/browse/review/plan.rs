@@ -63,9 +63,13 @@ pub(super) fn plan(store: &Store, request: &ReviewRequest, rights: &mut Rights) 
         Intent::Revert { key, index, .. } => planner.revert(key, *index)?,
     };
 
-    // The engine asks the guards, and refuses a write for which the tree has no space.
+    // The conditions that this returns are not needed, because each part checks the nodes that it replaces.
     let transaction = Transaction { checks: Vec::new(), operations };
-    store.engine().check(&Command::Transaction(transaction.clone()))?;
+    let command = Command::Transaction(transaction.clone());
+    planner.rights.confine_with(&command, |key| planner.node(key).cloned())?;
+
+    // The engine asks the guards, and refuses a write for which the tree has no space.
+    store.engine().check(&command)?;
 
     let mut effects = Vec::new();
     tree::preview(view.root().clone(), view.index(), store.now(), transaction.clone(), |one| {
@@ -164,7 +168,9 @@ impl Planner<'_> {
                 dir.created() <= seen.index && self.store.view_without_edits(dir.key(), seen.index).is_some()
             }
             (Some(file), Some(seen)) => match &seen.content {
-                Some(content) if !is_permanent(file) => content.bytes() == file.value(),
+                Some(content) if !is_permanent(file) && !self.rights.hides(file) => {
+                    content.bytes() == file.value()
+                }
                 _ => seen.modified == Some(file.modified()),
             },
         }
@@ -184,7 +190,9 @@ impl Planner<'_> {
         let Some(node) = self.node(&draft.key) else { return draft.kind == DraftKind::Remove };
         let has_lifetime = draft.ttl.is_none_or(|ttl| (ttl == 0) == is_permanent(node));
         match draft.kind {
-            DraftKind::Set => has_lifetime && !node.is_dir() && node.value() == draft.value(),
+            DraftKind::Set => {
+                has_lifetime && !node.is_dir() && !self.rights.hides(node) && node.value() == draft.value()
+            }
             DraftKind::Mkdir => has_lifetime && node.is_dir(),
             DraftKind::Remove => false,
         }
@@ -197,7 +205,9 @@ impl Planner<'_> {
             copied.map(move |node| (&node.key()[top.key().len()..], node.is_dir(), node.value()))
         }
 
-        self.node(from).zip(self.node(to)).is_some_and(|(source, target)| content(source).eq(content(target)))
+        let readable =
+            |key: &Key| self.node(key).filter(|top| !subtree(top).any(|node| self.rights.hides(node)));
+        readable(from).zip(readable(to)).is_some_and(|(source, target)| content(source).eq(content(target)))
     }
 
     fn save(&self, drafts: &[Draft]) -> Result<Vec<Operation>, ApiError> {
@@ -255,6 +265,7 @@ impl Planner<'_> {
         let mut transaction = self.store.txn();
         let mut bytes = 0;
         for node in subtree(&source).filter(|node| !is_leased(node)) {
+            self.rights.require(!self.rights.hides(node))?;
             bytes += node.bytes() - from.len() + to.len();
             if bytes > COPY_BYTES_MAX {
                 return Err(invalid(format!(
@@ -289,6 +300,11 @@ impl Planner<'_> {
 
         // The rights were checked for the node as it is now, but it may have been of the other kind back then.
         for operation in &operations {
+            if let Operation::Put(put) = operation
+                && !put.dir
+            {
+                self.rights.check_file(Access::Read, &put.key)?;
+            }
             if let Operation::Put(put) = operation
                 && put.key == *key
             {

@@ -1,0 +1,63 @@
+//! Removes from the data for a mirror the values that its user may not read. `auth/v3_rules.rs` explains when
+//! there are any.
+//!
+//! The own value of a directory is sent as an empty file instead of being left out. A mirror counts the nodes of
+//! a directory for the condition that it is unchanged, and must arrive at the same number as its member.
+
+use std::sync::Arc;
+
+use crate::base::model::event::Change;
+use crate::base::node::{Content, Node};
+use crate::compat::key_encoding::RESERVED;
+use crate::engine::mirror::protocol::{Prefixes, Reply};
+use crate::error::Error;
+use crate::http::auth::{Access, Rights};
+use crate::state::tree::{self, v3::OWN_VALUE};
+
+/// Tells for each prefix whether the user may read the key of that name. All else in a prefix is always readable.
+pub(super) fn readable_prefix_keys(rights: &Rights, prefixes: &Prefixes) -> Vec<bool> {
+    prefixes.keys().iter().map(|prefix| rights.allows_file(Access::Read, prefix)).collect()
+}
+
+/// Returns a tree with the content that `root` has within `prefixes`.
+pub(super) fn tree(rights: &Rights, prefixes: &Prefixes, root: &Node) -> Node {
+    let found = prefixes.keys().iter().filter_map(|prefix| root.descendant(prefix));
+    let mut nodes: Vec<_> = found.filter(|node| !rights.hides(node)).cloned().collect();
+    for node in &mut nodes {
+        empty_own_value(rights, node);
+    }
+    tree::graft(&nodes, RESERVED)
+}
+
+/// Returns the changes that keep such a tree up to date.
+pub(super) fn changes(rights: &Rights, changes: Vec<Arc<Change>>) -> Vec<Arc<Change>> {
+    let redact = |mut change: Arc<Change>| {
+        if change.node.name() != OWN_VALUE {
+            return rights.readable_change(change);
+        }
+        rights.redact(&mut change);
+        rights.redact_node(&mut Arc::make_mut(&mut change).node);
+        Some(change)
+    };
+    changes.into_iter().filter_map(redact).collect()
+}
+
+/// Redacts the result of a request.
+pub(super) fn result(rights: &Rights, result: &mut Result<Reply, Error>) {
+    match result {
+        Ok(Reply::Node(node)) => empty_own_value(rights, node),
+        Ok(Reply::Changes(changes)) => changes.iter_mut().for_each(|change| rights.redact(change)),
+        Ok(Reply::Edits(edits)) => edits.retain_mut(|sent| rights.keeps_readable_part(&mut sent.0)),
+        Err(Error::CompareFailed { current: Some(node), .. }) => rights.redact_node(node),
+        Ok(Reply::Done | Reply::Members(_) | Reply::Fallback(_)) | Err(_) => {}
+    }
+}
+
+fn empty_own_value(rights: &Rights, node: &mut Node) {
+    if node.child(OWN_VALUE).is_some_and(|own| rights.hides(own))
+        && let Content::Directory(children) = &mut node.make_mut().content
+        && let Some(own) = children.get_mut(OWN_VALUE)
+    {
+        rights.redact_node(own);
+    }
+}
