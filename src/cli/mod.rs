@@ -140,7 +140,7 @@ fn run_command(
                 {
                     return serve_with_config_file(file);
                 }
-                notes.extend(serve::etcd_flags::review(flags, &switched_off)?);
+                notes.extend(serve::etcd_flags::review(flags)?);
                 let serve = program.find_subcommand("serve");
                 notes.extend(serve.map(serve::etcd_flags::unknown_variables).unwrap_or_default());
             }

@@ -45,7 +45,7 @@ pub(super) mod etcd_flags {
         program
     }
 
-    pub(crate) fn review(_: &ArgMatches, _switched_off: &[String]) -> Result<Vec<String>, CommandFailure> {
+    pub(crate) fn review(_: &ArgMatches) -> Result<Vec<String>, CommandFailure> {
         Ok(Vec::new())
     }
 

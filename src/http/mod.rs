@@ -58,6 +58,8 @@ mod v2;
 #[cfg(feature = "v3")]
 mod v3;
 
+#[cfg(feature = "cli")]
+pub(crate) use auth::is_open_to_guests;
 pub use cors::Cors;
 #[cfg(feature = "cli")]
 pub(crate) use proxy::{EventDecoder, ProxyConfig, parse_url, run as run_proxy};
@@ -71,3 +73,8 @@ pub use transport::limits::Limits;
 pub(crate) use transport::listener::{Listener, Protocol, widen_backlog};
 #[cfg(feature = "tls")]
 pub use transport::tls::Tls;
+
+/// The version of etcd that the server reports, in all APIs. Clients compare it with a minimum: kubeadm requires
+/// 3.5.24, and kube-apiserver asks for the progress of watches only from 3.5.13 on. Patroni parses it as three
+/// numbers, so it cannot have a suffix.
+const ETCD_VERSION: &str = "3.6.0";

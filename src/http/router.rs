@@ -23,7 +23,7 @@ use crate::http::transport::hosts::HostWhitelist;
 use crate::http::transport::memory::RequestMemory;
 use crate::http::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
 use crate::http::transport::request_body;
-use crate::http::transport::response::{self, ApiResponse};
+use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::transport::waiting::WaitsForEvents;
 #[cfg(feature = "ui")]
 use crate::http::ui;
@@ -81,6 +81,8 @@ impl ApiRouter {
         } else if !cors.allows(&parts) {
             let message = "web pages of this origin may not change anything here (setting `cors`)";
             response::message(StatusCode::FORBIDDEN, context.rename_options(message))
+        } else if !context.limits().allows_v2 && path.starts_with(b"/v2/") {
+            v2_is_off(context)
         } else {
             dispatch(context, &parts, route, &mut body, load).await
         };
@@ -163,6 +165,16 @@ async fn dispatch(
         Route::Unknown if context.info().has_ui && ui::is_for_page(parts) => ui::handle(parts),
         Route::Unknown => response::not_found(),
     }
+}
+
+/// Response to a path of the v2 API while that is turned off. The status is etcd's, and a header lets the
+/// program `spinney` tell this from a missing key or user.
+fn v2_is_off(context: &ApiContext) -> ApiResponse {
+    let mut response =
+        response::error_text(StatusCode::NOT_FOUND, "the v2 API is turned off (--enable-v2=false)\n");
+    response.headers_mut().insert("x-spinney-v2", HeaderValue::from_static("off"));
+    response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
+    response
 }
 
 /// Response to a path with an invalid percent escape. As with Go's server, it is plain text and closes the

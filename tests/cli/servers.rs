@@ -95,12 +95,16 @@ impl Server {
         Some(Self { child, url, id: String::new(), directory, is_etcd: true }.identified())
     }
 
-    /// Asks the server for its member id. This is skipped for TLS, because `request` speaks plain HTTP only.
+    /// Asks the server for its member id. This is skipped for TLS, because `request` speaks plain HTTP only,
+    /// and if the v2 API is off.
     fn identified(mut self) -> Self {
         if !self.url.starts_with("http://") {
             return self;
         }
         let members = self.request("GET", "/v2/members", "");
+        if members.starts_with("HTTP/1.1 404") {
+            return self;
+        }
         let (_, rest) = members.split_once("\"id\":\"").unwrap_or_else(|| panic!("{members}"));
         self.id = rest[..rest.find('"').unwrap()].to_owned();
         self
@@ -109,6 +113,11 @@ impl Server {
     #[cfg(target_os = "linux")]
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
+    }
+
+    /// Reads the log until it contains `words`.
+    pub(crate) fn log_until(&mut self, words: &str) -> String {
+        self.child.log_until(words)
     }
 
     pub(crate) fn data(&self) -> PathBuf {

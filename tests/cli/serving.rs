@@ -204,9 +204,9 @@ fn variables_beside_a_config_file_are_reported() {
 
 #[test]
 fn ignored_flags_are_logged() {
-    let said = refused(&["--snapshot-count", "5000", "--enable-v2", "--listen-client-urls", "nonsense"]);
+    let said = refused(&["--snapshot-count", "5000", "--pre-vote", "--listen-client-urls", "nonsense"]);
     assert!(said.contains("note: --snapshot-count is ignored: a snapshot is taken when the log"), "{said}");
-    assert!(said.contains("note: --enable-v2 is ignored"), "{said}");
+    assert!(said.contains("note: --pre-vote is ignored"), "{said}");
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn unusable_variables_that_earlier_versions_ignored_do_not_prevent_the_start() {
 
     for urls in ["nonsense", "https://127.0.0.1:0", &taken_url] {
         let mut command = spinney();
-        command.env("ETCD_LISTEN_CLIENT_HTTP_URLS", urls).env("ETCD_ENABLE_GRPC_GATEWAY", "maybe");
+        command.env("ETCD_LISTEN_CLIENT_HTTP_URLS", urls);
         let server = Server::serve(command, tempfile::tempdir().unwrap(), &[]);
         assert!(
             server.request("POST", "/v3/kv/put", r#"{"key":"YQ=="}"#).starts_with("HTTP/1.1 200"),
@@ -241,26 +241,110 @@ fn unusable_variables_that_earlier_versions_ignored_do_not_prevent_the_start() {
 }
 
 #[test]
-fn an_invalid_switch_for_the_gateway_in_a_config_file_is_only_logged() {
+fn a_restriction_that_cannot_be_obeyed_stops_the_start() {
+    // The invalid URL would end the start too, but later and with another message.
+    let check = |said: String, why: &str| {
+        assert!(
+            said.contains(why) && !said.contains("nonsense") && !said.contains("sesame"),
+            "{why}: {said}"
+        );
+    };
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, "listen-client-urls: nonsense\nenable-grpc-gateway: maybe\n").unwrap();
+    let with_file = |text: &str, variables: &[(&str, &str)]| {
+        std::fs::write(&file, format!("listen-client-urls: nonsense\n{text}\n")).unwrap();
+        log_with_variables(&["serve", "--config-file", file.path().to_str().unwrap()], variables)
+    };
 
-    // The start gets as far as the invalid URL.
-    let said = refused(&["--config-file", file.path().to_str().unwrap()]);
-    assert!(said.contains("is ignored: its value should be true or false"), "{said}");
-    assert!(said.contains("should begin with http://"), "{said}");
+    for name in [
+        "discovery-token",
+        "discovery-endpoints",
+        "peer-cert-allowed-cn",
+        "enable-v2",
+        "enable-grpc-gateway",
+        "tls-min-version",
+        "auth-token",
+        "auth-token-ttl",
+    ] {
+        let variable = format!("ETCD_{}", name.replace('-', "_").to_uppercase());
+        check(log_with_variables(&["serve", &format!("--{name}=x")], &[]), name);
+        check(log_with_variables(&["serve"], &[(&variable, "x")]), name);
+        check(with_file(&format!("{name}: x"), &[]), name);
+    }
+    for section in ["client-transport-security", "peer-transport-security"] {
+        for name in ["allowed-cn", "allowed-hostname"] {
+            check(with_file(&format!("{section}:\n  {name}: [a]"), &[]), name);
+        }
+    }
+    check(with_file("discovery-config:\n  token: sesame", &[]), "no discovery service");
+    for name in ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"] {
+        check(log_with_variables(&["serve"], &[(name, "sesame")]), name);
+        check(with_file("", &[(name, "sesame")]), name);
+    }
 }
 
 #[test]
-fn restrictions_that_have_no_effect_are_logged() {
-    let file = tempfile::NamedTempFile::new().unwrap();
+fn the_v2_api_can_be_turned_off_and_commands_then_say_so() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("config.yml");
+    let data = directory.path().join("data");
     let text =
-        "listen-client-urls: nonsense\nenable-v2: false\npeer-transport-security:\n  allowed-cn: [a]\n";
+        format!("data-dir: {}\nlisten-client-urls: http://127.0.0.1:0\nenable-v2: no\n", data.display());
     std::fs::write(&file, text).unwrap();
 
-    let said = refused(&["--config-file", file.path().to_str().unwrap()]);
-    assert!(said.contains("--enable-v2=false is ignored"), "{said}");
-    assert!(said.contains("access is NOT restricted by name"), "{said}");
+    let config_file = format!("--config-file={}", file.display());
+    for (flag, variable) in [("--enable-v2=false", ""), ("--name=a", "false"), (&config_file, "")] {
+        let mut command = spinney();
+        crate::servers::set_sizes_of_run(&mut command);
+        command.env("ETCD_ENABLE_V2", variable);
+        let server = Server::serve(command, tempfile::tempdir().unwrap(), &[flag]);
+        assert!(server.request("POST", "/v3/kv/put", r#"{"key":"L2E="}"#).starts_with("HTTP/1.1 200"));
+        for path in ["/v2/keys/a", "/%762/keys/a", "/v2/members", "/v2/auth/users", "/v2/stats/self"] {
+            assert!(server.request("GET", path, "").starts_with("HTTP/1.1 404"), "{flag}: {path}");
+        }
+        for words in [["get", "/a"], ["export", "/"], ["member", "list"], ["user", "list"]] {
+            let said = output(spinney(), &[["--endpoints", &server.url], words].concat());
+            assert!(said.contains("this command needs the v2 API"), "{words:?}: {said}");
+        }
+    }
+}
+
+#[test]
+fn enabling_authentication_warns_until_the_store_is_closed() {
+    const REMEDY: &str = "role revoke guest --path '/*' --readwrite";
+
+    let mut server = Server::spinney(&[]);
+    let flags = format!("--endpoints {} --timeout 30s --total-timeout 30s -u root:pw", server.url);
+    let stderr_of = |words: &str| {
+        let output = spinney().args(flags.split(' ')).args(words.split(' ')).run();
+        assert!(output.status.success(), "{words}: {output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    stderr_of("user add root:pw");
+    assert!(stderr_of("auth enable").contains(REMEDY));
+    server.log_until(REMEDY);
+    assert!(server.request("GET", "/spinney/v1/whoami", "").contains(r#""open":true"#));
+
+    stderr_of(&REMEDY.replace('\'', ""));
+    assert!(server.request("GET", "/v2/keys/", "").starts_with("HTTP/1.1 401"));
+    assert!(!server.request("GET", "/spinney/v1/whoami", "").contains("open"));
+    assert_eq!(stderr_of("auth disable") + &stderr_of("auth enable"), "");
+}
+
+#[test]
+fn all_apis_report_one_version() {
+    let server = Server::spinney(&[]);
+    assert!(
+        server.request("GET", "/version", "").ends_with(r#"{"etcdserver":"3.6.0","etcdcluster":"3.6.0"}"#)
+    );
+    assert!(server.request("POST", "/v3/maintenance/status", "{}").contains(r#""version":"3.6.0""#));
+    assert!(server.request("GET", "/metrics", "").contains(r#"server_version="3.6.0""#));
+}
+
+#[test]
+fn the_shortest_lease_is_three_election_timeouts() {
+    let server = Server::spinney(&["--listen-peer-urls=http://127.0.0.1:0", "--election-timeout=1000"]);
+    let lease = server.request("POST", "/v3/lease/grant", r#"{"TTL":1}"#);
+    assert!(lease.contains(r#""TTL":"3""#), "{lease}");
 }
 
 #[test]
@@ -345,7 +429,7 @@ fn environment_variables_follow_the_rules_of_etcd() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = spinney();
     command.args(["serve", "--listen-client-urls", "http://localhost:0", "--cors", "nonsense", "--data-dir"]);
-    command.arg(directory.path().join("data")).env("ETCD_ENABLE_V2", "1").env("ETCD_PRE_VOTE", "F");
+    command.arg(directory.path().join("data")).env("ETCD_ENABLE_PPROF", "1").env("ETCD_PRE_VOTE", "F");
     for empty in
         ["NAME", "CERT_FILE", "DATA_DIR", "INITIAL_CLUSTER_STATE", "CLIENT_CERT_AUTH", "WAL_DIR", "DEBUG"]
     {
@@ -358,7 +442,7 @@ fn environment_variables_follow_the_rules_of_etcd() {
     let said = String::from_utf8(output.stderr).unwrap();
     let ignored = ["ADDR", "DATADIR", "FORCE"]
         .map(|name| format!("spinney: note: ETCD_{name} is ignored: there is no such flag\n"));
-    let expected = "spinney: note: --enable-v2 is ignored: the v2 API is always served\n";
+    let expected = "spinney: note: --enable-pprof is ignored: the server has no profiler\n";
     assert!(said.starts_with(&format!("{expected}{}--cors: \"nonsense\" ", ignored.concat())), "{said}");
 }
 

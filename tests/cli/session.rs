@@ -53,7 +53,11 @@ pub(crate) fn play(script: &str, server: &Server, client: &dyn Fn() -> Command) 
         if !is_help {
             show(&mut played, '|', &mask(&String::from_utf8_lossy(&output.stdout), server, base));
         }
-        show(&mut played, '!', &mask(&without_stty(&String::from_utf8_lossy(&output.stderr)), server, base));
+        show(
+            &mut played,
+            '!',
+            &mask(&comparable_errors(&String::from_utf8_lossy(&output.stderr)), server, base),
+        );
         match output.status.code() {
             Some(0) => {}
             Some(code) => writeln!(played, "= {code}").unwrap(),
@@ -72,9 +76,12 @@ fn show(played: &mut String, mark: char, text: &str) {
     }
 }
 
-/// Removes the errors of `stty`, which etcdctl runs to hide passwords, and which needs a terminal.
-fn without_stty(text: &str) -> String {
-    text.split_inclusive('\n').filter(|line| !line.starts_with("stty:")).collect()
+/// Removes the errors of `stty`, which etcdctl runs to hide passwords, and which needs a terminal. Also removes
+/// the warning about guests, which etcdctl lacks.
+fn comparable_errors(text: &str) -> String {
+    let is_shared =
+        |line: &&str| !line.starts_with("stty:") && !line.starts_with("warning: anyone can still");
+    text.split_inclusive('\n').filter(is_shared).collect()
 }
 
 /// Splits a command into words as a shell does, with single and double quotes, and inserts indexes.

@@ -350,7 +350,7 @@ fn send(client: &mut Option<Client>, address: SocketAddr, request: &Request) -> 
     Some(reply)
 }
 
-/// Returns the parts of a response that must be equal: not the indexes, and not the list of members.
+/// Returns the parts of a response that must be equal: not the indexes, the version or the list of members.
 fn comparable(request: &Request, reply: &Reply) -> (u16, Vec<String>, String) {
     let mut headers: Vec<_> = reply
         .head
@@ -368,6 +368,7 @@ fn comparable(request: &Request, reply: &Reply) -> (u16, Vec<String>, String) {
     let mut text = reply.text();
     if request.method == "GET" && request.target == "/v2/members"
         || request.target.starts_with("/v2/machines")
+        || request.target == "/version"
     {
         text.clear();
     }

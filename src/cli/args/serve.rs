@@ -1,6 +1,5 @@
 //! Arguments of `serve`. Flags and environment variables use the same names as in etcd.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -288,8 +287,8 @@ pub(crate) struct StoreLimits {
     pub(crate) buffer_bytes: u64,
 }
 
-/// Flags of etcd that change what clients get. Their values stay text here, because an invalid one must not
-/// prevent the start: earlier versions ignored these settings, whatever their values were.
+/// Flags of etcd that change what clients get. Their values stay text here, because most invalid ones only
+/// cause a warning.
 #[derive(Args, Debug, Default)]
 #[command(next_help_heading = "Further flags of etcd")]
 pub(crate) struct ClientFlags {
@@ -327,12 +326,9 @@ pub(crate) struct ClientFlags {
     #[arg(long, env = "ETCD_LISTEN_CLIENT_HTTP_URLS", value_name = "URLS")]
     pub(crate) listen_client_http_urls: Option<String>,
     /// Serve the v3 API as JSON, too. It is on by default: --enable-grpc-gateway=false turns it off
-    #[arg(long, env = "ETCD_ENABLE_GRPC_GATEWAY", value_parser = on_unless_false, default_value = "true")]
+    #[arg(long, env = "ETCD_ENABLE_GRPC_GATEWAY", value_parser = values::switch, default_value = "true")]
     pub(crate) enable_grpc_gateway: bool,
-}
-
-/// Parses a boolean variable that is on by default, and stays on if its value is invalid.
-#[allow(clippy::unnecessary_wraps, reason = "clap requires that a parser returns a `Result`")]
-fn on_unless_false(text: &str) -> Result<bool, Infallible> {
-    Ok(values::switch(text).unwrap_or(true))
+    /// Serve the v2 API, which most commands of this program need. It is on by default: --enable-v2=false turns it off
+    #[arg(long, env = "ETCD_ENABLE_V2", value_parser = values::switch, default_value = "true")]
+    pub(crate) enable_v2: bool,
 }

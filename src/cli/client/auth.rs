@@ -120,6 +120,18 @@ impl ClusterClient {
         check_status(&reply, &[200, 201])
     }
 
+    /// Whether guests may write all keys once authentication is enabled. False if the server does not tell.
+    pub(crate) fn would_stay_open(&self, deadline: Deadline) -> bool {
+        match self.send(&Request::new("GET", "/v2/auth/roles/guest"), deadline) {
+            // Enabling authentication creates a missing role `guest` with all rights.
+            Ok(Reply { status: 404, .. }) => true,
+            Ok(Reply { status: 200, body, .. }) => parse::<Role>(&body).is_ok_and(|guest| {
+                guest.permissions.kv.write.iter().flatten().any(|pattern| pattern == "/*")
+            }),
+            _ => false,
+        }
+    }
+
     pub(crate) fn users(&self, deadline: Deadline) -> Result<Vec<String>, ClientError> {
         let reply = self.send(&Request::new("GET", "/v2/auth/users"), deadline)?;
         check_status(&reply, &[200])?;

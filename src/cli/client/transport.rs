@@ -410,6 +410,11 @@ impl Transport {
         if head.status == StatusCode::MISDIRECTED_REQUEST {
             return Err(misdirected(endpoint, &body));
         }
+        if head.headers.get("x-spinney-v2").is_some_and(|state| state == "off") {
+            return Err(unusable(format!(
+                "this command needs the v2 API, but {endpoint} runs with --enable-v2=false; use etcdctl, or remove that flag"
+            )));
+        }
         Ok(Reply {
             status: head.status.as_u16(),
             index,

@@ -6,6 +6,10 @@ use crate::cli::args::AuthCommand;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
 
+/// The warning for a store that authentication has not closed. The server logs it too.
+pub(crate) const OPEN_TO_GUESTS: &str = "warning: anyone can still change all keys without a password, because the \
+    role guest allows it; to close the store, run: spinney -u root role revoke guest --path '/*' --readwrite";
+
 pub(crate) fn run(context: &CommandContext, command: &AuthCommand) -> Result<(), CommandFailure> {
     let (names, enable) = match command {
         AuthCommand::Enable(names) => (names, true),
@@ -15,7 +19,13 @@ pub(crate) fn run(context: &CommandContext, command: &AuthCommand) -> Result<(),
         return Err(CommandFailure::plain("No arguments accepted"));
     }
     let cluster = context.cluster_for_auth()?;
+
+    // Ask first, because only root may read roles afterwards.
+    let stays_open = enable && cluster.would_stay_open(context.deadline());
     cluster.enable_auth(enable, context.deadline()).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "Authentication {}", if enable { "Enabled" } else { "Disabled" })?;
+    if stays_open {
+        eprintln!("{OPEN_TO_GUESTS}");
+    }
     Ok(())
 }

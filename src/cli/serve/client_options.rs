@@ -1,7 +1,8 @@
 //! Interprets the flags of etcd that change what clients get, such as `--max-txn-ops`.
 //!
 //! An invalid value causes a warning instead of an error. Versions up to 0.3 ignored these settings, and a
-//! server that started with them must still start after an upgrade.
+//! server that started with them must still start after an upgrade. That does not go for flags that restrict
+//! access, because the server would be more open than its operator believes.
 
 use std::time::Duration;
 
@@ -29,14 +30,15 @@ pub(super) struct ClientOptions {
 }
 
 impl ClientOptions {
-    pub(super) fn from_flags(flags: &ClientFlags) -> Self {
+    pub(super) fn from_flags(flags: &ClientFlags) -> Result<Self, String> {
         let mut options = Self::default();
         options.limits.v3_allows_json = flags.enable_grpc_gateway;
+        options.limits.allows_v2 = flags.enable_v2;
         options.read_sizes(flags);
         options.read_progress_interval(flags);
-        options.read_tokens(flags);
-        options.read_tls_versions(flags);
-        options
+        options.read_tokens(flags)?;
+        options.read_tls_versions(flags)?;
+        Ok(options)
     }
 
     fn read_sizes(&mut self, flags: &ClientFlags) {
@@ -72,31 +74,36 @@ impl ClientOptions {
         }
     }
 
-    fn read_tokens(&mut self, flags: &ClientFlags) {
+    fn read_tokens(&mut self, flags: &ClientFlags) -> Result<(), String> {
         let is_simple = flags.auth_token.as_deref() == Some("simple");
         let expected = "simple, or jwt with options such as ttl=10m";
+        let seconds = |text: &str| u64::try_from(values::integer(text).ok()?).ok();
         if !is_simple
-            && let Some(lifetime) = self.parse("auth-token", &flags.auth_token, expected, jwt_lifetime)
+            && let Some(lifetime) = restriction("auth-token", &flags.auth_token, expected, jwt_lifetime)?
         {
             self.limits.v3_token_lifetime = lifetime;
             let warning = "only the ttl of --auth-token is obeyed: the server issues and accepts its own tokens, which are not JWTs";
             self.warnings.push(warning.to_owned());
-        } else if let Some(seconds) = self.count("auth-token-ttl", &flags.auth_token_ttl) {
+        } else if let Some(seconds @ 1..) =
+            restriction("auth-token-ttl", &flags.auth_token_ttl, "a number of seconds", seconds)?
+        {
             self.limits.v3_token_lifetime = Duration::from_secs(seconds);
             self.limits.v3_extends_tokens = true;
         }
+        Ok(())
     }
 
-    fn read_tls_versions(&mut self, flags: &ClientFlags) {
+    fn read_tls_versions(&mut self, flags: &ClientFlags) -> Result<(), String> {
         let position = |text: &str| TLS_VERSIONS.iter().position(|(name, _)| *name == text);
-        let oldest =
-            self.parse("tls-min-version", &flags.tls_min_version, "TLS1.2 or TLS1.3", position).unwrap_or(0);
+        let oldest = restriction("tls-min-version", &flags.tls_min_version, "TLS1.2 or TLS1.3", position)?
+            .unwrap_or(0);
 
         let expected = "TLS1.2 or TLS1.3, and at least --tls-min-version";
         let not_older = |text: &str| position(text).filter(|newest| *newest >= oldest);
         let newest = self.parse("tls-max-version", &flags.tls_max_version, expected, not_older);
         let newest = newest.unwrap_or(TLS_VERSIONS.len() - 1);
         self.tls_versions = TLS_VERSIONS[oldest..=newest].iter().map(|(_, version)| *version).collect();
+        Ok(())
     }
 
     /// Parses the number in a flag. Zero stands for the default, so it also yields `None`.
@@ -124,6 +131,19 @@ impl ClientOptions {
         }
         parsed
     }
+}
+
+/// Parses the value of a flag that restricts access, if it is set. The error says what is `expected`.
+fn restriction<T>(
+    flag: &str,
+    value: &Option<String>,
+    expected: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Result<Option<T>, String> {
+    let given = value.as_deref().filter(|text| !text.is_empty());
+    given
+        .map(|text| parse(text).ok_or_else(|| format!("the value of --{flag} should be {expected}")))
+        .transpose()
 }
 
 /// Returns the lifetime of tokens from a value such as `jwt,sign-method=RS256,ttl=10m`.

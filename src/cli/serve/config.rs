@@ -87,7 +87,7 @@ impl TlsFiles {
 impl ServeConfig {
     /// Validates the flags of `serve`. The error is a message for the user.
     pub(super) fn from_flags(serve: &Serve) -> Result<Self, String> {
-        let mut clients = ClientOptions::from_flags(&serve.client_flags);
+        let mut clients = ClientOptions::from_flags(&serve.client_flags)?;
         let listen = urls("listen-client-urls", &serve.listen_client_urls)?;
         let listen_http = usable_http_urls(serve, &mut clients.warnings);
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::{Arg, ArgAction};
 
-use super::etcd_flags::{why_setting_is_ignored, why_value_is_ignored};
+use super::etcd_flags::{why_setting_is_ignored, why_setting_is_refused};
 use crate::cli::args::TextFormat;
 use crate::cli::transfer::document::{Children, Document};
 use crate::cli::transfer::formats::{decode, read};
@@ -35,9 +35,10 @@ pub(crate) fn flags<'a>(
     let mut flags = Vec::new();
     let mut notes = Vec::new();
     for (name, value) in settings {
-        if let Some(why) =
-            why_setting_is_ignored(&name).or_else(|| why_value_is_ignored(&name, boolean(&value)))
-        {
+        if let Some(why) = why_setting_is_refused(&name) {
+            return Err(failed(format!("{name} is not supported: {why}")));
+        }
+        if let Some(why) = why_setting_is_ignored(&name) {
             notes.push(format!("{name} in {} is ignored: {why}", path.display()));
             continue;
         }

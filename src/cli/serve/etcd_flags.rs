@@ -1,5 +1,8 @@
 //! Flags of etcd that this server does not implement. They are still recognized, so that an operator who
 //! reuses an etcd configuration learns why each one is ignored or rejected.
+//!
+//! An option that restricts access or finds the other members is never ignored, whether it is a flag, a variable or
+//! a key of the config file. The server would be open to more clients, or form a cluster of its own.
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
@@ -22,9 +25,12 @@ enum EtcdFlag {
 use EtcdFlag::{Ignored, Refused, RefusedUnless};
 
 const SNAPSHOTS: &str = "a snapshot is taken when the log reaches --log-bytes, and old files are reused";
-const MEMBER_NAMES: &str =
-    "every certificate that --peer-trusted-ca-file verifies is accepted, whatever its name";
-const V2: &str = "the v2 API is always served";
+const MEMBER_NAMES: &str = "every certificate that --peer-trusted-ca-file verifies is accepted, whatever its name; \
+    use a CA that signs only for members, or --peer-secret-file";
+const CLIENT_NAMES: &str = "every client certificate that --trusted-ca-file verifies is accepted, whatever its name; \
+    use a CA that signs only for the allowed clients";
+const ROOT_PASSWORD: &str = "the server would be open to all clients; remove the variable, and run `etcdctl user add root` \
+    and `etcdctl auth enable` before clients can reach a new store";
 const V3: &str = "the v3 API is served at the client URLs; see --enable-v3";
 const HISTORY: &str = "old revisions are dropped when they exceed --history or --history-bytes";
 const BACKEND: &str = "it tunes etcd's database file, and the keys are in memory here";
@@ -45,9 +51,8 @@ const OLD_CA_FLAG: &str = "use --trusted-ca-file and --client-cert-auth";
 /// Name of a flag, whether it takes a value, and its treatment.
 type Flag = (&'static str, bool, EtcdFlag);
 
-/// The flags of etcd 3.4 that this server does not implement.
+/// The flags of etcd 3.4 that this server does not implement, and later ones that it refuses.
 const FLAGS: &[Flag] = &[
-    ("enable-v2", false, Ignored(V2)),
     ("snapshot-count", true, Ignored(SNAPSHOTS)),
     ("max-snapshots", true, Ignored(SNAPSHOTS)),
     ("max-wals", true, Ignored(SNAPSHOTS)),
@@ -97,16 +102,12 @@ const FLAGS: &[Flag] = &[
     ("wal-dir", true, Refused("the log is part of the data directory; use --data-dir")),
     ("auto-tls", false, Refused("certificates are not generated; use --cert-file and --key-file")),
     ("client-crl-file", true, Refused("certificate revocation lists are not supported")),
-    (
-        "client-cert-allowed-hostname",
-        true,
-        Refused(
-            "every client certificate that --trusted-ca-file verifies is accepted, whatever its host name",
-        ),
-    ),
+    ("client-cert-allowed-hostname", true, Refused(CLIENT_NAMES)),
     ("ca-file", true, Refused(OLD_CA_FLAG)),
     ("cipher-suites", true, Refused("the cipher suites are always the defaults of rustls")),
     ("discovery", true, Refused(DISCOVERY)),
+    ("discovery-endpoints", true, Refused(DISCOVERY)),
+    ("discovery-token", true, Refused(DISCOVERY)),
     ("discovery-srv", true, Refused(DISCOVERY)),
     ("discovery-srv-name", true, Refused(DISCOVERY)),
     ("discovery-fallback", true, Ignored(DISCOVERY)),
@@ -120,7 +121,7 @@ const FLAGS: &[Flag] = &[
     ("gateway", true, Refused("the server has no gateway; use `spinney proxy`")),
 ];
 
-/// The flags that etcd has added after 3.4.23, up to 3.6, and that this server does not implement.
+/// The flags that etcd has added after 3.4.23, up to 3.6, and that this server ignores.
 ///
 /// As a variable or in a config file, each only causes a note in the log, because earlier versions of this
 /// program started with it.
@@ -165,7 +166,7 @@ const LATER_FLAGS: &[Flag] = &[
     ("next-cluster-version-compatible", false, Ignored(ETCD_VERSIONS)),
     ("downgrade-check-time", true, Ignored(ETCD_VERSIONS)),
     ("experimental-downgrade-check-time", true, Ignored(ETCD_VERSIONS)),
-    ("v2-deprecation", true, Ignored(V2)),
+    ("v2-deprecation", true, Ignored("v2 has no data of its own here; --enable-v2=false turns its API off")),
     ("unsafe-no-fsync", false, Ignored("use --durability process")),
     ("feature-gates", true, Ignored("etcd's feature gates have no counterpart here")),
     ("max-learners", true, Ignored(LEARNERS)),
@@ -176,8 +177,6 @@ const LATER_FLAGS: &[Flag] = &[
     ("peer-client-key-file", true, Ignored(OWN_CERTIFICATE)),
     ("self-signed-cert-validity", true, Ignored("--peer-auto-tls stores no certificates")),
     ("peer-skip-client-san-verification", false, Ignored("a member may connect from any address")),
-    ("discovery-endpoints", true, Refused(DISCOVERY)),
-    ("discovery-token", true, Refused(DISCOVERY)),
     ("discovery-dial-timeout", true, Ignored(DISCOVERY)),
     ("discovery-request-timeout", true, Ignored(DISCOVERY)),
     ("discovery-keepalive-time", true, Ignored(DISCOVERY)),
@@ -237,8 +236,8 @@ pub(crate) fn define(program: Command) -> Command {
 }
 
 /// Looks for unsupported flags of etcd on the command line. Returns a note to log for each flag that is
-/// ignored, or fails if one prevents the start. `switched_off` names the flags that were given as `=false`.
-pub(crate) fn review(serve: &ArgMatches, switched_off: &[String]) -> Result<Vec<String>, CommandFailure> {
+/// ignored, or fails if one prevents the start.
+pub(crate) fn review(serve: &ArgMatches) -> Result<Vec<String>, CommandFailure> {
     let mut notes = Vec::new();
     for (name, has_value, treatment) in FLAGS.iter().chain(OLD_FLAGS).chain(LATER_FLAGS) {
         let value = if *has_value {
@@ -257,39 +256,30 @@ pub(crate) fn review(serve: &ArgMatches, switched_off: &[String]) -> Result<Vec<
         }
     }
 
-    // An operator who turns the v2 API off expects that no client can use it, so say that this is not so.
-    let is_off_by_variable =
-        std::env::var(variable("enable-v2")).is_ok_and(|value| matches!(switch(unquoted(&value)), Ok(false)));
-    if is_off_by_variable || switched_off.iter().any(|name| name == "enable-v2") {
-        notes.push(format!("--enable-v2=false is ignored: {V2}, with the same keys and users as v3"));
-    }
-
-    let gateway = variable(GATEWAY_FLAG);
-    if let Ok(value) = std::env::var(&gateway)
-        && let Some(why) = why_value_is_ignored(GATEWAY_FLAG, unquoted(&value))
-    {
-        notes.push(format!("{gateway} is ignored: {why}"));
+    // etcd itself does not know these variables, but common container images enable authentication with them.
+    for name in ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"] {
+        if std::env::var_os(name).is_some_and(|value| !unquoted(&value.to_string_lossy()).is_empty()) {
+            return Err(CommandFailure::plain(format_args!("{name} is not supported: {ROOT_PASSWORD}")));
+        }
     }
     Ok(notes)
 }
 
-/// The only boolean flag whose variable and key of the config file may be invalid without preventing the
-/// start, because versions up to 0.3 ignored both.
-const GATEWAY_FLAG: &str = "enable-grpc-gateway";
-
-/// Explains why `value` has no effect, if `name` is [`GATEWAY_FLAG`] and the value is invalid.
-pub(super) fn why_value_is_ignored(name: &str, value: &str) -> Option<&'static str> {
-    let is_ignored = name == GATEWAY_FLAG && !value.is_empty() && switch(value).is_err();
-    is_ignored.then_some("its value should be true or false")
+/// Explains why a key of the config file prevents the start, if it has no flag of the same name.
+pub(super) fn why_setting_is_refused(name: &str) -> Option<&'static str> {
+    match name {
+        "allowed-cn" | "allowed-hostname" => Some(CLIENT_NAMES),
+        "peer-allowed-cn" | "peer-allowed-hostname" => Some(MEMBER_NAMES),
+        // This is a key of the section `discovery-config`.
+        "token" => Some(DISCOVERY),
+        _ => None,
+    }
 }
 
 /// Explains why a variable or a key of the config file has no effect, if it stands for one of [`LATER_FLAGS`]
 /// or has no flag in etcd. `name` is spelled like a flag.
 pub(super) fn why_setting_is_ignored(name: &str) -> Option<&'static str> {
     match name {
-        "allowed-cn" | "allowed-hostname" | "peer-allowed-cn" | "peer-allowed-hostname" => Some(
-            "access is NOT restricted by name; every certificate that the trusted CAs verify is accepted",
-        ),
         "experimental-snapshot-catch-up-entries" => Some(SNAPSHOTS),
         _ => {
             let (_, _, treatment) = LATER_FLAGS.iter().find(|(flag, ..)| *flag == name)?;

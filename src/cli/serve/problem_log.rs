@@ -1,5 +1,6 @@
 //! Logs the problems of a server: one line when a problem begins, and one when it is resolved. A jump of the
-//! machine's clock is logged, too, and so is the write after which 0.3 cannot open the data.
+//! machine's clock is logged, too. So are the write after which 0.3 cannot open the data, and a store that
+//! authentication has left open to guests.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -9,7 +10,8 @@ use super::log;
 use super::store_limits::with_flags;
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::{HealthProblem, ProblemKind};
-use crate::http::Tls;
+use crate::cli::commands::auth::OPEN_TO_GUESTS;
+use crate::http::{Tls, is_open_to_guests};
 use crate::store::Store;
 
 /// For this long after a member of a cluster starts, only urgent problems are logged, because the other
@@ -36,6 +38,7 @@ pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors)
     let read_clocks = || Clocks { wall: since_1970(), running: started.elapsed() };
     let mut last_check = read_clocks();
     let mut problem_log = ProblemLog::default();
+    let mut was_open = false;
     let mut could_go_back = !store.engine().tree().is_grace_enabled();
     loop {
         if could_go_back && has_ended_way_back(store) {
@@ -45,6 +48,12 @@ pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors)
                  earlier needs the restore of a backup",
             );
         }
+
+        let is_open = is_open_to_guests(store);
+        if is_open && !was_open {
+            log(OPEN_TO_GUESTS);
+        }
+        was_open = is_open;
 
         let (_, mut problems) = store.engine().log_status();
         for problem in &mut problems {

@@ -12,15 +12,13 @@ use crate::base::model::ids::{Timestamp, millis};
 use crate::base::problem::ProblemKind;
 use crate::compat::{json_writer, url};
 use crate::error::Error;
+use crate::http::ETCD_VERSION;
 use crate::http::context::ApiContext;
 use crate::http::route::StatusRoute;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::v2::members::MembersAndLeader;
 use crate::http::v2::stats::ClusterStats;
 use crate::store::Store;
-
-/// The response to `/version`. It names the version of etcd whose API this server implements.
-const VERSION: &str = r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#;
 
 /// `/health` reports this member as unhealthy if the leader takes longer than this to confirm a read.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,7 +34,10 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, report: StatusRo
         StatusRoute::OwnStats => own_stats(context),
         StatusRoute::StoreStats => response::json(StatusCode::OK, context.stats().body(context.store())),
         StatusRoute::LeaderStats => leader_stats(context),
-        StatusRoute::Version => response::json(StatusCode::OK, VERSION),
+        StatusRoute::Version => {
+            let versions = format!(r#"{{"etcdserver":"{ETCD_VERSION}","etcdcluster":"{ETCD_VERSION}"}}"#);
+            response::json(StatusCode::OK, versions)
+        }
         StatusRoute::MemberStatus => member_status(context).await,
         StatusRoute::Health => health(context, &parts.uri).await,
     }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::http::ETCD_VERSION;
 use crate::http::context::ApiContext;
 use crate::http::metrics::{self, MetricsText, RequestCount};
 use crate::http::transport::response::ApiResponse;
@@ -206,7 +207,7 @@ fn write_etcd_names(text: &mut MetricsText, context: &ApiContext, status: &Statu
     text.counters("etcd_debugging_store_reads_total", "Successful reads.", reads);
     text.counters("etcd_debugging_store_writes_total", "Successful writes, by kind.", writes);
 
-    let version = [("server_version=\"3.4.23\"".to_owned(), 1)];
+    let version = [(format!("server_version=\"{ETCD_VERSION}\""), 1)];
     text.gauges("etcd_server_version", "Version of etcd whose API is served.", version);
 }
 

@@ -71,6 +71,8 @@ pub struct Limits {
     pub v3_extends_tokens: bool,
     /// Whether clients may call the v3 API by JSON, in addition to gRPC. Default: `true`.
     pub v3_allows_json: bool,
+    /// Whether the paths below `/v2/` are served. Only `spinney serve` can turn them off.
+    pub(crate) allows_v2: bool,
 }
 
 impl Default for Limits {
@@ -93,6 +95,7 @@ impl Default for Limits {
             v3_token_lifetime: Duration::from_secs(24 * 60 * 60),
             v3_extends_tokens: false,
             v3_allows_json: true,
+            allows_v2: true,
         }
     }
 }

@@ -151,7 +151,7 @@ fn everything_else() {
     let health = session.run(client.health().collect()).unwrap();
     assert_eq!(health[0].data.health, "true");
     let versions = session.run(client.versions().collect()).unwrap();
-    assert_eq!(versions[0].data.cluster_version, "3.4.0");
+    assert_eq!(versions[0].data.cluster_version, "3.6.0");
     let members = session.run(members::list(&client)).unwrap().data;
     assert_eq!(members.len(), 1);
     assert_eq!(session.run(stats::leader_stats(&client)).unwrap().data.leader, members[0].id);

@@ -17,9 +17,7 @@ pub(super) mod status;
 
 use super::Call;
 use super::wire::Status;
-
-/// The etcd version that this server reports. Go clients can reject a server that reports an older one.
-const ETCD_VERSION: &str = "3.6.0";
+use crate::http::ETCD_VERSION;
 
 /// Checks that the caller has the role `root`, or that authentication is disabled. Like a serializable read,
 /// this relies on the users that this member knows, so it works without a leader.
