@@ -24,7 +24,7 @@
 //!    own flags.
 //! 2. If `etcd_flags.rs` lists the flag as unsupported, remove it there. If a released version ignored it, an
 //!    invalid value must only cause a warning, so that the server still starts after an upgrade.
-//!    `client_options.rs` handles such flags.
+//!    `client_options.rs` handles such flags. But a flag that restricts access is obeyed or stops the start.
 //! 3. Validate the value in `ServeConfig::from_flags`, which runs before any file or socket is created.
 //! 4. Pass the value on: to the HTTP server in [`run`], to the store in [`open`] or `store_limits.rs`, or to
 //!    the cluster in `peers.rs`. Choose a default that works beside older members, which lack the flag.
