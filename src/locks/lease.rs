@@ -99,9 +99,18 @@ impl Lease {
         if self.status().loss == Some(Loss::Closed) { Err(Error::Closed) } else { Ok(()) }
     }
 
-    /// Returns why the store currently refuses the registration that owns this lease.
-    pub(super) fn refusal(&self) -> Option<String> {
-        self.0.ticket().ok()?.refusal()
+    /// Returns why the registration that owns this lease is not certain to have its `key`.
+    pub(super) fn problem(&self, key: &Key) -> Option<String> {
+        match self.0.ticket() {
+            Ok(ticket) => ticket.problem(key),
+            Err(error) => Some(format!("{key} is not registered by this process: {error:#}")),
+        }
+    }
+
+    /// Keeps a closing store from releasing this lease.
+    pub(super) fn begin_work(&self) -> Result<(), Error> {
+        self.0.ticket()?.begin_work();
+        Ok(())
     }
 
     /// Checks a key and its value as far as that is possible without asking the cluster.

@@ -12,7 +12,7 @@ use crate::base::model::event::Change;
 use crate::base::model::key::Key;
 use crate::base::os::calls::Process;
 use crate::base::os::threads::spawn;
-use crate::engine::{Moment, Pending};
+use crate::engine::{Clock, Moment, Pending};
 use crate::error::Error;
 use crate::state::tree::{Command, Transaction};
 use crate::store::{Service, Store, Unpark};
@@ -24,6 +24,13 @@ use crate::store::{Service, Store, Unpark};
 #[cfg(feature = "connect")]
 const MIRROR_FAILOVER: Duration =
     Duration::from_millis(crate::engine::mirror::protocol::FAILOVER_TIME.as_millis() as u64 * 30 / 17);
+
+/// How long a closing store waits for the work of its jobs to return. The other steps of a shutdown need the
+/// rest of its 25 seconds.
+const WORK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Interval between checks of whether that work has returned.
+const WORK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Owns the renewer of a store and its background thread. It is created with the first lease, and dropped
 /// with the store.
@@ -95,10 +102,15 @@ impl Leases {
 }
 
 impl Service for Leases {
-    /// Ends all leases, and submits the deletion of their keys.
+    /// Ends all leases, and submits the deletion of their keys. A running job releases its own lock when its work
+    /// has returned. If that takes too long, the store closes anyway, which leaves the lock to expire.
     fn close(&self) {
-        if let Some(renewer) = self.renewer() {
-            renewer.close();
+        let Some(renewer) = self.renewer() else { return };
+        renewer.close();
+
+        let deadline = Clock::deadline(WORK_TIMEOUT);
+        while renewer.is_working() && !Clock::until(deadline).is_zero() {
+            thread::sleep(WORK_POLL_INTERVAL);
         }
     }
 
@@ -107,7 +119,7 @@ impl Service for Leases {
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.renewer().map(|renewer| renewer.refusals()).unwrap_or_default()
+        self.renewer().map(|renewer| renewer.warnings()).unwrap_or_default()
     }
 }
 

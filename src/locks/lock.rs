@@ -95,7 +95,11 @@ impl LockBuilder {
                 if blockers.is_empty() {
                     return contender.into_holder();
                 }
-                contender.wait_for(&self.store, &view, &blockers).await?;
+
+                // A standby can wait for months, and its view would keep all replaced values in memory.
+                let since = view.index().next();
+                drop(view);
+                contender.wait_for(&self.store, since, &blockers).await?;
             }
         })
     }
@@ -197,10 +201,9 @@ impl QueuePlace {
         Ok(blockers.iter().map(|contender| contender.key.clone()).collect())
     }
 
-    /// Waits until one of the keys in `blockers` changes from its state in `view`. Fails if our own entry in
-    /// the queue is lost in the meantime.
-    async fn wait_for(&self, store: &Store, view: &View, blockers: &[Key]) -> Result<(), Error> {
-        let since = view.index().next();
+    /// Waits until one of the keys in `blockers` changes at or after the index `since`. Fails if our own entry
+    /// in the queue is lost in the meantime.
+    async fn wait_for(&self, store: &Store, since: Index, blockers: &[Key]) -> Result<(), Error> {
         let start = |key| store.watch(key).since(since).buffer(1).start();
         let watches = blockers.iter().map(start).collect::<Result<Vec<Watch>, Error>>()?;
         let mut listener = self.lease.listen()?;
@@ -278,6 +281,16 @@ impl Lock {
         self.0.lease.status().loss
     }
 
+    /// Keeps a closing store from releasing the lock, which the caller must do when its work has returned. Fails
+    /// if the lock is already lost, in which case the work must not begin.
+    pub(super) fn begin_work(&self) -> Result<(), Error> {
+        self.0.lease.begin_work()?;
+        match self.loss() {
+            Some(loss) => Err(Error::LeaseLost { key: self.key().clone(), loss }),
+            None => Ok(()),
+        }
+    }
+
     /// Releases the lock as dropping it would, for a caller that shares it with others.
     pub(super) fn release_in_background(&self) {
         self.0.lease.release_in_background();
@@ -340,3 +353,31 @@ const _: () = {
     shared::<Lock>();
     shared::<Lease>();
 };
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::ptr;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[test]
+    fn a_waiter_keeps_no_old_tree_in_memory() {
+        let store = Store::in_memory();
+        store.set("/data/a", "old").unwrap();
+        let _holder = store.lock("/leader").acquire().wait().unwrap();
+        let mut standby = pin!(store.lock("/leader").acquire());
+        assert!(standby.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert_eq!(store.list("/leader").unwrap().len(), 2);
+
+        let mut old = store.get("/data").unwrap();
+        store.set("/data/a", "new").unwrap();
+        // The renewer looks at the tree only under its mutex, so this call waits until it has let go of it.
+        leases::released(&store, old.key());
+
+        // `make_mut` copies a node only if something else still refers to it.
+        let address = ptr::from_ref(old.key());
+        assert!(ptr::eq(address, &raw const old.make_mut().key));
+    }
+}

@@ -12,8 +12,10 @@ use crate::store::{IntoValue, Store, Waiter};
 /// Key that exists as long as this process keeps it alive, such as the address of a service. From
 /// [`Store::announce`] or [`Store::register`].
 ///
-/// If the key expires while this process is cut off, or if it is deleted, it is written again. Dropping the
-/// registration deletes the key without waiting.
+/// While a registration lives, its key is there, or [`problem`](Registration::problem) says why not. The key is
+/// written again after it has expired, was deleted, or was rolled back by a restore. If another client writes
+/// it, the registration waits until that client's key is gone. Dropping the registration deletes its own key
+/// without waiting.
 ///
 /// ```
 /// use std::time::Duration;
@@ -54,14 +56,21 @@ impl Registration {
         Ok(Self { lease, key })
     }
 
-    /// Returns why the store refuses to write or renew the key, for example because the user lacks the right.
-    /// An outage is not a refusal. The registration keeps trying, so the key appears once the cause is fixed.
+    /// Returns why the key may not be there: the store refuses it, another client has written it, the store has
+    /// not confirmed a write or renewal yet, or the store is closed. The registration keeps trying until the
+    /// store closes, so the key appears once the cause is gone.
     ///
-    /// The same message is printed to stderr once, is listed in [`Status::warnings`](crate::Status::warnings),
-    /// and is logged if the feature `tracing` is enabled.
+    /// The first two causes are also printed to stderr once, are listed in
+    /// [`Status::warnings`](crate::Status::warnings), and are logged if the feature `tracing` is enabled.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
-        self.lease.refusal()
+        self.lease.problem(&self.key)
+    }
+
+    /// Looks at the key now, without waiting for the next renewal. Returns false if the store has stopped, which
+    /// ends the registration.
+    pub(crate) fn check(&self) -> bool {
+        self.lease.status().loss != Some(Loss::Closed)
     }
 
     /// Key that is registered.
@@ -74,14 +83,15 @@ impl Registration {
     ///
     /// # Errors
     ///
-    /// [`Error::LeaseLost`] if another process has written the key, and any error of [`Store::set`].
+    /// [`Error::LeaseLost`] while another client has the key, and any error of [`Store::set`]. In the first case,
+    /// the registration keeps its previous value for its return.
     pub fn set(&self, value: impl IntoValue) -> Waiter<()> {
         let write = self.lease.put(&self.key, value);
         Waiter::new(async move { write.await.map(drop) })
     }
 
-    /// Waits until another process has written the key, and returns [`Loss::Deleted`]. The registration then
-    /// leaves the key to that process.
+    /// Waits until another client has the key, and returns [`Loss::Deleted`]. The registration writes the key
+    /// again when it is free, so drop it if this process should stay unlisted.
     pub fn lost(&self) -> Waiter<Loss> {
         self.lease.lost()
     }

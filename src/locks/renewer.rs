@@ -119,8 +119,7 @@ impl<B: Backend> Renewer<B> {
         })
     }
 
-    /// Ends all leases and submits the deletion of their keys. Leases that are opened afterwards end
-    /// immediately.
+    /// Ends the leases because the store is closing: see [`Input::Close`].
     pub(super) fn close(&self) {
         self.step(Input::Close);
     }
@@ -132,13 +131,16 @@ impl<B: Backend> Renewer<B> {
         })
     }
 
-    /// Returns a message for each registration that the store currently refuses.
-    pub(super) fn refusals(&self) -> Vec<String> {
-        self.with_state(|state| state.ledger.refusals().map(|(_, message)| message.to_owned()).collect())
+    pub(super) fn warnings(&self) -> Vec<String> {
+        self.with_state(|state| state.ledger.warnings().map(str::to_owned).collect())
+    }
+
+    pub(super) fn is_working(&self) -> bool {
+        self.with_state(|state| state.ledger.is_working())
     }
 
     pub(super) fn is_writing(&self) -> bool {
-        self.with_state(|state| !state.writes.is_empty())
+        self.with_state(|state| state.ledger.is_writing())
     }
 
     fn step(&self, input: Input) {
@@ -262,12 +264,17 @@ impl<B: Backend> Ticket<B> {
         self.renewer.step(Input::Announce(self.lease, key, value));
     }
 
-    /// Returns why the store currently refuses this registration.
-    pub(super) fn refusal(&self) -> Option<String> {
+    /// Checks whether this registration has its `key`, and returns the reason if that is not certain.
+    pub(super) fn problem(&self, key: &Key) -> Option<String> {
         self.renewer.with_state(|state| {
-            let (_, message) = state.ledger.refusals().find(|(lease, _)| *lease == self.lease)?;
-            Some(message.to_owned())
+            let time = state.step(&self.renewer.backend, Input::Check(self.lease));
+            state.ledger.problem(self.lease, key, time)
         })
+    }
+
+    /// Keeps a closing store from releasing this lock: see [`Input::Work`].
+    pub(super) fn begin_work(&self) {
+        self.renewer.step(Input::Work(self.lease));
     }
 
     /// Ends the lease, and submits the deletion of its keys.

@@ -544,7 +544,8 @@ impl Store {
     }
 
     /// Closes the store for all its handles, as dropping the last one does: releases locks, leases and
-    /// registrations, completes submitted writes, ends all watches, and closes the directory.
+    /// registrations, completes submitted writes, ends all watches, and closes the directory. A running
+    /// [job](Store::job) first gets up to three seconds to stop.
     ///
     /// A thread that waits on the store usually holds a handle, so dropping yours would not close the store.
     /// After `close`, the waiting calls return, and further writes fail with [`Error::Closed`]. If a lock was

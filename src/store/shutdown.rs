@@ -42,7 +42,9 @@ impl Store {
     /// that its locks protect. It takes these steps:
     ///
     /// 1. It releases all locks, leases and registrations, so that other replicas can take over at once. If the
-    ///    cluster does not confirm that within two seconds, they are left to expire.
+    ///    cluster does not confirm that within two seconds, they are left to expire. A running
+    ///    [job](Store::job) is told to stop, and keeps its lock until its work has returned. If that takes more
+    ///    than three seconds, that lock is left to expire, too.
     /// 2. It stops the HTTP server, if the store's [URL](Store::open_url) has asked for one.
     /// 3. A member hands over its leadership. It stays a member, so that it can restart with its data, unless
     ///    its URL contains `leave_on_stop=true`. The last voter never leaves.

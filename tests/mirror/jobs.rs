@@ -28,6 +28,33 @@ fn a_mirror_follows_the_clock_of_a_cluster_that_nobody_else_writes_to() {
 }
 
 #[test]
+fn the_next_run_begins_only_after_the_work_of_a_replica_that_shuts_down() {
+    let cluster = Cluster::start_with(1, with_sizes_of_run).unwrap();
+    let mirror = cluster.mirror().unwrap();
+    let (sender, events) = mpsc::channel();
+    let reporter = sender.clone();
+    let leaving = JobThread::start(&mirror.store(), YEARLY, LONG_TTL, move |run| {
+        reporter.send("first begins")?;
+        run.lock().lost().wait()?;
+        // This stands for the rest of a step.
+        std::thread::sleep(Duration::from_millis(200));
+        reporter.send("first ends")?;
+        Err("another replica takes over".into())
+    });
+    assert_eq!(events.recv_timeout(LONG_TTL), Ok("first begins"));
+
+    let member = cluster.store(0);
+    let next = JobThread::start(&member, YEARLY, LONG_TTL, move |_| Ok(sender.send("second begins")?));
+    mirror.store().shutdown().wait().unwrap();
+    leaving.join().unwrap();
+    wait_until("the period is complete", || completed_periods(&member).len() == 1);
+    assert_eq!(events.try_iter().collect::<Vec<_>>(), ["first ends", "second begins"]);
+
+    member.close();
+    next.join().unwrap();
+}
+
+#[test]
 #[ignore = "long"]
 fn a_mirror_takes_over_when_the_leader_dies_during_its_run() {
     let cluster = Cluster::start_with(3, with_sizes_of_run).unwrap();

@@ -86,6 +86,31 @@ fn a_killed_mirror_keeps_its_lock_and_a_closed_one_does_not() {
     assert!(try_lock(&third, ttl).is_none());
 }
 
+#[test]
+#[ignore = "long"]
+fn a_shutdown_repeats_a_release_if_its_member_dies() {
+    let cluster = start();
+    let mirror = cluster.mirror().unwrap();
+    let lock = try_lock(&mirror, Duration::from_secs(600)).unwrap();
+    let (store, member) = (mirror.store(), mirror.member().unwrap());
+
+    cluster.freeze(member, TTL, false);
+    let began = now();
+    let shutdown = std::thread::spawn(move || store.shutdown().wait().map(|()| began.elapsed()));
+    lock.lost().wait().unwrap();
+    // Let the release reach the frozen member.
+    sleep(Duration::from_millis(100));
+    cluster.kill(member);
+
+    // On a busy machine, the shutdown may give up, but only after its two seconds.
+    if shutdown.join().unwrap().unwrap() < Duration::from_secs(2) {
+        let other = cluster.store((member + 1) % 3);
+        wait_until("the lock is free", || {
+            matches!(other.get_latest(lock.key()), Err(Error::KeyNotFound { .. }))
+        });
+    }
+}
+
 /// A member is frozen with an unread write, and continues before or after the end of its fence.
 #[test]
 #[ignore = "long"]

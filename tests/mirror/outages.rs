@@ -96,6 +96,32 @@ fn registrations_outlast_a_pause_of_all_members() {
 
 #[test]
 #[ignore = "long"]
+fn a_registration_that_is_dropped_during_an_outage_is_deleted_afterwards() {
+    let timeout = Duration::from_secs(1);
+    let cluster =
+        Cluster::start_with(3, move |member| with_sizes_of_run(member).request_timeout(timeout)).unwrap();
+    let store = cluster.store(0);
+    let here = store.announce("/web/1", "up", TTL).unwrap();
+    wait_until("the key is written", || here.problem().is_none());
+    cluster.kill(1);
+    cluster.kill(2);
+    let watch = store.watch("/web/1").start().unwrap();
+
+    // Wait until no leader is left that would keep the deletion in its log.
+    wait_until("writes are refused", || store.set("/a", 1).is_err_and(|error| !error.may_have_applied()));
+    drop(here);
+    sleep(OUTAGE + timeout);
+
+    cluster.restart(1, false).unwrap();
+    wait_until("the key is gone", || store.get("/web/1").is_err());
+    let removal = watch
+        .iter()
+        .find_map(|event| event.change().map(|change| change.action).filter(|action| action.is_removal()));
+    assert_ne!(removal.unwrap(), spinney::Action::Expire);
+}
+
+#[test]
+#[ignore = "long"]
 fn a_lease_outlasts_the_restart_of_a_store_without_a_cluster() {
     let directory = directory();
     let store = v3::open(small().dir(directory.path()));

@@ -10,7 +10,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::wrap::{self, CommandExit, Job, RETRY_PAUSE, TimeLimits, Wrapper, note, now};
 use crate::error::ErrorKind::Unavailable;
-use crate::locks::{Loss, Registration};
+use crate::locks::Registration;
 use crate::store::{Store, Waiter};
 
 pub(crate) fn run(context: &CommandContext, flags: &Register) -> Result<CommandExit, CommandFailure> {
@@ -80,13 +80,10 @@ fn keep_registered(
 enum Claim {
     /// The request that registers the key is in progress.
     Writing(Waiter<Registration>),
-    /// The key is registered. The waiter completes when the registration is lost.
-    Held(Waiter<Loss>, Registration),
+    /// The key was written. From now on, the registration looks after it, and prints its own problems.
+    Held(Registration),
     /// The key is not registered. The next attempt is due at this time on the monotonic clock.
     Absent(Duration),
-    /// Another client has overwritten the key. At this time on the monotonic clock, check whether it is free
-    /// again.
-    Taken(Duration),
 }
 
 impl Claim {
@@ -107,24 +104,17 @@ impl Claim {
             self = match &mut self {
                 Self::Writing(waiter) => match wrapper.poll(waiter) {
                     Poll::Pending => return Ok(self),
-                    Poll::Ready(Ok(registration)) => Self::Held(registration.lost(), registration),
+                    Poll::Ready(Ok(registration)) => Self::Held(registration),
                     Poll::Ready(Err(error)) if !first || error.kind() == Unavailable => {
                         note(format_args!("{}; {key} is not registered", explain(&error)));
                         Self::Absent(later)
                     }
                     Poll::Ready(Err(error)) => return Err(error.into()),
                 },
-                Self::Held(lost, _registration) => match wrapper.poll(lost) {
-                    Poll::Pending => return Ok(self),
-                    Poll::Ready(Ok(Loss::Deleted { .. })) => {
-                        note(format_args!("another client has written {key}; waiting until the key is free"));
-                        Self::Taken(later)
-                    }
-                    Poll::Ready(_) => Self::Absent(later),
-                },
-                Self::Absent(until) | Self::Taken(until) if now() < *until => return Ok(self),
-                Self::Taken(_) if store.get(key).is_ok() => return Ok(Self::Taken(later)),
-                _ => Self::Writing(store.register(key, value.as_encoded_bytes(), *ttl)),
+                Self::Held(registration) if registration.check() => return Ok(self),
+                Self::Held(_) => Self::Absent(later),
+                Self::Absent(until) if now() < *until => return Ok(self),
+                Self::Absent(_) => Self::Writing(store.register(key, value.as_encoded_bytes(), *ttl)),
             };
         }
     }

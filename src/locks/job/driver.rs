@@ -87,7 +87,10 @@ impl JobDriver {
                 JobAction::Sleep(duration) => self.sleep(duration).await,
                 JobAction::Repair(period) => self.repair(period).await,
                 JobAction::Acquire => self.acquire().await,
-                JobAction::Work(period) => return Ok(Some(self.start_run(period))),
+                JobAction::Work(period) => match self.held_lock().begin_work() {
+                    Ok(()) => return Ok(Some(self.start_run(period))),
+                    Err(error) => Err(error),
+                },
                 JobAction::Commit(period) => Ok(self.commit(period).await),
                 JobAction::ReportUnrecorded => self.report_unrecorded(),
                 JobAction::Finish => return Ok(None),

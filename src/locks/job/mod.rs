@@ -45,7 +45,9 @@ type WorkResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 /// let job = store.job("/jobs/report", "daily at 02:00 UTC".parse()?)?;
 /// tokio::spawn(job.run(async move |run| {
 ///     let report = format!("42 invoices until {}", run.period());
-///     run.write_when_done(store.txn().set("/reports/latest", report))?;
+///     // With a TTL, the results do not push your edits out of the history.
+///     let week = std::time::Duration::from_secs(7 * 24 * 3600);
+///     run.write_when_done(store.txn().put("/reports/latest", |put| put.value(report).ttl(week)))?;
 ///     Ok(())
 /// }));
 /// # Ok(())
@@ -131,6 +133,9 @@ impl Job {
 
     /// Like [`Job::run`], but blocks this thread. A thread cannot be cancelled, so long work should check
     /// `run.lock().is_held()` between its steps, and return when that is false.
+    ///
+    /// Closing the store makes it false at once, but the lock is released only when `work` has returned. If that
+    /// takes more than three seconds, the store closes, and the lock is left to expire.
     ///
     /// # Errors
     ///

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::operations::{self, OVERHEAD_BYTES};
+use super::presence::Presence;
+use super::release::Release;
 use super::time::Timer;
 use super::write::{LeasePut, SentWrite, WriteFailure};
 use super::{CallId, LeaseKind, LeaseStatus, Now, Output, Target, Time, is_same_file};
@@ -19,7 +21,7 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
 use crate::locks::Loss;
-use crate::state::tree::{Check, Expect, Transaction};
+use crate::state::tree::Transaction;
 
 /// In a lease with up to this many keys, a put also renews all other keys, so that they share one deadline.
 ///
@@ -35,9 +37,9 @@ const WAITING_PUTS_MAX: usize = 65_536;
 /// each of these ran into a timeout, so only a few accumulate within one TTL.
 const UNKNOWN_PUTS_MAX: usize = 64;
 
-/// Longest pause between two attempts to write an announced key. Without this limit, a service with a long
-/// TTL would stay invisible for a long time after the cluster has returned.
-const ANNOUNCEMENT_RETRY_MAX: Duration = Duration::from_secs(1);
+/// Longest pause between two attempts of a registration to get its key. Without this limit, a service with a
+/// long TTL would stay invisible for a long time after the cluster has returned or the key has become free.
+const REGISTRATION_RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// The state of one lease: its keys, its timers and its pending writes.
 #[derive(Debug)]
@@ -48,19 +50,23 @@ pub(super) struct Account {
     keys: BTreeMap<Key, Node>,
     /// An upper bound of the encoded size of the operations that renew all `keys`.
     pub(super) renewal_bytes: usize,
-    /// True if the lease is a service registration whose key has disappeared and must be written again.
-    is_missing: bool,
+    /// What has become of the key, if the lease is a registration.
+    presence: Presence,
+    /// The index at which `presence` was last seen to change.
+    presence_index: Index,
     /// The key and value of a registration that has never been written. Each renewal tries to write them,
     /// until the lease owns a key.
     announced: Option<(Key, Vec<u8>)>,
-    /// If the store refuses the background writes of a registration, the message that says why. No caller
-    /// waits for these writes, so the error would otherwise go unnoticed.
-    refusal: Option<String>,
-    /// A change of `refusal` that still has to be reported with [`Output::Notice`].
+    /// If the store refuses the background writes of a registration, or another client has its key, the message
+    /// that says so. No caller waits for these writes, so the problem would otherwise go unnoticed.
+    warning: Option<String>,
+    /// A change of `warning` that still has to be reported with [`Output::Notice`].
     pub(super) notice: Option<String>,
     /// If the lease belongs to a lock, its key in the lock's queue. This is kept even after the key is lost,
     /// because the release still has to delete the directories above it.
     pub(super) contender: Option<Node>,
+    /// True from [`Input::Work`](super::Input::Work) until the lease is released.
+    pub(super) is_working: bool,
     /// When the last successful renewal of all keys was sent. No key expires earlier than one TTL after this
     /// time.
     renewed: Time,
@@ -96,11 +102,13 @@ impl Account {
             ttl,
             keys: BTreeMap::new(),
             renewal_bytes: 0,
-            is_missing: false,
+            presence: Presence::Present,
+            presence_index: Index::default(),
             announced: None,
-            refusal: None,
+            warning: None,
             notice: None,
             contender: None,
+            is_working: false,
             renewed: Time::default(),
             next_renewal: Timer::default(),
             was_refused: false,
@@ -117,8 +125,26 @@ impl Account {
 
     pub(super) fn status(&self, now: Time) -> LeaseStatus {
         let renewed = if self.keys.is_empty() { now } else { self.renewed };
-        let remaining = if self.has_ended { Duration::ZERO } else { validity(renewed, self.ttl).left(now) };
-        LeaseStatus { loss: self.loss.clone(), remaining }
+        let remaining = if self.is_usable() { validity(renewed, self.ttl).left(now) } else { Duration::ZERO };
+        LeaseStatus { loss: self.current_loss(), remaining }
+    }
+
+    /// Returns the lease's final loss, or else the temporary one of a registration whose key is taken.
+    fn current_loss(&self) -> Option<Loss> {
+        if self.loss.is_none() && self.presence == Presence::Taken {
+            return Some(Loss::Deleted { key: self.keys().next()?.clone(), index: self.presence_index });
+        }
+        self.loss.clone()
+    }
+
+    /// Returns true if the holder may rely on the lease, and write through it.
+    fn is_usable(&self) -> bool {
+        !self.has_ended && self.loss != Some(Loss::Closed) && self.presence != Presence::Taken
+    }
+
+    /// Returns true if the lease is running, and has `key` or is writing it.
+    pub(super) fn uses(&self, key: &Key) -> bool {
+        !self.has_ended && (self.keys.contains_key(key) || self.key_in_progress() == Some(key))
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
@@ -164,7 +190,7 @@ impl Account {
 
     /// Returns true if the lease can be renewed right now in the same transaction as other leases.
     pub(super) fn can_share_renewal(&self) -> bool {
-        self.is_alive() && self.write.is_none() && !self.was_refused && !self.is_missing
+        self.is_alive() && self.write.is_none() && !self.was_refused && self.presence == Presence::Present
     }
 
     pub(super) fn is_writing(&self) -> bool {
@@ -189,7 +215,9 @@ impl Account {
     /// A service registration continues, because it guarantees no exclusive ownership and can simply write
     /// its key again.
     pub(super) fn end_with_cluster(&mut self) {
-        if self.kind != LeaseKind::Registration {
+        if self.kind == LeaseKind::Registration {
+            self.next_renewal = Timer::default();
+        } else {
             self.end(Loss::Expired);
         }
     }
@@ -201,10 +229,72 @@ impl Account {
     }
 
     /// Records `loss` unless an earlier loss is already recorded. This alone does not end the lease.
-    fn lose(&mut self, loss: Loss) {
+    pub(super) fn lose(&mut self, loss: Loss) {
         if self.loss.is_none() {
             self.loss = Some(loss);
             self.has_news = true;
+        }
+    }
+}
+
+/// Telling why a registration lacks its key.
+impl Account {
+    /// Returns why this registration is not certain to have `key` in the store, or `None` if it is.
+    pub(super) fn problem(&self, key: &Key, now: Time) -> Option<String> {
+        if let Some(warning) = self.warning() {
+            return Some(warning.to_owned());
+        }
+
+        if self.has_ended {
+            Some(format!("{key} is no longer registered: the store is closed or has stopped"))
+        } else if self.keys.is_empty() || self.presence != Presence::Present {
+            Some(format!("{key} is not registered: waiting for the store to write it"))
+        } else if validity(self.renewed, self.ttl).left(now).is_zero() {
+            Some(format!("{key} may have expired: waiting for the store to renew it"))
+        } else {
+            None
+        }
+    }
+
+    /// Returns the problem if it may need an operator. An outage is left out, because the store reports that.
+    pub(super) fn warning(&self) -> Option<&str> {
+        if self.has_ended { None } else { self.warning.as_deref() }
+    }
+
+    /// Remembers that the store has refused a background write with `error`, if this lease is a registration.
+    fn record_refusal(&mut self, error: &Error) {
+        let announced = self.announced.as_ref().map(|(key, _)| key);
+        if self.kind == LeaseKind::Registration
+            && let Some(key) = announced.or(self.keys.keys().next())
+        {
+            self.warn(format!("{key} cannot be registered: {error:#}"));
+        }
+    }
+
+    fn warn(&mut self, message: String) {
+        if self.has_ended || self.warning.as_ref() == Some(&message) {
+            return;
+        }
+
+        #[cfg(feature = "tracing")]
+        if self.warning.is_none() {
+            tracing::warn!(target: "spinney::health", problem = message.as_str(), "a problem has begun");
+        }
+        self.notice = Some(message.clone());
+        self.warning = Some(message);
+    }
+
+    /// Forgets an earlier warning, because the store has accepted a write.
+    fn clear_warning(&mut self) {
+        #[cfg(feature = "tracing")]
+        if let Some(message) = &self.warning {
+            tracing::info!(target: "spinney::health", problem = message.as_str(), "a problem is over");
+        }
+        if self.warning.take().is_some()
+            && !self.has_ended
+            && let Some(key) = self.keys.keys().next()
+        {
+            self.notice = Some(format!("{key} is registered now"));
         }
     }
 }
@@ -234,43 +324,6 @@ impl Account {
         }
         self.announced = Some((key, value));
         self.renewal(now)
-    }
-
-    /// Returns why the store currently refuses to write or renew this registration.
-    pub(super) fn refusal(&self) -> Option<&str> {
-        if self.has_ended { None } else { self.refusal.as_deref() }
-    }
-
-    /// Remembers that the store has refused a background write with `error`, if this lease is a registration.
-    fn record_refusal(&mut self, error: &Error) {
-        let announced = self.announced.as_ref().map(|(key, _)| key);
-        if self.kind == LeaseKind::Registration
-            && let Some(key) = announced.or(self.keys.keys().next())
-        {
-            let message = format!("{key} cannot be registered: {error:#}");
-            #[cfg(feature = "tracing")]
-            if self.refusal.is_none() {
-                tracing::warn!(target: "spinney::health", problem = message.as_str(), "a problem has begun");
-            }
-            if self.refusal.as_ref() != Some(&message) {
-                self.notice = Some(message.clone());
-            }
-            self.refusal = Some(message);
-        }
-    }
-
-    /// Forgets an earlier refusal, because the store has accepted a write.
-    fn clear_refusal(&mut self) {
-        #[cfg(feature = "tracing")]
-        if let Some(message) = &self.refusal {
-            tracing::info!(target: "spinney::health", problem = message.as_str(), "a problem is over");
-        }
-        if self.refusal.take().is_some()
-            && !self.has_ended
-            && let Some(key) = self.keys.keys().next()
-        {
-            self.notice = Some(format!("{key} is registered now"));
-        }
     }
 
     /// Drops the put of `call` if it is still queued. If it was already sent, only its result is discarded.
@@ -325,22 +378,24 @@ impl Account {
         if self.has_ended {
             return None;
         }
+        if self.announced.is_some() || self.presence != Presence::Present {
+            self.next_renewal = Timer::new(now.time, REGISTRATION_RETRY_MAX.min(self.ttl / 10));
+        }
 
         if let Some((key, value)) = self.announced.clone() {
-            self.next_renewal = Timer::new(now.time, ANNOUNCEMENT_RETRY_MAX.min(self.ttl / 10));
             let put = LeasePut { call: None, target: Target::Key(key), value };
             return Some(self.start_write(Some(put), now));
         }
 
         let node = self.keys.values().next()?;
-        let put = if self.is_missing {
-            Some(LeasePut {
+        let put = match self.presence {
+            Presence::Present => None,
+            Presence::Missing | Presence::RolledBack(_) => Some(LeasePut {
                 call: None,
                 target: Target::Key(node.key().clone()),
                 value: node.value().to_vec(),
-            })
-        } else {
-            None
+            }),
+            Presence::Taken => return None,
         };
         self.was_renewal = true;
         Some(self.start_write(put, now))
@@ -362,12 +417,7 @@ impl Account {
         }
         // When the put rewrites a key of this lease, require that no other client has written it meanwhile.
         if let Some(node) = replaced {
-            let check = if self.is_missing {
-                Check { key: node.key().clone(), expect: Expect::Absent }
-            } else {
-                operations::unchanged(node)
-            };
-            transaction.checks.push(check);
+            transaction.checks.push(self.presence.check(node));
         }
         if renews_all {
             let others = self.keys.values().filter(|node| replaced.map(Node::key) != Some(node.key()));
@@ -404,11 +454,12 @@ impl Account {
                 *known = node.clone();
             }
         }
-        if renews_all {
+        // The key of a registration may have changed while this answer was on its way.
+        if renews_all && self.presence == Presence::Present {
             self.renewed = start;
             self.next_renewal = Timer::new(start, self.ttl / 3);
             self.was_refused = false;
-            self.clear_refusal();
+            self.clear_warning();
         }
 
         self.check_time(now.time);
@@ -449,7 +500,7 @@ impl Account {
                 // Find out whether the write was based on stale state. For a missing key, assume so after any
                 // conflict: another client may have created and deleted the key, which leaves no trace in the
                 // tree.
-                write.is_outdated |= failure == WriteFailure::Conflict && self.is_missing;
+                write.is_outdated |= failure == WriteFailure::Conflict && self.presence != Presence::Present;
                 write.is_outdated |= self.observe(now);
                 if let Error::CompareFailed { current: Some(current), .. } = error {
                     write.is_outdated |= self.correct_indexes(current, write.put.is_none(), now.index);
@@ -487,15 +538,15 @@ impl Account {
     }
 
     /// Returns a delete transaction for every key that the lease may own, including the keys of unconfirmed
-    /// puts. Moves the nodes of the confirmed keys to `nodes`, so that the caller can retry their deletion.
-    pub(super) fn deletions(&mut self, now: &Now, nodes: &mut Vec<Node>) -> Vec<(Key, Transaction)> {
+    /// puts. Hands the keys over to `release`, so that their deletion can be retried.
+    pub(super) fn deletions(&mut self, now: &Now, release: &mut Release) -> Vec<(Key, Transaction)> {
         self.observe(now);
 
         // An unconfirmed write may have changed the indexes of the keys. In that case, identify them by
         // value.
         let knows_indexes = self.write.is_none() && !self.has_unknown_outcome;
         let mut deletions = Vec::new();
-        if !self.is_missing {
+        if self.presence == Presence::Present {
             for (key, node) in &self.keys {
                 let delete = if knows_indexes {
                     operations::delete(node)
@@ -513,20 +564,24 @@ impl Account {
             }
         }
 
-        nodes.extend(mem::take(&mut self.keys).into_values());
+        // The key of a registration would get a grace period after an outage, so it must not be left to expire.
+        if self.kind == LeaseKind::Registration {
+            let puts = self.unknown.iter().filter_map(|write| write.put.as_ref());
+            release.unconfirmed.extend(puts.map(|put| (put.target.key().clone(), put.value.clone())));
+        }
+        release.nodes.extend(mem::take(&mut self.keys).into_values());
         // The store chooses the name of a sequential key, so an unconfirmed one cannot be deleted yet. Keep
         // its put, so that the key is deleted when it appears.
         self.unknown.retain(|write| write.put.as_ref().is_some_and(|put| put.key().is_none()));
         deletions
     }
 
-    /// Returns the error with which `put` fails if the lease has ended, or `None` if the lease is still
-    /// running.
+    /// Returns the error with which `put` fails, or `None` if the lease can be used.
     fn lost_error(&self, put: &LeasePut) -> Option<Error> {
-        if !self.has_ended {
+        if self.is_usable() {
             return None;
         }
-        let loss = self.loss.clone()?;
+        let loss = self.current_loss()?;
         Some(Error::LeaseLost { key: put.target.key().clone(), loss })
     }
 }
@@ -564,12 +619,11 @@ impl Account {
             }
 
             let found = now.root.descendant(key);
-            let is_as_recorded = match found {
-                // An older modification index is fine, because a mirror does not see renewals.
-                Some(node) => node.created() == known.created() && node.modified() <= known.modified(),
-                None => self.is_missing,
-            };
-            if !is_as_recorded {
+            let presence = Presence::of(known, found);
+            // An older modification index is fine, because a mirror does not see renewals.
+            let was_renewed =
+                presence == Presence::Present && found.is_some_and(|node| node.modified() > known.modified());
+            if presence != self.presence || was_renewed {
                 changed.push((key.clone(), found.cloned()));
             }
         }
@@ -645,14 +699,24 @@ impl Account {
     /// Handles a `key` whose state in the store differs from the lease's record. `found` is its node as of
     /// `index`, or `None` if it is gone.
     ///
-    /// The key is lost, unless it was merely renewed or is a missing registration that can be written again.
+    /// The key is lost, unless it was merely renewed or belongs to a registration.
     fn update(&mut self, key: Key, found: Option<Node>, index: Index) {
-        let known = &self.keys[&key];
+        let presence = Presence::of(&self.keys[&key], found.as_ref());
+        if self.kind == LeaseKind::Registration && presence != self.presence {
+            if presence == Presence::Taken {
+                self.has_news = true;
+                self.warn(format!("another client has written {key}; waiting until the key is free"));
+            }
+            self.presence = presence.clone();
+            self.presence_index = index;
+            self.next_renewal = Timer::default();
+        }
+
         match found {
-            Some(node) if is_same_file(&node, known) => {
+            Some(node) if presence == Presence::Present => {
                 self.keys.insert(key, node);
             }
-            None if self.kind == LeaseKind::Registration => self.is_missing = true,
+            _ if self.kind == LeaseKind::Registration => {}
             _ => {
                 self.keys.remove(&key);
                 self.renewal_bytes -= operations::bytes(&key);
@@ -672,7 +736,7 @@ impl Account {
             self.has_news = true;
         }
         self.keys.insert(key, node);
-        self.is_missing = false;
+        self.presence = Presence::Present;
         self.announced = None;
     }
 }

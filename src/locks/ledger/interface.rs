@@ -34,8 +34,8 @@ pub enum LeaseKind {
     /// The single key of a process that holds or waits for a lock. On release, the directories that were
     /// created for the lock are deleted too, if they are empty.
     Contender,
-    /// A single key that is written again if it expires or is deleted. The lease ends when another client
-    /// overwrites the key.
+    /// A single key that is written again if it expires or is deleted. If another client overwrites the key,
+    /// the lease waits until that client's key is gone.
     Registration,
 }
 
@@ -82,13 +82,17 @@ pub enum Input {
     Cancel(LeaseId, CallId),
     /// Checks whether the lease has expired or lost a key. Send this before reading its [`LeaseStatus`].
     Check(LeaseId),
+    /// Work begins under this lock, and will release it when it returns. Until then, [`Input::Close`] only
+    /// reports the lock as lost.
+    Work(LeaseId),
     /// Ends the lease because the local store has stopped.
     Stop(LeaseId),
     /// Ends the lease and deletes its keys. If a call is given, it completes when the deletions are answered.
     Release(LeaseId, Option<CallId>),
     /// Releases the lease, and lets the ledger discard its state afterwards. The id must not be used again.
     Forget(LeaseId),
-    /// Releases all leases because the store is closing. Leases that are opened afterwards end immediately.
+    /// Releases all leases without running work, because the store is closing. Leases that are opened
+    /// afterwards end immediately.
     Close,
     /// Reports the store's result for a write. Each write must be answered exactly once, in any order.
     Answer(WriteId, WriteResult),
@@ -106,7 +110,7 @@ pub enum Output {
     /// The lease was lost, or has lost or gained a key. Wake the tasks that wait for its loss, so that they
     /// can report the loss or start watching the new key.
     Changed(LeaseId),
-    /// Tell the operator that the store refuses a registration, or that it no longer does.
+    /// Tell the operator that a registration cannot get its key, or that it has the key again.
     Notice(String),
 }
 
@@ -114,7 +118,7 @@ pub enum Output {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseStatus {
     /// Why the lease or one of its keys was first lost, or `None` if nothing was lost. Once set, it never
-    /// changes.
+    /// changes, except that a registration reports [`Loss::Deleted`] only while another client has its key.
     pub loss: Option<Loss>,
     /// Duration for which the keys are certain to last. Zero if the lease has ended.
     pub remaining: Duration,

@@ -30,7 +30,11 @@
 //!   renews or replaces a key that it has lost.
 //! - A lease counts as held for nine tenths of its TTL, measured from just before it sent the last successful
 //!   write that renewed all its keys. The process therefore learns of a loss before a key expires.
-//! - A loss is final, even if the key later turns out to exist.
+//! - A loss is final, even if the key later turns out to exist. A registration has no such loss before its
+//!   end: it yields to another client only while that client's key exists.
+//! - While a registration lives, its key is there, or [`Ledger::problem`] says why not.
+//! - The key of a lock is not deleted while its work runs. After its release, the deletion is repeated until
+//!   the store has answered it.
 //! - Leases with the same TTL are renewed in one write. If the store refuses that write, each lease retries
 //!   on its own immediately, so that the refusal harms only the lease that caused it.
 //! - No write is larger than `transaction_bytes`. A put fails if it would make the lease too large to renew.
@@ -39,6 +43,7 @@ mod account;
 mod directories;
 mod interface;
 mod operations;
+mod presence;
 mod release;
 mod time;
 mod write;
@@ -168,6 +173,10 @@ impl Ledger {
                 self.account(lease).observe(now);
                 lease
             }
+            Input::Work(lease) => {
+                self.account(lease).is_working = !self.is_released(lease);
+                lease
+            }
             Input::Stop(lease) => {
                 self.account(lease).end(Loss::Closed);
                 lease
@@ -203,9 +212,28 @@ impl Ledger {
         self.accounts[&lease].keys()
     }
 
-    /// Returns the registrations that the store currently refuses, each with a message that says why.
-    pub fn refusals(&self) -> impl Iterator<Item = (LeaseId, &str)> {
-        self.accounts.iter().filter_map(|(lease, account)| Some((*lease, account.refusal()?)))
+    /// Returns why the registration `lease` is not certain to have its `key` in the store, or `None` if it is.
+    /// Step the ledger first, as for [`Ledger::status`].
+    #[must_use]
+    pub fn problem(&self, lease: LeaseId, key: &Key, now: Time) -> Option<String> {
+        self.accounts[&lease].problem(key, now)
+    }
+
+    /// Returns a message for each registration that the store refuses, or whose key another client has.
+    pub fn warnings(&self) -> impl Iterator<Item = &str> {
+        self.accounts.values().filter_map(Account::warning)
+    }
+
+    /// Returns true if a lock still protects running work: see [`Input::Work`].
+    #[must_use]
+    pub fn is_working(&self) -> bool {
+        self.accounts.values().any(|account| account.is_working)
+    }
+
+    /// Returns true if a write has not been answered yet, or a failed deletion will be repeated.
+    #[must_use]
+    pub fn is_writing(&self) -> bool {
+        !self.writes.is_empty() || self.releases.values().any(Release::will_retry)
     }
 
     /// Returns the keys whose deletion was submitted but not yet answered. The store applies these deletions
@@ -342,7 +370,12 @@ impl Ledger {
         // Release the newest leases first, so that a waiter for a lock is removed before the holder it waits
         // for.
         for lease in self.accounts.keys().rev().copied().collect::<Vec<_>>() {
-            self.release(now, lease, Loss::Closed, outputs);
+            if self.account(lease).is_working {
+                // The loss tells the work to stop. The lock is still renewed, because stopping takes time.
+                self.account(lease).lose(Loss::Closed);
+            } else {
+                self.release(now, lease, Loss::Closed, outputs);
+            }
             self.advance(now, lease, outputs);
         }
     }
@@ -353,9 +386,9 @@ impl Ledger {
     /// precede all later writes of this process.
     fn release(&mut self, now: &Now, lease: LeaseId, loss: Loss, outputs: &mut Vec<Output>) -> &mut Release {
         self.account(lease).end(loss);
+        self.account(lease).is_working = false;
         if !self.is_released(lease) {
-            let release = Release::new(now.time, self.account(lease).ttl);
-            self.releases.insert(lease, release);
+            self.releases.insert(lease, Release::default());
             self.delete_keys(now, lease, outputs);
         }
         self.releases.get_mut(&lease).expect("the lease is released")
@@ -367,7 +400,7 @@ impl Ledger {
         else {
             return;
         };
-        let keys = account.deletions(now, &mut release.nodes).into_iter();
+        let keys = account.deletions(now, release).into_iter();
         let mut deletions: Vec<_> =
             keys.map(|(key, write)| (WritePurpose::DeleteKey(lease, key), write)).collect();
 
@@ -388,9 +421,18 @@ impl Ledger {
     /// If deleting the keys of `lease` has failed and the retry is due, sends the deletions again.
     fn retry_deletions(&mut self, now: &Now, lease: LeaseId, outputs: &mut Vec<Output>) {
         let Some(release) = self.releases.get_mut(&lease) else { return };
-        let nodes = release.take_due(now);
-        release.deletions += nodes.len();
-        for (purpose, write) in nodes.iter().map(|node| deletion(lease, node)) {
+        let Some(nodes) = release.take_due(now) else { return };
+        let mut deletions: Vec<_> = nodes.iter().map(|node| deletion(lease, node)).collect();
+
+        // If this process has registered the key again, a deletion by value could hit the new registration.
+        release.unconfirmed.retain(|(key, _)| !self.accounts.values().any(|account| account.uses(key)));
+        for (key, value) in &release.unconfirmed {
+            deletions
+                .push((WritePurpose::DeleteKey(lease, key.clone()), operations::delete_by_value(key, value)));
+        }
+
+        release.deletions += deletions.len();
+        for (purpose, write) in deletions {
             self.send(purpose, write, outputs);
         }
     }

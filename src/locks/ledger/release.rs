@@ -1,10 +1,12 @@
 //! [`Release`]: the deletion of the keys of a lease.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::time::Timer;
 use super::write::WriteFailure;
 use super::{CallId, Now, Time, is_same_file};
+use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
 
@@ -12,12 +14,14 @@ use crate::error::Error;
 /// It is kept short because the next waiter for a lock is blocked until the key is deleted.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Tracks the deletion of a released lease's keys. While the store is unavailable, the deletion is retried
-/// until the keys would have expired anyway.
-#[derive(Debug)]
+/// Tracks the deletion of a released lease's keys. It is retried for as long as the store is unavailable,
+/// because keys can outlast their TTL in an outage.
+#[derive(Debug, Default)]
 pub(super) struct Release {
     /// The nodes to delete, in order. The key of a lock is followed by the directories created for that lock.
     pub(super) nodes: Vec<Node>,
+    /// The keys and values that puts with an unknown outcome may have written.
+    pub(super) unconfirmed: BTreeSet<(Key, Vec<u8>)>,
     /// The number of deletions that were sent to the store and have not been answered yet.
     pub(super) deletions: usize,
     /// The first error from deleting a key. It is returned to the caller without waiting for retries.
@@ -26,24 +30,10 @@ pub(super) struct Release {
     pub(super) calls: Vec<CallId>,
     /// True once nothing refers to the lease any more, so its state can be discarded after the release.
     pub(super) is_forgotten: bool,
-    /// Ends one TTL after the release. Retries stop then, because the keys expire by themselves.
-    expiry: Timer,
     retry: Option<Timer>,
 }
 
 impl Release {
-    pub(super) fn new(now: Time, ttl: Duration) -> Self {
-        Self {
-            nodes: Vec::new(),
-            deletions: 0,
-            error: None,
-            calls: Vec::new(),
-            is_forgotten: false,
-            expiry: Timer::new(now, ttl),
-            retry: None,
-        }
-    }
-
     /// Records the result of one deletion, and schedules a retry if that could help. `error` is `None` on
     /// success.
     pub(super) fn record_answer(&mut self, now: Time, error: Option<&Error>) {
@@ -67,9 +57,11 @@ impl Release {
             _ => return,
         };
 
-        if !self.expiry.left(now).is_zero() {
-            self.retry = Some(Timer::new(now, pause));
-        }
+        self.retry = Some(Timer::new(now, pause));
+    }
+
+    pub(super) fn will_retry(&self) -> bool {
+        self.retry.is_some()
     }
 
     /// Returns the time until the deletions are retried. Returns `None` if no retry is needed, or if some
@@ -82,10 +74,9 @@ impl Release {
     }
 
     /// If a retry is due, clears its timer and returns the nodes that still exist and must be deleted again.
-    /// Otherwise returns an empty list.
-    pub(super) fn take_due(&mut self, now: &Now) -> Vec<Node> {
+    pub(super) fn take_due(&mut self, now: &Now) -> Option<Vec<Node>> {
         if self.time_left(now.time) != Some(Duration::ZERO) {
-            return Vec::new();
+            return None;
         }
         self.retry = None;
 
@@ -93,6 +84,6 @@ impl Release {
             let found = now.root.descendant(known.key()).filter(|found| is_same_file(found, known))?;
             Some(std::cmp::max_by_key(known, found, |node| node.modified()).without_children())
         };
-        self.nodes.iter().filter_map(newest).collect()
+        Some(self.nodes.iter().filter_map(newest).collect())
     }
 }

@@ -25,7 +25,8 @@ fn a_refusal_is_visible_until_its_cause_is_fixed() {
     let store = any_store();
     store.set("/web", "a file is in the way").unwrap();
     let here = store.announce("/web/1", "starting", TIMEOUT).unwrap();
-    wait_until("the refusal is known", || here.problem().is_some());
+    wait_until("the refusal is known", || !store.status().warnings.is_empty());
+    assert_eq!(here.problem().as_ref(), store.status().warnings.first());
     assert!(store.status().warnings[0].starts_with("/web/1 cannot be registered: "));
 
     store.delete("/web").unwrap();
@@ -35,4 +36,22 @@ fn a_refusal_is_visible_until_its_cause_is_fixed() {
 
     drop(here);
     wait_until("the key is deleted", || store.get("/web/1").is_err());
+}
+
+#[test]
+fn a_registration_yields_to_its_successor_and_returns_when_that_gives_up() {
+    let store = any_store();
+    let old = store.announce("/web/1", "old", TIMEOUT).unwrap();
+    wait_until("the key is written", || old.problem().is_none());
+    let new = store.register("/web/1", "new", TIMEOUT).wait().unwrap();
+    assert!(old.problem().unwrap().starts_with("another client has written /web/1"));
+    assert_eq!((new.problem(), store.status().warnings.len()), (None, 1));
+
+    drop(new);
+    wait_until("the old key is back", || store.get("/web/1").is_ok_and(|node| node.value() == b"old"));
+    old.set("still here").wait().unwrap();
+    assert_eq!((old.problem(), old.lost().wait_timeout(Duration::ZERO).unwrap()), (None, None));
+
+    store.close();
+    assert!(old.problem().unwrap().contains("the store is closed"));
 }

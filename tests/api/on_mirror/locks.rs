@@ -150,6 +150,23 @@ fn locks_end_when_the_cluster_is_restored() {
 }
 
 #[test]
+fn a_registration_replaces_the_key_of_its_predecessor_again_after_a_restore() {
+    let member = Member::start();
+    let _yesterday = member.store.register("/web/1", "old", LONG_TTL).wait().unwrap();
+    let (mut backup, directory) = (Vec::new(), crate::support::directory());
+    member.store.backup(&mut backup).unwrap();
+    let (mirror, proxy) = member.mirror_behind_proxy("/web");
+    let here = mirror.register("/web/1", "new", TTL_MIN).wait().unwrap();
+
+    Store::restore(&backup[..], directory.path()).unwrap();
+    let restored = Member::serve(Store::open(directory.path()).unwrap());
+    proxy.retarget(restored.server.addresses()[0]);
+    drop(member);
+    wait_until("the key is back", || restored.store.get("/web/1").is_ok_and(|node| node.value() == b"new"));
+    wait_until("no problem is left", || here.problem().is_none());
+}
+
+#[test]
 fn a_key_that_is_announced_during_an_outage_appears_afterwards() {
     let member = Member::start();
     let proxy = Proxy::start(member.server.addresses()[0]);
@@ -162,7 +179,7 @@ fn a_key_that_is_announced_during_an_outage_appears_afterwards() {
     // The second write is submitted later, so the first attempt of the registration has failed, too.
     let here = mirror.announce("/web/1", "10.0.0.1:80", TIMEOUT).unwrap();
     assert!(mirror.set("/other", "").is_err());
-    assert_eq!(here.problem(), None);
+    assert!(here.problem().unwrap().contains("waiting for the store"));
 
     proxy.mend();
     wait_until("the key appears", || member.store.get("/web/1").is_ok());

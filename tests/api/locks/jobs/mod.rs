@@ -4,10 +4,11 @@ mod model;
 mod planner;
 
 use std::sync::mpsc;
+use std::thread;
 use std::time::Duration;
 
 use spinney::locks::Schedule;
-use spinney::{Error, Store};
+use spinney::{Error, Loss, Store};
 
 use super::{TIMEOUT, queue};
 use crate::any_store;
@@ -128,6 +129,41 @@ fn a_job_fails_on_a_store_that_can_never_write() {
     let store = crate::support::patiently(|| Store::open_read_only(directory.path())).unwrap();
     let error = JobThread::start(&store, YEARLY, LONG_TTL, |_| Ok(())).join().unwrap_err();
     assert!(matches!(error.root_cause(), Error::ReadOnly { .. }), "{error}");
+}
+
+#[test]
+fn a_closing_store_releases_the_lock_only_when_the_work_has_returned() {
+    let endings: [fn(&Store); 2] = [Store::close, |store| store.shutdown().wait().unwrap()];
+    for end in endings {
+        let store = Store::in_memory();
+        let reader = store.clone();
+        let (sender, reports) = mpsc::channel();
+        let replica = JobThread::start(&store, YEARLY, LONG_TTL, move |run| {
+            let closing = reader.clone();
+            let closer = thread::spawn(move || end(&closing));
+            let loss = run.lock().lost().wait()?;
+            reader.set("/last", "a release would be applied before this write")?;
+            Ok(sender.send((closer, loss, queue(&reader, "/job").len()))?)
+        });
+
+        let (closer, loss, holders) = reports.recv_timeout(TIMEOUT).unwrap();
+        assert_eq!((loss, holders), (Loss::Closed, 1));
+        closer.join().unwrap();
+        assert!(queue(&store, "/job").is_empty());
+        assert!(completed_periods(&store).is_empty(), "work that was told to stop may be incomplete");
+        replica.join().unwrap();
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_shutdown_leaves_the_lock_to_expire_if_the_work_does_not_return() {
+    let store = Store::in_memory();
+    let _here = store.register("/here", "", LONG_TTL).wait().unwrap();
+    let closing = store.clone();
+    JobThread::start(&store, YEARLY, LONG_TTL, move |_| Ok(closing.shutdown().wait()?)).join().unwrap();
+    assert_eq!(queue(&store, "/job").len(), 1);
+    assert!(store.get("/here").is_err());
 }
 
 /// The feature `http` provides tokio.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use spinney::internals::codec::encode;
-use spinney::internals::ledger::{CallId, CallResult, LeaseId, LeaseKind, LeaseStatus};
+use spinney::internals::ledger::{CallId, CallResult, Input, LeaseId, LeaseKind, LeaseStatus};
 use spinney::internals::tree::{Command, Transaction};
 use spinney::{Action, Change, Error, Key, Loss, Node};
 
@@ -44,7 +44,7 @@ impl World {
     pub(super) fn check_change(&self, change: &Change) {
         let is_foreign = |node: &&Node| self.store.foreign.contains(&node.created());
         let Some(previous) = change.prev_node.as_ref().filter(is_foreign) else { return };
-        let is_copy = previous.value() != OTHER_VALUE;
+        let is_copy = !previous.value().starts_with(OTHER_VALUE);
         let owner = self.leases.values().find(|lease| lease.keys.contains(change.key()));
         let is_allowed = match change.action {
             Action::Set => {
@@ -62,6 +62,7 @@ impl World {
             let lease = &self.leases[&id];
             match (&lease.loss, &loss) {
                 (None, Some(loss)) => self.check_loss(id, lease, loss),
+                (Some(Loss::Deleted { .. }), _) if lease.kind == LeaseKind::Registration => {}
                 (before, after) => assert_eq!(before, after, "a loss is final"),
             }
             assert!(!lease.is_released || (loss.is_some() && remaining.is_zero()));
@@ -71,6 +72,9 @@ impl World {
             }
             if !remaining.is_zero() {
                 self.check_keys(id, lease, remaining);
+            }
+            if lease.is_working {
+                self.check_working(id, lease);
             }
             self.leases.get_mut(&id).unwrap().loss = loss;
         }
@@ -115,22 +119,41 @@ impl World {
         }
     }
 
-    /// After a calm period, each registration has its key, or has left it to another client.
-    pub(super) fn check_registrations(&self) {
-        let is_active = |lease: &&Lease| {
-            lease.kind == LeaseKind::Registration && lease.loss.is_none() && !lease.is_refused
-        };
-        for key in self.leases.values().filter(is_active).flat_map(|lease| &lease.keys) {
-            assert!(self.store.get(key).is_some_and(|node| node.value() != OTHER_VALUE), "{key} is not back");
+    /// A lock stays until its work has returned, and a shutdown waits for that.
+    fn check_working(&self, id: LeaseId, lease: &Lease) {
+        assert!(lease.keys.iter().all(|key| self.store.get(key).is_some()), "{id:?} is free during its work");
+        assert!(self.ledger.is_working());
+    }
+
+    /// While a registration lives, its key is there, or it tells why not. It can only tell of another client's
+    /// write once that has reached its view.
+    pub(super) fn check_problem(&mut self, id: LeaseId) {
+        self.step(Input::Check(id));
+        let lease = &self.leases[&id];
+        if lease.kind == LeaseKind::Registration && (lease.disturbed.is_none() || self.store.is_settled()) {
+            let problem = self.ledger.problem(id, &key_of(id, 0), self.clocks);
+            assert!(self.is_registered(id) || problem.is_some(), "{id:?} has no key and no problem");
         }
-        for (id, lease) in &self.leases {
-            if lease.is_announced && is_active(&lease) {
-                assert!(self.store.get(&key_of(*id, 0)).is_some(), "the key of {id:?} has not appeared");
+    }
+
+    /// After a calm period, each registration has its key and no problem, whatever has happened before.
+    pub(super) fn check_registrations(&self) {
+        for (&id, lease) in &self.leases {
+            let has_begun = lease.is_announced || !lease.keys.is_empty();
+            if lease.kind == LeaseKind::Registration && has_begun && !lease.is_released && !lease.is_refused {
+                assert!(self.is_registered(id), "the key of {id:?} is not back");
+                assert_eq!(self.ledger.problem(id, &key_of(id, 0), self.clocks), None);
+                assert_eq!(lease.loss, None);
             }
         }
-        for (id, message) in self.ledger.refusals() {
-            assert!(self.leases[&id].is_refused, "a false alarm: {message}");
-        }
+    }
+
+    /// Whether the key of a registration exists with its current value.
+    fn is_registered(&self, id: LeaseId) -> bool {
+        let lease = &self.leases[&id];
+        let Some(node) = self.store.get(&key_of(id, 0)) else { return false };
+        let has_first_value = lease.keys.is_empty() && node.value() == b"announced";
+        has_first_value || lease.puts.iter().any(|put| put.2 == node.value())
     }
 
     /// A moment after its release, no key of a lease is left, also if the first deletion has failed.

@@ -8,8 +8,10 @@
 //! ```
 //! A history is calm or stormy. In a calm one each write is answered soon, so a lease may end only for its own
 //! reasons. A stormy one has timeouts, stalls and faulty clocks: a lease may expire, but never outlives a key.
+//! If other clients disturb a stormy history, they also restore backups. `ending` adds a shutdown and an outage.
 //! `laws` has all checks. `SPINNEY_SEED` and `SPINNEY_SEEDS` choose the histories.
 
+mod ending;
 mod laws;
 mod store;
 
@@ -129,6 +131,8 @@ struct Lease {
     is_large: bool,
     is_announced: bool,
     is_released: bool,
+    /// Whether it is the lock of a job whose work has not returned.
+    is_working: bool,
     /// Whether the store refuses to write or renew its keys.
     is_refused: bool,
     /// Last time at which another client has changed one of its keys.
@@ -163,28 +167,10 @@ impl World {
             self.act();
             self.check_leases();
         }
-        self.pass_calmly(TTLS[1]);
+        // In this time, the keys of other clients expire, and registrations notice that.
+        self.pass_calmly(TTLS[1] + TTLS[1] / 2);
         self.check_registrations();
-
-        let undisturbed = self.leases.values().filter(|lease| lease.disturbed.is_none());
-        let keys: Vec<Key> = undisturbed.flat_map(|lease| lease.keys.clone()).collect();
-        if self.random.one_in(2) {
-            self.leases.values_mut().for_each(|lease| lease.is_released = true);
-            self.step(Input::Close);
-            self.check_leases();
-        }
-        while let Some((lease, _)) = self.leases.pop_first() {
-            self.step(Input::Forget(lease));
-        }
-        if self.is_stormy {
-            (0..3).for_each(|_| self.store.fail(&mut self.random));
-        }
-        self.answer_until(self.store.time());
-        self.check_released();
-        self.pass_calmly(TIME_STEP);
-        self.check_deleted(&keys);
-        self.pass_calmly(TTLS[1]);
-        assert!(self.ledger.is_empty() && self.ledger.time_left(self.clocks).is_none(), "{:?}", self.ledger);
+        self.end();
     }
 
     fn act(&mut self) {
@@ -202,7 +188,7 @@ impl World {
             (_, None) => self.open(),
             (71..86, Some(lease)) if self.random.one_in(self.patience.pow(3)) => self.put(lease),
             (86..89, _) => self.cancel(),
-            (89..94, Some(lease)) => self.step(Input::Check(lease)),
+            (89..94, Some(lease)) => self.check_problem(lease),
             (94..97, Some(lease)) if self.is_disturbed => self.interfere(lease),
             (97, Some(lease)) => self.refuse(lease),
             (98.., Some(lease)) if self.random.one_in(self.patience) => self.release(lease),
@@ -255,6 +241,7 @@ impl World {
             is_large,
             is_announced,
             is_released: false,
+            is_working: false,
             is_refused: false,
             disturbed: None,
         };
@@ -374,8 +361,20 @@ impl World {
                 self.clocks.wall = self.clocks.wall.after(period);
             }
             1 => self.clocks.wall = Timestamp::new(self.clocks.wall.get() - period.as_millis() as u64),
+            2 if self.is_disturbed => self.restore(),
             _ => self.store.fail(&mut self.random),
         }
+    }
+
+    fn restore(&mut self) {
+        self.store.restore(&mut self.random);
+        for (id, lease) in &mut self.leases {
+            lease.disturbed = Some(self.store.time());
+            self.store.taken.insert(key_of(*id, 0));
+        }
+        self.count += 1;
+        self.cluster = ClusterId::new(self.count.into());
+        self.step(Input::Tick);
     }
 
     /// Advances the time. If `is_calm`, earlier writes are answered first, and no tick is late.

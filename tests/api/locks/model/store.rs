@@ -5,16 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spinney::internals::ledger::{WriteId, WriteResult};
-use spinney::internals::tree::{Command, Delete, Operation, Put, PutMode, Transaction, Tree, Value};
+use spinney::internals::tree::{
+    AdvanceIndex, Command, Delete, Operation, Put, PutMode, Transaction, Tree, Value,
+};
 use spinney::{Change, Error, Index, Key, Node, Timestamp};
 
 use crate::support::Random;
 
-/// Value that only other clients write.
+/// Beginning of the values that only other clients write.
 pub(super) const OTHER_VALUE: &[u8] = b"of another client";
 
 pub(super) struct Store {
     tree: Tree,
+    /// All commands so far. Those up to some point stand for a backup.
+    commands: Vec<(Timestamp, Command)>,
     /// Copy of the tree without renewals, if the views are those of a mirror.
     mirror: Option<Tree>,
     /// Number of writes whose condition has failed.
@@ -58,6 +62,7 @@ impl Store {
         let (taken, foreign) = Default::default();
         Self {
             tree,
+            commands: Vec::new(),
             mirror: is_mirror.then(Tree::new),
             conflicts: 0,
             log: VecDeque::new(),
@@ -155,6 +160,41 @@ impl Store {
         }
     }
 
+    /// Lets all writes time out, as in an outage. Those that have reached the log are applied after it.
+    pub(super) fn time_out(&mut self, has_reached_log: bool) {
+        self.log.retain_mut(|write| {
+            let Some(id) = write.id.take() else { return true };
+            let error =
+                Error::Unavailable { may_have_applied: has_reached_log, cause: Arc::new(Error::NoLeader) };
+            self.answers.push((id, write.submitted, Err(error), Index::default()));
+            has_reached_log
+        });
+    }
+
+    /// Goes back to a recent state of the tree, and continues at a higher index.
+    pub(super) fn restore(&mut self, random: &mut Random) {
+        let mut restored = Self::new(self.mirror.is_some());
+        let kept = self.commands.len().saturating_sub(random.below(60) as usize);
+        for (time, command) in self.commands.drain(..kept) {
+            drop(restored.run(time, command));
+        }
+        let to = Index::new(self.tree.index().get() + 1_000);
+        let jump = Command::AdvanceIndex(AdvanceIndex { transaction: Transaction::default(), to });
+        restored.run(self.time(), jump).unwrap();
+
+        self.views = restored.views.split_off(restored.views.len() - 1);
+        self.tree = restored.tree;
+        self.mirror = restored.mirror;
+        self.commands = restored.commands;
+        self.log.retain(|write| write.id.is_some());
+        self.foreign.clear();
+    }
+
+    /// Whether the ledger has all answers, and its view shows all changes.
+    pub(super) fn is_settled(&self) -> bool {
+        self.log.is_empty() && self.answers.is_empty() && self.views.len() == 1
+    }
+
     pub(super) fn refuse(&mut self, directory: Key) {
         self.refused.push(directory);
     }
@@ -169,8 +209,12 @@ impl Store {
             Interference::Delete => {
                 Command::Delete(Delete { key: key.clone(), dir: false, recursive: false, condition: None })
             }
-            Interference::Replace => put(PutMode::Set, OTHER_VALUE, false),
-            Interference::Copy => put(PutMode::Set, node.value(), false),
+            Interference::Copy if !node.value().starts_with(OTHER_VALUE) => {
+                put(PutMode::Set, node.value(), false)
+            }
+            Interference::Copy | Interference::Replace => {
+                put(PutMode::Set, &[OTHER_VALUE, self.tree.index().to_string().as_bytes()].concat(), false)
+            }
             Interference::Renew => put(PutMode::Update, b"", true),
         };
         let index = self.run(self.time(), command).unwrap()[0].index();
@@ -182,8 +226,10 @@ impl Store {
 
     fn run(&mut self, time: Timestamp, command: Command) -> WriteResult {
         let mut effects = Vec::new();
+        let before = self.tree.index();
+        self.commands.push((time, command.clone()));
         let own = self.tree.apply(time, command, &mut effects);
-        if !effects.is_empty() {
+        if self.tree.index() > before {
             if let Some(mirror) = &mut self.mirror {
                 let changes = effects.iter().map(|effect| Arc::clone(&effect.change));
                 let changes: Vec<_> = changes.filter(|change| !change.refresh).collect();
