@@ -358,9 +358,9 @@ const _: () = {
 mod tests {
     use std::pin::pin;
     use std::ptr;
-    use std::task::{Context, Waker};
 
     use super::*;
+    use crate::store::block_for;
 
     #[test]
     fn a_waiter_keeps_no_old_tree_in_memory() {
@@ -368,13 +368,21 @@ mod tests {
         store.set("/data/a", "old").unwrap();
         let _holder = store.lock("/leader").acquire().wait().unwrap();
         let mut standby = pin!(store.lock("/leader").acquire());
-        assert!(standby.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-        assert_eq!(store.list("/leader").unwrap().len(), 2);
+        let renewer = leases::renewer(&store).unwrap();
+
+        // Poll until the standby has seen the answer to its write, after which it waits for the holder.
+        let waiting = block_for(Duration::from_secs(60), |context| {
+            let has_joined = store.list("/leader").unwrap().len() == 2 && !renewer.is_writing();
+            assert!(standby.as_mut().poll(context).is_pending());
+            context.waker().wake_by_ref();
+            if has_joined { Poll::Ready(()) } else { Poll::Pending }
+        });
+        assert!(waiting.is_some());
 
         let mut old = store.get("/data").unwrap();
         store.set("/data/a", "new").unwrap();
         // The renewer looks at the tree only under its mutex, so this call waits until it has let go of it.
-        leases::released(&store, old.key());
+        renewer.is_writing();
 
         // `make_mut` copies a node only if something else still refers to it.
         let address = ptr::from_ref(old.key());

@@ -215,6 +215,11 @@ impl Account {
     /// A service registration continues, because it guarantees no exclusive ownership and can simply write
     /// its key again.
     pub(super) fn end_with_cluster(&mut self) {
+        // The write in flight may have failed because of a change that the restored tree no longer shows.
+        if let Some(write) = &mut self.write {
+            write.is_outdated = true;
+        }
+
         if self.kind == LeaseKind::Registration {
             self.next_renewal = Timer::default();
         } else {
