@@ -42,7 +42,7 @@ impl World {
 
     /// A lease keeps no key of another client alive, and deletes none. Only a copy can pass for its own.
     pub(super) fn check_change(&self, change: &Change) {
-        let is_foreign = |node: &&Node| self.store.foreign.contains(&node.created());
+        let is_foreign = |node: &&Node| !node.is_dir() && self.store.foreign.contains(&node.created());
         let Some(previous) = change.prev_node.as_ref().filter(is_foreign) else { return };
         let is_copy = !previous.value().starts_with(OTHER_VALUE);
         let owner = self.leases.values().find(|lease| lease.keys.contains(change.key()));

@@ -13,6 +13,7 @@
 
 mod ending;
 mod laws;
+mod rare;
 mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,16 +49,6 @@ fn leases_keep_their_laws(count: u64) {
 }
 
 quick_and_long!(leases_keep_their_laws, 20, 2_000);
-
-#[test]
-fn a_put_is_repeated_if_a_missing_key_has_come_and_gone() {
-    World::new(11_191, false).run();
-}
-
-#[test]
-fn a_put_does_not_adopt_the_node_of_an_overdue_one_with_the_same_value() {
-    World::new(1_002_373, false).run();
-}
 
 /// Returns a mirror with one lease of many keys.
 fn mirror_with_a_large_lease() -> (World, LeaseId) {
@@ -224,13 +215,10 @@ impl World {
 
 /// Callers.
 impl World {
-    fn open(&mut self) {
+    /// Opens a lease without keys.
+    fn open_empty(&mut self, kind: LeaseKind, ttl: Duration) -> LeaseId {
         self.count += 1;
-        let (id, ttl) = (LeaseId(self.count), TTLS[usize::from(self.random.one_in(4))]);
-        let kind =
-            [LeaseKind::Keys, LeaseKind::Contender, LeaseKind::Registration][self.random.below(3) as usize];
-        let is_large = kind == LeaseKind::Keys && self.random.one_in(6);
-        let is_announced = kind == LeaseKind::Registration && self.announces;
+        let id = LeaseId(self.count);
         let lease = Lease {
             kind,
             ttl,
@@ -238,8 +226,8 @@ impl World {
             puts: Vec::new(),
             loss: None,
             was_woken: false,
-            is_large,
-            is_announced,
+            is_large: false,
+            is_announced: false,
             is_released: false,
             is_working: false,
             is_refused: false,
@@ -247,6 +235,20 @@ impl World {
         };
         self.leases.insert(id, lease);
         self.step(Input::Open(id, kind, ttl));
+        id
+    }
+
+    fn open(&mut self) {
+        let ttl = TTLS[usize::from(self.random.one_in(4))];
+        let kind =
+            [LeaseKind::Keys, LeaseKind::Contender, LeaseKind::Registration][self.random.below(3) as usize];
+        let is_large = kind == LeaseKind::Keys && self.random.one_in(6);
+        let is_announced = kind == LeaseKind::Registration && self.announces;
+        let id = self.open_empty(kind, ttl);
+        let lease = self.leases.get_mut(&id).unwrap();
+        lease.is_large = is_large;
+        lease.is_announced = is_announced;
+
         if is_announced {
             return self.step(Input::Announce(id, key_of(id, 0), b"announced".to_vec()));
         }

@@ -97,6 +97,10 @@ impl Store {
         }
     }
 
+    pub(super) fn catch_up_fully(&mut self) {
+        self.views.drain(..self.views.len() - 1);
+    }
+
     pub(super) fn pass(&mut self, period: Duration) {
         self.run(self.time().after(period), Command::Expire).unwrap();
     }
@@ -200,7 +204,11 @@ impl Store {
     }
 
     pub(super) fn interfere(&mut self, key: &Key, interference: Interference, ttl: Duration) {
-        let Some(node) = self.get(key) else { return };
+        let value = match self.get(key) {
+            Some(node) => node.value(),
+            None if interference == Interference::Replace => b"",
+            None => return,
+        };
         let put = |mode, value: &[u8], refresh| {
             let (key, value, ttl_ms) = (key.clone(), Value::new(value), Some(ttl.as_millis() as u64));
             Command::Put(Put { key, mode, value, ttl_ms, dir: false, refresh })
@@ -209,9 +217,7 @@ impl Store {
             Interference::Delete => {
                 Command::Delete(Delete { key: key.clone(), dir: false, recursive: false, condition: None })
             }
-            Interference::Copy if !node.value().starts_with(OTHER_VALUE) => {
-                put(PutMode::Set, node.value(), false)
-            }
+            Interference::Copy if !value.starts_with(OTHER_VALUE) => put(PutMode::Set, value, false),
             Interference::Copy | Interference::Replace => {
                 put(PutMode::Set, &[OTHER_VALUE, self.tree.index().to_string().as_bytes()].concat(), false)
             }

@@ -1,0 +1,78 @@
+//! Orders of events that random histories hardly ever reach.
+
+use spinney::internals::ledger::{Input, LeaseId, LeaseKind, Target};
+use spinney::{Key, Loss};
+
+use super::store::Interference;
+use super::{TIME_STEP, TTLS, World, key_of};
+
+fn world_with(kind: LeaseKind) -> (World, LeaseId, Key) {
+    let mut world = World::new(0, false);
+    world.is_stormy = true;
+    let id = world.open_empty(kind, TTLS[0]);
+    (world, id, key_of(id, 0))
+}
+
+impl World {
+    fn put_with_unknown_outcome(&mut self, id: LeaseId, key: &Key) {
+        self.start_put(id, Target::Key(key.clone()), "up".to_owned());
+        self.store.time_out(true);
+        self.answer();
+    }
+
+    fn look_at(&mut self, id: LeaseId) {
+        self.store.catch_up_fully();
+        self.step(Input::Check(id));
+    }
+}
+
+#[test]
+fn a_put_is_repeated_if_a_missing_key_has_come_and_gone() {
+    let (mut world, id, key) = world_with(LeaseKind::Registration);
+    world.start_put(id, Target::Key(key.clone()), "first".to_owned());
+    world.pass_calmly(TTLS[0]);
+    world.store.interfere(&key, Interference::Delete, TTLS[0]);
+    world.look_at(id);
+
+    world.start_put(id, Target::Key(key.clone()), "second".to_owned());
+    world.store.interfere(&key, Interference::Replace, TTLS[0]);
+    world.apply();
+    world.store.interfere(&key, Interference::Delete, TTLS[0]);
+    world.look_at(id);
+
+    world.pass_calmly(TIME_STEP);
+    assert_eq!(world.store.get(&key).unwrap().value(), b"second");
+}
+
+#[test]
+fn a_put_does_not_adopt_the_node_of_an_overdue_one_with_the_same_value() {
+    let (mut world, id, key) = world_with(LeaseKind::Keys);
+    for _ in 0..2 {
+        world.put_with_unknown_outcome(id, &key);
+        world.pass(TTLS[0] / 2, false);
+    }
+    for _ in 0..2 {
+        world.apply();
+        world.look_at(id);
+    }
+    assert_eq!(
+        world.ledger.status(id, world.clocks).loss,
+        Some(Loss::Expired),
+        "nobody has replaced the key"
+    );
+}
+
+#[test]
+fn the_release_of_a_failed_registration_spares_the_next_attempt() {
+    let (mut world, failed, key) = world_with(LeaseKind::Registration);
+    world.put_with_unknown_outcome(failed, &key);
+    world.leases.remove(&failed);
+    world.step(Input::Forget(failed));
+    world.store.time_out(false);
+    world.answer();
+
+    let next = world.open_empty(LeaseKind::Registration, TTLS[0]);
+    world.start_put(next, Target::Key(key.clone()), "up".to_owned());
+    world.pass_calmly(TIME_STEP);
+    assert!(world.store.get(&key).is_some());
+}
