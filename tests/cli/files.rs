@@ -380,7 +380,7 @@ fn edit_of_a_directory_writes_only_what_the_user_has_changed() {
     let set = format!("{} --endpoints {} set >/dev/null", env!("CARGO_BIN_EXE_spinney"), server.url);
     assert_eq!(edit("true").1, "/app is unchanged\n");
 
-    let text = "{name: spinney, port: 1, db: [a], _hidden: {b: 5}}";
+    let text = "{name: spinney, port: 1, db: [a]}";
     let (code, out, err) = edit(&format!("{set} /app/name 3; {set} /app/new 4; echo '{text}' > $1"));
     assert!(code == 0 && out.contains("- /app/db/host = "), "{out}{err}");
     assert_eq!(good(&server, &["get", "/app/_hidden/a"]) + &good(&server, &["get", "/app/brief"]), "1\n2\n");
@@ -395,6 +395,31 @@ fn edit_of_a_directory_writes_only_what_the_user_has_changed() {
     }
     let shown = edit("grep -v '^#' $1").1;
     assert_eq!(shown, "db:\n  - \"a\"\nname: \"3\"\nnew: \"4\"\nport: \"1\"\n/app is unchanged\n");
+}
+
+#[test]
+fn edit_of_a_directory_changes_nothing_that_the_user_has_not_seen() {
+    let server = with_services();
+    good(&server, &["set", "--ttl", "1000", "/app/db/brief", "old"]);
+    good(&server, &["mkdir", "--ttl", "1000", "/app/trial"]);
+    for key in ["/app/trial/a", "/app/_hidden", "/app/list/0/host", "/app/list/0/port"] {
+        good(&server, &["set", key, "old"]);
+    }
+
+    let other = format!("{} --endpoints {} >/dev/null", env!("CARGO_BIN_EXE_spinney"), server.url);
+    for (meanwhile, text, status, reason) in [
+        ("ls", "trial: {b: mine}", 1, "/app/trial exists"),
+        ("ls", "db: {brief: mine}", 1, "/app/db/brief exists"),
+        ("ls", "_hidden: mine", 1, "/app/_hidden exists"),
+        ("set /app/list/0/host new", "list: [{host: old, port: mine}]", 4, "/app/list is no longer"),
+        ("rm --recursive /app/db", "db: {host: 10.0.0.1, user: mine}", 4, "/app/db is no longer"),
+    ] {
+        let mut editor = editor(&server, &format!("{other} {meanwhile}; echo '{text}' > $1"));
+        editor.env("TMPDIR", server.scratch());
+        let (code, _, err) = run(editor, &["edit", "/app"], "");
+        assert!(code == status && err.contains(reason), "{text}: {err}");
+        assert!(!good(&server, &["tree", "--all", "/app"]).contains("mine"), "{text}");
+    }
 }
 
 #[test]

@@ -8,8 +8,9 @@ use std::io::{self, Write as _};
 use super::{EditTarget, Editable, SaveError};
 use crate::cli::args::TextFormat;
 use crate::cli::commands::export::plain_document;
-use crate::cli::failure::CommandFailure;
+use crate::cli::failure::{CommandFailure, exit};
 use crate::cli::output::before_change;
+use crate::cli::terminal;
 use crate::cli::transfer::apply::{ApplyOptions, transactions};
 use crate::cli::transfer::current::{StoredContent, StoredNode};
 use crate::cli::transfer::document::{Document, below, name};
@@ -39,10 +40,32 @@ impl<'a> EditedDirectory<'a> {
         Ok(Self { target, key, before, document })
     }
 
+    /// Fails if another client has changed what the user has changed in `wanted`. The transaction checks only the
+    /// keys that it writes, so it would miss that a list was renumbered, or that their directory was removed.
+    fn check_conflicts(&self, wanted: &Document) -> Result<(), SaveError> {
+        let stored = self.target.backend.read(&below(&self.key, ""), true).map_err(SaveError::Refused)?;
+        let current = stored.node.and_then(|node| plain_document(&self.key, node, TextFormat::Yaml));
+        match find_conflict(&self.key, [Some(&self.document), Some(wanted), current.as_ref()]) {
+            Some(key) => Err(SaveError::Conflict(CommandFailure::with_code(
+                format_args!("{} is no longer what the editor has shown", terminal::name(&key)),
+                exit::SERVER_ERROR,
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Plans the changes that lead to `wanted`, and prints them after the parser's `notes`.
     fn plan(&self, wanted: &Document, notes: &[String]) -> Result<ImportPlan, CommandFailure> {
+        if let Some(key) = find_unseen(&self.before, &self.document, wanted) {
+            return Err(CommandFailure::plain(format_args!(
+                "{} exists, but was not shown, because it is hidden or binary, or has a TTL or a lease; remove it \
+                 from the text, and change that key by itself",
+                terminal::name(key)
+            )));
+        }
+
         let mut before = self.before.clone();
-        leave_out_hidden(&mut before, Some(wanted), false);
+        leave_out_hidden(&mut before);
         let rules = ImportRules { prune: true, ..ImportRules::default() };
         let plan = ImportPlan::new(&self.key, Some(&before), wanted, rules).map_err(CommandFailure::plain)?;
         if transactions(&plan.steps, ApplyOptions { one_by_one: false, with_hidden: false }) > 1 {
@@ -88,6 +111,7 @@ impl Editable for EditedDirectory<'_> {
             return Ok(None);
         }
 
+        self.check_conflicts(&wanted)?;
         let plan = self.plan(&wanted, &content.notes).map_err(SaveError::Refused)?;
         if plan.steps.is_empty() {
             return Ok(None);
@@ -104,18 +128,50 @@ impl Editable for EditedDirectory<'_> {
     }
 }
 
-/// Removes the hidden keys from `stored` that `wanted` does not name. The editor has not shown them, so they
-/// must not be pruned. It does show the escaped names of v3 keys. `is_hidden` tells whether `stored` itself is.
-fn leave_out_hidden(stored: &mut StoredNode, wanted: Option<&Document>, is_hidden: bool) {
+/// Returns a key below `stored` that `wanted` names although it is missing from `shown`. The user takes it for
+/// a new key, so saving would replace a value, or prune a directory, that they have not seen.
+fn find_unseen<'a>(stored: &'a StoredNode, shown: &Document, wanted: &Document) -> Option<&'a str> {
+    let StoredContent::Directory(nodes) = &stored.content else { return None };
+    nodes.iter().find_map(|node| {
+        let wanted = child(wanted, name(&node.key))?;
+        match child(shown, name(&node.key)) {
+            Some(shown) => find_unseen(node, shown, wanted),
+            None => Some(node.key.as_str()),
+        }
+    })
+}
+
+/// Returns a key at or below `key` that has changed both from `shown` to `wanted`, and from `shown` to `current`.
+///
+/// A list counts as one value, because its numbers name other items after an insertion or a removal.
+fn find_conflict(key: &str, [shown, wanted, current]: [Option<&Document>; 3]) -> Option<String> {
+    use Document::Directory;
+
+    if shown == wanted || shown == current {
+        return None;
+    }
+
+    let is_list = shown.and_then(Document::elements).is_some();
+    match (shown, wanted, current) {
+        (Some(Directory(shown)), Some(Directory(wanted)), Some(Directory(current))) if !is_list => {
+            let added = wanted.keys().filter(|name| !shown.contains_key(*name));
+            shown.keys().chain(added).find_map(|name| {
+                find_conflict(&below(key, name), [shown.get(name), wanted.get(name), current.get(name)])
+            })
+        }
+        _ => Some(key.to_owned()),
+    }
+}
+
+fn child<'a>(document: &'a Document, name: &str) -> Option<&'a Document> {
+    let Document::Directory(children) = document else { return None };
+    children.get(name)
+}
+
+/// Removes the hidden keys from `stored`. The editor has not shown them, so they must not be pruned. It does
+/// show the escaped names of v3 keys.
+fn leave_out_hidden(stored: &mut StoredNode) {
     let StoredContent::Directory(nodes) = &mut stored.content else { return };
-    nodes.retain_mut(|node| {
-        let name = name(&node.key);
-        let is_hidden = is_hidden || name.starts_with('_') && !name.starts_with(ESCAPE);
-        let wanted = match wanted {
-            Some(Document::Directory(children)) => children.get(name),
-            _ => None,
-        };
-        leave_out_hidden(node, wanted, is_hidden);
-        !is_hidden || wanted.is_some()
-    });
+    nodes.retain(|node| !name(&node.key).starts_with('_') || name(&node.key).starts_with(ESCAPE));
+    nodes.iter_mut().for_each(leave_out_hidden);
 }
