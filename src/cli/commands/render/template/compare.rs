@@ -29,6 +29,12 @@ pub(super) fn install(environment: &mut Environment<'static>) {
 fn compare_chain(state: &State, chain: Rest<Value>) -> Result<bool> {
     for link in chain.windows(3).step_by(2) {
         let operator = link[1].as_str().ok_or(ErrorKind::UnknownTest)?;
+
+        // As in minijinja, the operator `in` fails for these values, whereas the test `is in` is false.
+        let is_scalar = matches!(link[2].kind(), ValueKind::None | ValueKind::Bool | ValueKind::Number);
+        if is_scalar && matches!(operator, "in" | "not in") {
+            return Err(invalid("`in` needs a text, a list or a map on its right"));
+        }
         if !compare(state, &link[0], operator, &link[2])? {
             return Ok(false);
         }
@@ -72,9 +78,6 @@ fn is_ordered(state: &State, left: &Value, operator: &str, right: &Value) -> Res
 }
 
 fn contains(state: &State, container: &Value, wanted: &Value) -> Result<bool> {
-    if container.as_str().is_none() && container.as_object().is_none() {
-        return Err(invalid("`in` needs a text, a list or a map on its right"));
-    }
     if call_builtin(state, |builtins| builtins.perform_test("in", &[wanted.clone(), container.clone()]))? {
         return Ok(true);
     }
@@ -112,12 +115,13 @@ fn number(text: &str) -> Option<Value> {
     }
 }
 
-/// Runs one of minijinja's own comparisons. They consume no fuel, so this charges for the size of the operands.
+/// Runs one of minijinja's own comparisons. They consume no fuel, so this charges for the shorter operand.
 fn builtin(state: &State, test: &str, operands: &[Value; 2]) -> Result<bool> {
     if let [Some(left), Some(right)] = operands.each_ref().map(Value::as_str) {
         state.consume_fuel(left.len().min(right.len()) as u64 / 64)?;
     } else if operands.iter().all(|operand| operand.as_object().is_some()) {
-        operands.iter().try_for_each(|operand| check_complete(state, operand, 0))?;
+        let [left, right] = operands;
+        check_complete(state, if left.len() <= right.len() { left } else { right }, 0)?;
     }
     call_builtin(state, |builtins| builtins.perform_test(test, operands))
 }

@@ -376,7 +376,22 @@ fn text_that_is_compared_with_a_number_or_a_boolean_is_read_as_one() {
         sample.refuses(expression);
         assert!(sample.render(&format!("{{{{ {expression} }}}}")).unwrap_err().contains("| int"));
     }
+}
+
+#[test]
+fn an_optional_list_that_is_absent_contains_nothing() {
+    let sample = Sample::new();
+    sample.gives("'a' in (['a'] if false)", "false");
+    sample.gives("['a'] | reject('in', get('/blocked', none)) | join", "a");
     sample.refuses("1 in 2");
+    sample.refuses("1 in missing");
+}
+
+#[test]
+fn comparing_a_long_list_with_an_empty_one_takes_few_steps() {
+    let text =
+        "{% set all = range(2000) | list %}{% for item in all if all == [] %}{% else %}done{% endfor %}";
+    assert_eq!(Sample::new().render(text).as_deref(), Ok("done"));
 }
 
 /// `N` is the number 5 for the unchanged minijinja, and the text `5` for us. So the results differ both if a
