@@ -163,6 +163,10 @@ fn a_setting_whose_ttl_is_renewed_is_not_lost_silently() {
     assert!(code == 1 && said.contains("left out /app/token,"), "{said}");
     let allowed = site.run("spinney run --env /app --allow APP__TOKEN -- printenv APP__TOKEN");
     assert_eq!(allowed, (0, "two\n".to_owned()));
+
+    assert!(said.contains("`spinney set`"), "{said}");
+    assert_eq!(site.run("spinney set --ttl 600 /app/token two").0, 0);
+    assert_eq!(site.run("spinney run --env /app -- printenv APP__TOKEN"), allowed);
 }
 
 #[test]

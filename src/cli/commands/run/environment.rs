@@ -159,6 +159,6 @@ fn report_left_out(registrations: &[Key]) {
     };
     note(format_args!(
         "left out {keys}, because a key with a lease or a renewed TTL counts as a registration; \
-         if it is a setting, name its variable in --allow"
+         if it is a setting, write it with `spinney set`, or name its variable in --allow"
     ));
 }
