@@ -178,7 +178,12 @@ impl<T> StartSearch<'_, T> {
         }
 
         let changes = Changes::new(self.store, self.dir, view.root(), &plan.content)?;
-        let mut transaction = changes.add_to(self.store.txn(), self.dir, view, Depends::OnAllKeys);
+        let mut transaction = if changes.is_empty() {
+            // Other writers in a busy directory must not hold up a start that only updates the record.
+            self.store.txn().check(self.dir).exists()
+        } else {
+            changes.add_to(self.store.txn(), self.dir, view, Depends::OnAllKeys)
+        };
         if writes_record {
             let key = content::below(self.dir, RECORD_NAME)?;
             let modified = old_record.map(Node::modified).unwrap_or_default();
