@@ -23,10 +23,14 @@
 //!    state, and loses no other edit.
 //! 8. A guard never lets a good key become bad. It accepts every repair, and a return to its active state.
 //! 9. A guard never lets an item from the settings file slip into a list in the store.
+//! 10. Each field gets its first value exactly once, through releases, rollbacks, restores and races with other
+//!     writers. An upgrade of Spinney adds no optional key.
+//! 11. A release is refused exactly if it cannot read the values, or may have renamed a field. A dry run predicts that.
 //!
 //! Set `SPINNEY_SEED` to choose the first seed, and `SPINNEY_SEEDS` to choose how many seeds to run.
 
 mod edits;
+mod first_values;
 mod programs;
 mod starts;
 mod world;
@@ -51,6 +55,11 @@ const SITUATIONS: &[&str] = &[
     "a guard refuses a typo while another key is bad",
     "a guard accepts one step of a repair",
     "an edit is taken back",
+    "an upgrade finds an optional key absent",
+    "another writer overtakes a first value",
+    "a start finds a required key deleted",
+    "a field may have been renamed",
+    "a field is added beside the key of a former one",
 ];
 
 fn a_fleet_keeps_the_invariants(default_seeds: u64) {
@@ -62,7 +71,10 @@ fn a_fleet_keeps_the_invariants(default_seeds: u64) {
     let mut reached = BTreeSet::new();
     for seed in first..first + seeds {
         let mut world = World::new(seed, &programs);
-        let result = catch_unwind(AssertUnwindSafe(|| run(&mut world)));
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            run(&mut world);
+            first_values::run(&mut world);
+        }));
         assert!(
             result.is_ok(),
             "{}\nrepeat it with SPINNEY_SEED={seed} SPINNEY_SEEDS=1",
