@@ -29,6 +29,8 @@ pub(super) struct Deployment {
     /// The servers that mirrors connect to. `None` if the replicas are members.
     servers: Option<Cluster>,
     request_timeout: Duration,
+    /// The first values of the replicas that start from now on. Each takes the fields that its type has.
+    pub(super) first_values: Option<Value>,
     /// Number of names that [`Deployment::new_database`] has returned.
     databases: u32,
     _files: TempDir,
@@ -74,6 +76,7 @@ impl Deployment {
             roles,
             servers,
             request_timeout: Duration::from_secs(30),
+            first_values: None,
             databases: 0,
             _files: files,
         };
@@ -114,6 +117,7 @@ impl Deployment {
             role: self.roles[number].clone(),
             schema,
             has_guard: self.has_mirrors() || number == GUARDED_MEMBER,
+            first_values: self.first_values.clone(),
             request_timeout: self.request_timeout,
         };
         Replica::spawn(release, &options)

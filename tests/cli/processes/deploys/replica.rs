@@ -3,11 +3,13 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
 use super::service::{self, OPTIONS_VARIABLE, Options, REPLY_PREFIX, Reply};
 use crate::support::launcher::{Launch as _, Process, ignored_test};
+use crate::support::run::Run as _;
 use crate::support::wait_until;
 
 /// Maximum wait for a reply. It only keeps a replica that hangs from blocking the test forever.
@@ -17,11 +19,23 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Release {
     Current,
-    /// Version 0.3, which has mirrors, but neither verdicts nor a limit on how far back a start may go.
+    /// Version 0.3 or 0.4, whichever `.ci/run upgrades` has provided.
     Earlier,
 }
 
-/// Returns the path of the service as built with 0.3, if `.ci/run upgrades` has provided it.
+impl Release {
+    /// Version 0.3 has mirrors, but no verdicts, no first values, and no limit on how far back a start may go.
+    pub(super) fn is_0_3(self) -> bool {
+        static EARLIER_IS_0_3: LazyLock<bool> = LazyLock::new(|| {
+            let output =
+                Command::new(std::env::var_os("SPINNEY_OLD_PROGRAM").unwrap()).arg("--version").run();
+            String::from_utf8(output.stdout).unwrap().contains(" 0.3.")
+        });
+        self == Self::Earlier && *EARLIER_IS_0_3
+    }
+}
+
+/// Returns the path of the service as built with the earlier version, if there is one.
 pub(super) fn earlier_service() -> Option<PathBuf> {
     std::env::var_os("SPINNEY_OLD_SERVICE").map(PathBuf::from)
 }

@@ -1,7 +1,7 @@
 //! The service that the tests deploy: a program that follows `/app` with one of several types.
 //!
-//! `.ci/run build_earlier` also compiles this file as a program of Spinney 0.3. It must therefore use only the API of
-//! that version, and nothing from the other test files.
+//! `.ci/run build_earlier` also compiles this file as a program of Spinney 0.3 and 0.4. It must therefore use only the
+//! API of 0.3, and nothing from the other test files.
 //!
 //! The program opens its store, and then answers each line of its input with a [`Reply`]. The first line starts the
 //! settings, so a test can fill a new cluster before that. The program shuts down cleanly when its input ends.
@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use spinney::Store;
 use spinney::http::Server;
-use spinney::settings::Applied;
+use spinney::settings::{Applied, SettingsBuilder};
 
 /// Environment variable that contains the [`Options`] as JSON.
 pub(crate) const OPTIONS_VARIABLE: &str = "SPINNEY_TEST_SERVICE";
@@ -33,6 +33,7 @@ pub(crate) enum Schema {
     EitherTimeout,
     DurationTimeout,
     NoTimeout,
+    OptionalTls,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -94,11 +95,30 @@ struct NoTimeout {
 }
 
 #[derive(Serialize, Deserialize)]
+struct OptionalTls {
+    #[serde(flatten)]
+    earlier: OptionalRetries,
+    #[serde(default)]
+    tls: bool,
+}
+
+/// Lets this file compile with 0.3, which has no first values. In later versions, the builder's own method wins.
+#[allow(dead_code, reason = "only 0.3 uses it")]
+trait WithoutFirstValues<T>: Sized {
+    fn first_values(self, _: T) -> Self {
+        self
+    }
+}
+
+impl<T> WithoutFirstValues<T> for SettingsBuilder<T> {}
+
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Options {
     pub(crate) name: String,
     pub(crate) role: Role,
     pub(crate) schema: Schema,
     pub(crate) has_guard: bool,
+    pub(crate) first_values: Option<serde_json::Value>,
     pub(crate) request_timeout: Duration,
 }
 
@@ -139,6 +159,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         Schema::EitherTimeout => follow::<EitherTimeout>(&store, &options),
         Schema::DurationTimeout => follow::<DurationTimeout>(&store, &options),
         Schema::NoTimeout => follow::<NoTimeout>(&store, &options),
+        Schema::OptionalTls => follow::<OptionalTls>(&store, &options),
     }
 }
 
@@ -174,6 +195,9 @@ where
     let mut builder = store.settings::<T>("/app");
     if options.has_guard {
         builder = builder.guard();
+    }
+    if let Some(values) = &options.first_values {
+        builder = builder.first_values(T::deserialize(values)?);
     }
     let settings = match builder.start().wait() {
         Ok(settings) => settings,

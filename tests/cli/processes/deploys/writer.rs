@@ -45,9 +45,10 @@ impl Writer {
     #[track_caller]
     pub(super) fn edit_with_warning(&self, words: &[&str], expected: &[&str]) {
         let warnings = self.edit(words);
-        match self.server {
-            Release::Current => assert_contains(&warnings, expected),
-            Release::Earlier => assert_eq!(warnings, "", "{words:?}"),
+        if self.server.is_0_3() {
+            assert_eq!(warnings, "", "{words:?}");
+        } else {
+            assert_contains(&warnings, expected);
         }
     }
 
