@@ -45,6 +45,7 @@ use super::failure::{CommandFailure, exit, with_flags};
 use super::signals::{self, Signal};
 use crate::base::os::calls::unix::suspend;
 use crate::base::problem::ProblemKind;
+use crate::engine::mirror::client::Cache;
 use crate::store::Store;
 use events::{Events, WrapEvent};
 pub(super) use family::reap;
@@ -148,6 +149,13 @@ impl<'a> Wrapper<'a> {
             return false;
         }
 
+        // The cache would tie the new mirror to the lost data. A file that is no cache must stay.
+        if let Some(path) = cache
+            && path.is_file()
+            && std::fs::read(path).is_ok_and(|bytes| Cache::decode(&bytes).is_some())
+        {
+            let _ = std::fs::remove_file(path);
+        }
         let Ok(new) = connect(self.context, &[key], cache) else { return false };
         *store = new;
         true

@@ -45,6 +45,19 @@ fn with_caches_a_service_starts_during_an_outage_and_catches_up_afterwards() {
 }
 
 #[test]
+fn register_moves_to_a_new_cluster_despite_its_cache() {
+    let site = restartable_site();
+    site.store.set("/other", 1).unwrap();
+    let register = "spinney register /web/1 h:80 --ttl 600 --cache key.cache";
+    assert_eq!(site.run(&format!("{register} -- true")).0, 0);
+
+    let new = restartable_site();
+    std::fs::copy(site.path("key.cache"), new.path("key.cache")).unwrap();
+    let _registered = new.start(register);
+    wait_until("the key is registered", || new.store.get("/web/1").is_ok());
+}
+
+#[test]
 fn a_file_that_is_no_cache_is_reported_and_kept() {
     let site = Site::new();
     site.store.set("/app/a", 1).unwrap();
