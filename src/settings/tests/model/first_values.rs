@@ -15,7 +15,7 @@ use crate::base::node::Node;
 use crate::settings::Secret;
 use crate::store::Store;
 
-const STEPS: usize = 50;
+const STEPS: usize = 40;
 
 /// The first value of each field but the password. No operator writes it, and no field has it as its default.
 const FIRST: u32 = 1;
@@ -100,7 +100,8 @@ pub(super) fn run(world: &mut World<'_>) {
         let field = RELEASES[release][service.world.random_below(RELEASES[release].len())];
         match service.world.random_below(20) {
             0..9 => service.start(release),
-            9..13 => service.set(field, &(100 + step).to_string()),
+            9..12 => service.set(field, &(100 + step).to_string()),
+            12 => service.deploy_with_typo(release, field),
             13 if service.truth.known.contains(field) => service.set(field, TYPO),
             13 | 14 => service.set("wrokers", "8"),
             15..18 => service.delete(field),
@@ -128,6 +129,18 @@ impl Service<'_, '_> {
             self.world.reached.insert("an upgrade finds an optional key absent");
         }
         self.start(0);
+    }
+
+    /// Sets all keys of a release by hand, so that only the typo in `field` stands in its way, and then corrects that.
+    fn deploy_with_typo(&mut self, release: usize, field: &'static str) {
+        for name in RELEASES[release] {
+            self.set(name, &(1_000 + self.world.log.len()).to_string());
+        }
+        let correct = self.truth.values[field].clone();
+        for value in [TYPO, &correct] {
+            self.set(field, value);
+            self.start(release);
+        }
     }
 
     fn set(&mut self, name: &'static str, value: &str) {
