@@ -18,7 +18,7 @@ use crate::base::model::edit::Author;
 use crate::base::model::event::Change;
 use crate::base::node::Node;
 use crate::engine::mirror::protocol::{
-    Ask, CACHED_STATES_MAX, ConnectionId, FRAME_BYTES_MAX, Reply, SentEdit,
+    Ask, CACHED_STATES_MAX, ConnectionId, FRAME_BYTES_MAX, Prefixes, Reply, SentEdit,
 };
 use crate::engine::{Deadline, Pending};
 use crate::error::Error;
@@ -39,6 +39,7 @@ pub(super) struct MirrorRequests<'a> {
     connection: ConnectionId,
     /// Name of the mirror.
     name: String,
+    prefixes: Prefixes,
     /// Number of requests that have arrived so far.
     arrivals: u64,
     /// The requests that have not started, or must start again, in the order of their arrival.
@@ -103,11 +104,17 @@ pub(super) struct TimeLimit {
 }
 
 impl<'a> MirrorRequests<'a> {
-    pub(super) fn new(context: &'a ApiContext, connection: ConnectionId, name: String) -> Self {
+    pub(super) fn new(
+        context: &'a ApiContext,
+        connection: ConnectionId,
+        name: String,
+        prefixes: Prefixes,
+    ) -> Self {
         Self {
             context,
             connection,
             name,
+            prefixes,
             arrivals: 0,
             waiting: VecDeque::new(),
             running: Vec::new(),
@@ -190,7 +197,10 @@ impl<'a> MirrorRequests<'a> {
 
         while let Some(request) = self.waiting.pop_front() {
             let verdict = rights::check_request(rights, &request.ask).and_then(|()| match &request.ask {
-                Ask::Write(command) => rights.confine(store, command),
+                Ask::Write(command) => {
+                    rights::check_renewals(rights, &self.prefixes, command)?;
+                    rights.confine(store, command)
+                }
                 _ => Ok(Vec::new()),
             });
 

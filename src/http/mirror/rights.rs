@@ -39,6 +39,18 @@ pub(super) fn check_request(rights: &Rights, ask: &Ask) -> Result<(), Error> {
     }
 }
 
+/// Checks that the user may read the keys within `prefixes` that `command` renews. These may belong to a lease,
+/// which would take an unreadable key for lost, or write it again with an empty value.
+pub(super) fn check_renewals(rights: &Rights, prefixes: &Prefixes, command: &Command) -> Result<(), Error> {
+    for operation in command.operations() {
+        if matches!(operation, OperationRef::Put(put) if put.refresh && !put.dir && prefixes.contains(&put.key))
+        {
+            rights.check_file(Access::Read, operation.key())?;
+        }
+    }
+    Ok(())
+}
+
 fn check_command(rights: &Rights, command: &Command) -> Result<(), Error> {
     match command {
         Command::Expire => return Err(Error::InvalidRequest { reason: "only members expire keys" }),
@@ -66,11 +78,6 @@ fn check_command(rights: &Rights, command: &Command) -> Result<(), Error> {
             OperationRef::CreateInOrder(create) => (&create.directory, Access::Write),
         };
         check_key(rights, key, access)?;
-
-        // A mirror relies on the value in the result of a renewal, so it must not get a redacted one.
-        if matches!(operation, OperationRef::Put(put) if put.refresh && !put.dir) {
-            rights.check_file(Access::Read, key)?;
-        }
     }
 
     // Even a transaction without operations takes space in the log, so read-only users may not send one.

@@ -173,7 +173,12 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             login,
             announcer,
             feed: None,
-            requests: MirrorRequests::new(context, hello.connection, hello.name.clone()),
+            requests: MirrorRequests::new(
+                context,
+                hello.connection,
+                hello.name.clone(),
+                hello.prefixes.clone(),
+            ),
             reports: MirrorReporter::new(context.store(), hello),
             began: Instant::now(),
             deadlines: ConnectionClock::default(),

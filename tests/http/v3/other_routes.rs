@@ -266,3 +266,24 @@ fn a_user_who_may_only_write_can_write_but_not_test_a_guess() {
     let (_, change) = site.send("PUT /v2/keys/inbox/a?value=x", Value::Null);
     assert_eq!([&change["node"]["value"], &change["prevNode"]["value"]], ["x", ""]);
 }
+
+#[test]
+fn a_mirror_that_may_only_write_renews_a_key_without_seeing_it() {
+    const TTL: Duration = Duration::from_secs(9_999);
+
+    let site = Site::start();
+    site.grant("WRITE", "/alive");
+    site.grant("WRITE", "/alive/");
+    site.store.set("/alive", "hidden").unwrap();
+    let mirror = site.connector().mirror_nothing().connect().unwrap();
+    let renewal = mirror.put("/alive").refresh().ttl(TTL).send().unwrap();
+    assert!(renewal.node.value().is_empty() && renewal.prev_node.as_ref().unwrap().value().is_empty());
+    let stored = site.store.get("/alive").unwrap();
+    assert!(stored.deadline().is_some() && stored.text() == Some("hidden"));
+
+    // A mirror that follows the key could have it in a lease, which needs the value.
+    site.grant("READWRITE", "/alive/");
+    let mirror = site.connector().mirror("/alive").connect().unwrap();
+    let renewal = mirror.put("/alive").refresh().ttl(TTL).send();
+    assert!(matches!(renewal, Err(spinney::Error::Unauthorized { .. })), "{renewal:?}");
+}
