@@ -134,11 +134,15 @@ fn run_command(
                 parse_failure(&mut program, &path, &error).for_command(&path)
             })?;
 
+            let mut given: Vec<OsString> =
+                switched_off.iter().map(|name| format!("--{name}=false").into()).collect();
+            given.extend(words);
+
             if let Some(flags) = matches.subcommand_matches("serve") {
                 if let Some(file) =
                     flags.get_one::<PathBuf>("config_file").filter(|file| !file.as_os_str().is_empty())
                 {
-                    return serve_with_config_file(file);
+                    return serve_with_config_file(file, &given);
                 }
                 notes.extend(serve::etcd_flags::review(flags)?);
                 let serve = program.find_subcommand("serve");
@@ -146,9 +150,6 @@ fn run_command(
             }
 
             if reads_variables {
-                let mut given: Vec<OsString> =
-                    switched_off.iter().map(|name| format!("--{name}=false").into()).collect();
-                given.extend(words);
                 notes.extend(variables::shadowed(&self::program(), &path, &given));
             }
 
@@ -168,8 +169,9 @@ fn print_notes(notes: &[String]) {
     }
 }
 
-/// Runs a server with the settings in `file`. Other flags and environment variables are ignored, as in etcd.
-fn serve_with_config_file(file: &Path) -> Result<(), CommandFailure> {
+/// Runs a server with the settings in `file`. As in etcd, environment variables and the flags in `given` are
+/// ignored. The server does not start if that would drop a restriction.
+fn serve_with_config_file(file: &Path, given: &[OsString]) -> Result<(), CommandFailure> {
     let mut program = program();
     program.build();
     let serve = program.find_subcommand("serve");
@@ -178,6 +180,9 @@ fn serve_with_config_file(file: &Path) -> Result<(), CommandFailure> {
         flags.find(|arg| name != "config-file" && arg.get_long() == Some(name))
     };
     let (flags, mut notes) = serve::config_file::flags(file, find).map_err(CommandFailure::plain)?;
+    for arg in serve.into_iter().flat_map(clap::Command::get_arguments) {
+        variables::check_restriction(arg, given, &flags).map_err(CommandFailure::plain)?;
+    }
 
     notes.insert(
         0,

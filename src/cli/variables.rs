@@ -1,4 +1,5 @@
 //! Warns about environment variables that a server ignores, because a flag or its config file overrides them.
+//! Also stops the start if the config file would override a restriction of access.
 //!
 //! The warnings (*notes*) contain only the names of the variables, because a value may be a secret.
 
@@ -9,6 +10,36 @@ use clap::builder::Resettable;
 use clap::{Arg, ArgAction, Command};
 
 use super::args::{is_client, values};
+
+/// The flags of `serve` that restrict access or discover members, each with the value at which it has no effect.
+const RESTRICTIONS: &[(&str, &str)] = &[
+    ("auth-token", "simple"),
+    ("auth-token-ttl", "0"),
+    ("ca-file", ""),
+    ("cipher-suites", ""),
+    ("client-cert-allowed-hostname", ""),
+    ("client-cert-auth", "false"),
+    ("client-crl-file", ""),
+    ("cors", "*"),
+    ("discovery", ""),
+    ("discovery-endpoints", ""),
+    ("discovery-srv", ""),
+    ("discovery-token", ""),
+    ("enable-grpc-gateway", "true"),
+    ("enable-v2", "true"),
+    ("enable-v3", "true"),
+    ("host-whitelist", "*"),
+    ("peer-ca-file", ""),
+    ("peer-cert-allowed-cn", ""),
+    ("peer-cert-allowed-hostname", ""),
+    ("peer-client-cert-auth", "false"),
+    ("peer-crl-file", ""),
+    ("peer-secret-file", ""),
+    ("peer-trusted-ca-file", ""),
+    ("tls-min-version", "TLS1.2"),
+    ("trusted-ca-file", ""),
+    ("ui", "true"),
+];
 
 /// Forces the boolean flags in `names` to false, and stops clap from reading their environment variables.
 /// This lets `--flag=false` override the environment, as any other flag does.
@@ -70,6 +101,34 @@ pub(super) fn beside_config_file<'a>(
         }
     }
     notes
+}
+
+/// Fails if the command line `given` or the environment restricts access with `arg`, but the flags `from_file` do
+/// not. If both restrict it, for example with different CAs, the file wins.
+pub(super) fn check_restriction(arg: &Arg, given: &[OsString], from_file: &[OsString]) -> Result<(), String> {
+    let Some(&(flag, open)) = RESTRICTIONS.iter().find(|(flag, _)| arg.get_long() == Some(*flag)) else {
+        return Ok(());
+    };
+    let restricts = |value: &[u8]| {
+        let value = String::from_utf8_lossy(value);
+        let value = values::unquoted(&value);
+        match arg.get_action() {
+            ArgAction::SetTrue => values::switch(value).is_ok_and(|is_on| Ok(is_on) != values::switch(open)),
+            _ => !value.is_empty() && value != open,
+        }
+    };
+    if flag_value(flag, from_file).is_some_and(restricts) {
+        return Ok(());
+    }
+
+    let source = match (flag_value(flag, given), arg.get_env()) {
+        (Some(value), _) if restricts(value) => format!("--{flag}"),
+        (None, Some(name)) if env::var_os(name).is_some_and(|value| restricts(value.as_encoded_bytes())) => {
+            name.to_string_lossy().into_owned()
+        }
+        _ => return Ok(()),
+    };
+    Err(format!("{source} would have no effect beside --config-file: remove it, or set {flag} in the file"))
 }
 
 /// Returns the name of the environment variable for the flag `arg` if that variable is set, unless the

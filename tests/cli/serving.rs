@@ -283,6 +283,43 @@ fn a_restriction_that_cannot_be_obeyed_stops_the_start() {
 }
 
 #[test]
+fn a_config_file_drops_no_restriction() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let config_file = format!("--config-file={}", file.path().display());
+    for (name, value, in_file, stops) in [
+        ("enable-v2", "false", "", true),
+        ("enable-v2", "0", "enable-v2: yes", true),
+        ("enable-v2", "0", "enable-v2: no", false),
+        ("enable-v2", "1", "", false),
+        ("client-cert-auth", "true", "", true),
+        ("client-cert-auth", "false", "", false),
+        ("host-whitelist", "sesame", "host-whitelist: '*'", true),
+        ("peer-cert-allowed-cn", "sesame", "", true),
+        ("peer-secret-file", "sesame", "", true),
+        ("trusted-ca-file", "sesame", "client-transport-security:\n  trusted-ca-file: other", false),
+    ] {
+        std::fs::write(&file, format!("listen-client-urls: nonsense\n{in_file}\n")).unwrap();
+        let variable = format!("ETCD_{}", name.replace('-', "_").to_uppercase());
+        let why = if stops { "no effect beside --config-file" } else { "should begin with http://" };
+        for said in [
+            log_with_variables(&["serve", &config_file, &format!("--{name}={value}")], &[]),
+            log_with_variables(&["serve", &config_file], &[(&variable, value)]),
+        ] {
+            assert!(said.contains(why) && !said.contains("sesame"), "{name}={value}: {said}");
+        }
+    }
+}
+
+#[test]
+fn a_restriction_that_is_met_anyway_does_not_stop_the_start() {
+    for flag in ["--auth-token=simple,sign-method=RS256", "--auth-token=jwt,ttl=", "--tls-min-version=TLS1.1"]
+    {
+        let said = log_with_variables(&["serve", flag], &[]);
+        assert!(said.contains("should begin with http://"), "{flag}: {said}");
+    }
+}
+
+#[test]
 fn the_v2_api_can_be_turned_off_and_commands_then_say_so() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("config.yml");

@@ -75,7 +75,7 @@ impl ClientOptions {
     }
 
     fn read_tokens(&mut self, flags: &ClientFlags) -> Result<(), String> {
-        let is_simple = flags.auth_token.as_deref() == Some("simple");
+        let is_simple = flags.auth_token.as_deref().and_then(|text| text.split(',').next()) == Some("simple");
         let expected = "simple, or jwt with options such as ttl=10m";
         let seconds = |text: &str| u64::try_from(values::integer(text).ok()?).ok();
         if !is_simple
@@ -95,8 +95,10 @@ impl ClientOptions {
 
     fn read_tls_versions(&mut self, flags: &ClientFlags) -> Result<(), String> {
         let position = |text: &str| TLS_VERSIONS.iter().position(|(name, _)| *name == text);
-        let oldest = restriction("tls-min-version", &flags.tls_min_version, "TLS1.2 or TLS1.3", position)?
-            .unwrap_or(0);
+        // A minimum below the oldest supported version is always met.
+        let minimum = |text: &str| if matches!(text, "TLS1.0" | "TLS1.1") { Some(0) } else { position(text) };
+        let oldest =
+            restriction("tls-min-version", &flags.tls_min_version, "TLS1.2 or TLS1.3", minimum)?.unwrap_or(0);
 
         let expected = "TLS1.2 or TLS1.3, and at least --tls-min-version";
         let not_older = |text: &str| position(text).filter(|newest| *newest >= oldest);
@@ -152,7 +154,7 @@ fn jwt_lifetime(text: &str) -> Option<Duration> {
     if options.next() != Some("jwt") {
         return None;
     }
-    let ttl = options.find_map(|option| option.strip_prefix("ttl=")).unwrap_or("0");
-    let lifetime = values::duration(ttl).ok()?;
+    let ttl = options.find_map(|option| option.strip_prefix("ttl=")).filter(|ttl| !ttl.is_empty());
+    let lifetime = values::duration(ttl.unwrap_or("0")).ok()?;
     Some(if lifetime.is_zero() { JWT_LIFETIME } else { lifetime })
 }
