@@ -151,7 +151,14 @@ impl Backend for StoreBackend {
         // that its time is up, so it is not mistaken for a deleted key.
         let (running, wall) = self.store.engine().moment().readings(self.origin);
         let cluster = self.store.engine().identity().cluster;
-        Now { time: Time { running, wall }, root: view.root().clone(), index: view.index(), cluster }
+        let is_mirror = self.store.engine().is_mirror();
+        Now {
+            time: Time { running, wall },
+            root: view.root().clone(),
+            index: view.index(),
+            cluster,
+            is_mirror,
+        }
     }
 
     fn submit(&self, transaction: Transaction) -> Self::Write {

@@ -129,6 +129,7 @@ impl Backend for Arc<Store> {
             root: tree.root().clone(),
             index: tree.index(),
             cluster: Default::default(),
+            is_mirror: false,
         }
     }
 

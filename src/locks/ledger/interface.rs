@@ -61,6 +61,8 @@ pub struct Now {
     pub index: Index,
     /// The id of the cluster that `root` comes from. A mirror sees it change when the cluster is restored.
     pub cluster: ClusterId,
+    /// True if the store is a mirror, which resumes after [`Error::Stopped`] when its servers get their data back.
+    pub is_mirror: bool,
 }
 
 /// The store's result for a write. On success, it lists one change per operation, in the same order.

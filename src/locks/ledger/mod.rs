@@ -311,7 +311,7 @@ impl Ledger {
         };
 
         let release = self.releases.get_mut(&lease).expect("a release outlasts its deletions");
-        release.record_answer(now.time, answer.as_ref().err());
+        release.record_answer(now, answer.as_ref().err());
         // Remember the first failure to delete a key. An error that carries an index does not count: it means
         // that the key is already gone or was changed, so there is nothing to delete.
         if is_key

@@ -36,7 +36,7 @@ pub(super) struct Release {
 impl Release {
     /// Records the result of one deletion, and schedules a retry if that could help. `error` is `None` on
     /// success.
-    pub(super) fn record_answer(&mut self, now: Time, error: Option<&Error>) {
+    pub(super) fn record_answer(&mut self, now: &Now, error: Option<&Error>) {
         self.deletions -= 1;
 
         let pause = match error {
@@ -54,10 +54,11 @@ impl Release {
             {
                 RETRY_INTERVAL
             }
+            Some(Error::Stopped { .. }) if now.is_mirror => RETRY_INTERVAL,
             _ => return,
         };
 
-        self.retry = Some(Timer::new(now, pause));
+        self.retry = Some(Timer::new(now.time, pause));
     }
 
     pub(super) fn will_retry(&self) -> bool {

@@ -137,6 +137,7 @@ fn waiting_puts_do_not_time_out_one_after_the_other() {
         root: view.root().clone(),
         index: view.index(),
         cluster: Default::default(),
+        is_mirror: false,
     };
     let (mut ledger, lease, mut outputs) = (Ledger::new(1 << 20), LeaseId(0), Vec::new());
     ledger.step(&now, Input::Open(lease, LeaseKind::Registration, TTL), &mut outputs);

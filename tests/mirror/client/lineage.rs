@@ -5,7 +5,8 @@ use std::time::Duration;
 use spinney::{Error, Store};
 
 use super::{Member, PATIENCE, text, wait_for_problem, wait_for_text};
-use crate::support::{directory, patiently};
+use crate::support::jobs::LONG_TTL;
+use crate::support::{directory, patiently, wait_until};
 
 /// Starts a member of a new store that has written `value` to `/a` so many `times`.
 fn member_with(value: &str, times: usize) -> Member {
@@ -55,11 +56,58 @@ fn a_mirror_of_a_wiped_store_continues_when_a_backup_is_restored() {
     Store::restore(&backup[..], directory.path()).unwrap();
     member.replace("n1", patiently(|| Store::open(directory.path())).unwrap());
     wait_for_text(&mirror, "/a", "saved");
-    crate::support::wait_until("the mirror writes again", || mirror.set("/a", "restored").is_ok());
+    wait_until("the mirror writes again", || mirror.set("/a", "restored").is_ok());
 
     member.replace("n1", original);
     wait_for_problem(&mirror, "from before the last restore");
     assert_eq!(text(&mirror, "/a").unwrap(), "restored");
+}
+
+#[test]
+fn registrations_and_releases_continue_when_a_wiped_store_is_restored() {
+    let mut member = member_with("old", 1);
+    let mirror = member.mirror("/");
+    let lease = mirror.lease(LONG_TTL).wait().unwrap();
+    lease.put("/released", "").wait().unwrap();
+    let mut backup = Vec::new();
+    member.store.backup(&mut backup).unwrap();
+    let here = mirror.register("/here", "up", LONG_TTL).wait().unwrap();
+
+    member.replace("n1", member_with("wiped", 50).store);
+    wait_for_problem(&mirror, "the cluster has lost data");
+    let late = mirror.announce("/late", "up", LONG_TTL).unwrap();
+    assert!(matches!(lease.revoke().wait(), Err(Error::Stopped { .. })));
+
+    let directory = directory();
+    Store::restore(&backup[..], directory.path()).unwrap();
+    let restored = patiently(|| Store::open(directory.path())).unwrap();
+    assert!(restored.get("/released").is_ok() && restored.get("/here").is_err());
+    member.replace("n1", restored);
+    wait_until("the release is repeated", || member.store.get("/released").is_err());
+    wait_until("both keys are registered", || late.problem().is_none() && here.problem().is_none());
+    assert_eq!(text(&member.store, "/here").unwrap(), "up");
+}
+
+#[test]
+fn an_announcement_after_a_start_from_the_cache_waits_for_the_lost_data() {
+    let mut member = member_with("own", 1);
+    let original = member.store.clone();
+    let directory = directory();
+    let cache = directory.path().join("cache");
+    drop(member.connector().cache(&cache).connect().unwrap());
+
+    member.replace("n1", member_with("wiped", 50).store);
+    let mirror =
+        member.connector().cache(&cache).request_timeout(Duration::from_millis(500)).connect().unwrap();
+    wait_for_problem(&mirror, "the cluster has lost data");
+    let here = mirror.announce("/here", "up", LONG_TTL).unwrap();
+    // This put waits behind the first write, so that one has failed too.
+    assert!(matches!(here.set("up").wait(), Err(Error::Unavailable { .. })));
+    assert!(here.problem().is_some());
+
+    member.replace("n1", original);
+    wait_until("the key is registered", || here.problem().is_none());
+    assert_eq!(text(&member.store, "/here").unwrap(), "up");
 }
 
 #[test]

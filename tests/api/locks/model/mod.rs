@@ -190,7 +190,8 @@ impl World {
     fn step(&mut self, input: Input) {
         let (root, index) = self.store.view();
         let mut outputs = Vec::new();
-        self.ledger.step(&Now { time: self.clocks, root, index, cluster: self.cluster }, input, &mut outputs);
+        let now = Now { time: self.clocks, root, index, cluster: self.cluster, is_mirror: false };
+        self.ledger.step(&now, input, &mut outputs);
         for output in outputs {
             match output {
                 Output::Write(id, transaction) => {
