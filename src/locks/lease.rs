@@ -5,6 +5,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::thread::ThreadId;
 use std::time::Duration;
 
 use super::Loss;
@@ -108,8 +109,8 @@ impl Lease {
     }
 
     /// Keeps a closing store from releasing this lease.
-    pub(super) fn begin_work(&self) -> Result<(), Error> {
-        self.0.ticket()?.begin_work();
+    pub(super) fn begin_work(&self, thread: Option<ThreadId>) -> Result<(), Error> {
+        self.0.ticket()?.begin_work(thread);
         Ok(())
     }
 

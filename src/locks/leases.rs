@@ -99,19 +99,28 @@ impl Leases {
     fn renewer(&self) -> Option<&Arc<Renewer<StoreBackend>>> {
         if self.renewer.backend.process.is_current() { Some(&self.renewer) } else { None }
     }
-}
 
-impl Service for Leases {
-    /// Ends all leases, and submits the deletion of their keys. A running job releases its own lock when its work
-    /// has returned. If that takes too long, the store closes anyway, which leaves the lock to expire.
-    fn close(&self) {
+    /// Ends all leases, submits the deletion of their keys, and waits while `is_busy`. A running job releases its
+    /// own lock when its work has returned. If the store has closed by then, the lock is left to expire.
+    fn close_and_wait(&self, is_busy: fn(&Renewer<StoreBackend>) -> bool) {
         let Some(renewer) = self.renewer() else { return };
         renewer.close();
 
         let deadline = Clock::deadline(WORK_TIMEOUT);
-        while renewer.is_working() && !Clock::until(deadline).is_zero() {
+        while is_busy(renewer) && !Clock::until(deadline).is_zero() {
             thread::sleep(WORK_POLL_INTERVAL);
         }
+    }
+}
+
+impl Service for Leases {
+    /// Waits only for work that has another thread to itself. Any other work may need this thread in order to end.
+    fn close(&self) {
+        self.close_and_wait(Renewer::has_work_threads);
+    }
+
+    fn shut_down(&self) {
+        self.close_and_wait(Renewer::is_working);
     }
 
     fn is_writing(&self) -> bool {

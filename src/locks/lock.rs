@@ -5,6 +5,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::hash::BuildHasher;
 use std::task::Poll;
+use std::thread::ThreadId;
 use std::time::Duration;
 
 use super::lease::Lease;
@@ -283,8 +284,8 @@ impl Lock {
 
     /// Keeps a closing store from releasing the lock, which the caller must do when its work has returned. Fails
     /// if the lock is already lost, in which case the work must not begin.
-    pub(super) fn begin_work(&self) -> Result<(), Error> {
-        self.0.lease.begin_work()?;
+    pub(super) fn begin_work(&self, thread: Option<ThreadId>) -> Result<(), Error> {
+        self.0.lease.begin_work(thread)?;
         match self.loss() {
             Some(loss) => Err(Error::LeaseLost { key: self.key().clone(), loss }),
             None => Ok(()),

@@ -13,6 +13,7 @@ use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::thread::ThreadId;
 use std::time::Duration;
 
 use super::ledger::{
@@ -53,6 +54,8 @@ struct RenewerState<W> {
     /// The tasks that wait for a loss or a new key, indexed by the lease and the number of their
     /// [`Listener`].
     listeners: BTreeMap<(LeaseId, u64), Waker>,
+    /// The threads that run blocking work under a lock, except those that have closed the store.
+    work_threads: BTreeMap<LeaseId, ThreadId>,
     /// The id that was assigned last. Leases, calls and listeners share this counter.
     last_id: u64,
     /// Wakes the background thread. It does nothing until that thread has started.
@@ -74,6 +77,7 @@ impl<B: Backend> Renewer<B> {
             writes: Vec::new(),
             calls: BTreeMap::new(),
             listeners: BTreeMap::new(),
+            work_threads: BTreeMap::new(),
             last_id: 0,
             thread: Waker::noop().clone(),
             to_wake: Vec::new(),
@@ -121,7 +125,12 @@ impl<B: Backend> Renewer<B> {
 
     /// Ends the leases because the store is closing: see [`Input::Close`].
     pub(super) fn close(&self) {
-        self.step(Input::Close);
+        let caller = std::thread::current().id();
+        self.with_state(|state| {
+            // Work cannot return while its thread is closing the store, so nobody should wait for it.
+            state.work_threads.retain(|_, thread| *thread != caller);
+            state.step(&self.backend, Input::Close);
+        });
     }
 
     /// Returns the keys below `directory` whose deletion is in progress.
@@ -137,6 +146,11 @@ impl<B: Backend> Renewer<B> {
 
     pub(super) fn is_working(&self) -> bool {
         self.with_state(|state| state.ledger.is_working())
+    }
+
+    /// Returns true if blocking work runs on a thread that has not closed the store.
+    pub(super) fn has_work_threads(&self) -> bool {
+        self.with_state(|state| !state.work_threads.is_empty())
     }
 
     pub(super) fn is_writing(&self) -> bool {
@@ -272,14 +286,23 @@ impl<B: Backend> Ticket<B> {
         })
     }
 
-    /// Keeps a closing store from releasing this lock: see [`Input::Work`].
-    pub(super) fn begin_work(&self) {
-        self.renewer.step(Input::Work(self.lease));
+    /// Keeps a closing store from releasing this lock: see [`Input::Work`]. `thread` runs the work, and is `None`
+    /// for async work.
+    pub(super) fn begin_work(&self, thread: Option<ThreadId>) {
+        self.renewer.with_state(|state| {
+            if let Some(thread) = thread {
+                state.work_threads.insert(self.lease, thread);
+            }
+            state.step(&self.renewer.backend, Input::Work(self.lease));
+        });
     }
 
     /// Ends the lease, and submits the deletion of its keys.
     pub(super) fn release(&self) {
-        self.renewer.step(Input::Release(self.lease, None));
+        self.renewer.with_state(|state| {
+            state.work_threads.remove(&self.lease);
+            state.step(&self.renewer.backend, Input::Release(self.lease, None));
+        });
     }
 
     /// Like [`Ticket::release`], but returns a future that completes when the keys are deleted.

@@ -545,7 +545,8 @@ impl Store {
 
     /// Closes the store for all its handles, as dropping the last one does: releases locks, leases and
     /// registrations, completes submitted writes, ends all watches, and closes the directory. A running
-    /// [job](Store::job) first gets up to three seconds to stop.
+    /// [job](Store::job) gets up to three seconds to stop if it blocks another thread. Async work and the caller's
+    /// own work may need this thread, so `close` does not wait for them, which can leave their locks to expire.
     ///
     /// A thread that waits on the store usually holds a handle, so dropping yours would not close the store.
     /// After `close`, the waiting calls return, and further writes fail with [`Error::Closed`]. If a lock was
@@ -567,7 +568,7 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn close(&self) {
-        self.0.services.close();
+        self.0.services.close_with(Service::close);
         self.0.stop_server();
         self.engine().close();
     }

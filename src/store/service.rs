@@ -16,6 +16,11 @@ pub(crate) trait Service: Any + Send + Sync {
     /// this before it closes the engine.
     fn close(&self);
 
+    /// Like `close`, but for [`Store::shutdown`], which has its own thread, and can therefore wait for async tasks.
+    fn shut_down(&self) {
+        self.close();
+    }
+
     /// Whether writes of this service are still in progress. [`Store::shutdown`] waits briefly for them.
     fn is_writing(&self) -> bool {
         false
@@ -44,15 +49,15 @@ impl Services {
         running.iter().flat_map(|service| service.warnings()).collect()
     }
 
-    /// Closes all running services. A service that starts after this call is closed at once.
-    pub(super) fn close(&self) {
+    /// Closes all running services with `close`. A service that starts after this call is closed at once.
+    pub(super) fn close_with(&self, close: fn(&dyn Service)) {
         let mut state = self.0.lock();
         state.is_closed = true;
         let running = state.running.clone();
         // Unlock first: closing a service wakes tasks, which may call the store and need this lock.
         drop(state);
         for service in &running {
-            service.close();
+            close(service.as_ref());
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::{Handle, Store, Waiter};
+use super::{Handle, Service, Store, Waiter};
 use crate::base::os::threads::spawn;
 use crate::engine::Clock;
 use crate::error::Error;
@@ -51,8 +51,8 @@ impl Store {
     /// 4. It [closes](Store::close) the store.
     ///
     /// Once started, the shutdown continues even if you drop the waiter. A further call waits for the first one,
-    /// and succeeds. In a callback of this store, use [`Store::close`] instead, because a shutdown waits for
-    /// the callbacks.
+    /// and succeeds. In a callback or a blocking job of this store, use [`Store::close`] instead, because a
+    /// shutdown waits for them.
     ///
     /// # Errors
     ///
@@ -83,7 +83,7 @@ impl Store {
 
     fn take_shutdown_steps(&self) -> Result<(), Error> {
         // Release first, because a member can no longer write after it has left.
-        self.0.services.close();
+        self.0.services.close_with(Service::shut_down);
         let deadline = Clock::deadline(RELEASE_TIMEOUT);
         while self.0.services.is_writing() && !Clock::until(deadline).is_zero() {
             thread::sleep(RELEASE_POLL_INTERVAL);
@@ -171,7 +171,7 @@ mod tests {
     /// A service that calls its function when the store closes.
     struct OnClose(Box<dyn Fn() + Send + Sync>);
 
-    impl crate::store::Service for OnClose {
+    impl Service for OnClose {
         fn close(&self) {
             (self.0)();
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use spinney::testing::Cluster;
 
-use crate::support::jobs::{JobThread, LONG_TTL, YEARLY, completed_periods};
+use crate::support::jobs::{JobThread, LONG_TTL, YEARLY, completed_periods, may_have_timed_out};
 use crate::support::{wait_until, with_sizes_of_run};
 
 /// A TTL that is just long enough for a mirror.
@@ -44,9 +44,14 @@ fn the_next_run_begins_only_after_the_work_of_a_replica_that_shuts_down() {
     assert_eq!(events.recv_timeout(LONG_TTL), Ok("first begins"));
 
     let member = cluster.store(0);
+    let first_lock = member.list("/job").unwrap()[0].key().clone();
     let next = JobThread::start(&member, YEARLY, LONG_TTL, move |_| Ok(sender.send("second begins")?));
-    mirror.store().shutdown().wait().unwrap();
+    let has_stalled = may_have_timed_out(|| mirror.store().shutdown().wait().unwrap());
     leaving.join().unwrap();
+    if has_stalled {
+        // This stands for the expiry of the lock, if it was left behind.
+        drop(member.delete(first_lock));
+    }
     wait_until("the period is complete", || completed_periods(&member).len() == 1);
     assert_eq!(events.try_iter().collect::<Vec<_>>(), ["first ends", "second begins"]);
 

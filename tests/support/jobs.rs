@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use spinney::locks::{JobRun, Schedule};
 use spinney::{Error, Store};
@@ -12,6 +12,15 @@ pub(crate) const YEARLY: Schedule = Schedule::every(Duration::from_secs(365 * 24
 
 /// A TTL that does not end during a test.
 pub(crate) const LONG_TTL: Duration = Duration::from_secs(600);
+
+/// Calls `end`, which closes a store or shuts it down. Returns true if that took so long that the store may have
+/// given up waiting for work or for a release, as it does on a stalled machine.
+#[allow(clippy::disallowed_methods, reason = "the store's timeouts use the real clock")]
+pub(crate) fn may_have_timed_out(end: impl FnOnce()) -> bool {
+    let start = Instant::now();
+    end();
+    start.elapsed() >= Duration::from_secs(2)
+}
 
 type WorkResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 

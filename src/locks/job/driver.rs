@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -41,6 +42,8 @@ pub(crate) struct JobDriver {
     /// True once a read has shown that the job's directory is not used for other data.
     has_checked_directory: bool,
     lock: Option<Arc<Lock>>,
+    /// The thread that does the work, or `None` if the job is async.
+    thread: Option<ThreadId>,
     /// The writes that the current run wants to commit together with the record.
     writes: Arc<Mutex<Signed>>,
     /// Why the last commit has failed. It is reported only if the period turns out to be incomplete.
@@ -70,6 +73,7 @@ impl JobDriver {
             record: None,
             has_checked_directory: false,
             lock: None,
+            thread: None,
             writes: Arc::default(),
             commit_error: None,
             may_have_committed: false,
@@ -87,7 +91,7 @@ impl JobDriver {
                 JobAction::Sleep(duration) => self.sleep(duration).await,
                 JobAction::Repair(period) => self.repair(period).await,
                 JobAction::Acquire => self.acquire().await,
-                JobAction::Work(period) => match self.held_lock().begin_work() {
+                JobAction::Work(period) => match self.held_lock().begin_work(self.thread) {
                     Ok(()) => return Ok(Some(self.start_run(period))),
                     Err(error) => Err(error),
                 },
@@ -115,8 +119,9 @@ impl JobDriver {
         }
     }
 
-    /// Like [`JobDriver::next_run`], but blocks this thread.
+    /// Like [`JobDriver::next_run`], but blocks this thread, which must also do the work.
     pub(crate) fn wait_for_next_run(&mut self) -> Result<Option<JobRun>, Error> {
+        self.thread = Some(thread::current().id());
         let mut next = pin!(self.next_run());
         block_on(|context| next.as_mut().poll(context))
     }

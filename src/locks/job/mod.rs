@@ -109,7 +109,8 @@ impl Job {
     ///
     /// A period is done when `work` returns `Ok`. If this replica loses the job's lock in the meantime, the
     /// future of `work` is dropped. To stop taking part, drop the future of this call. Until then, it keeps the
-    /// store open, unless you call [`Store::close`].
+    /// store open, unless you call [`Store::shutdown`] or [`Store::close`]. Only a shutdown waits for the work to
+    /// be dropped, so `close` can leave the lock to expire.
     ///
     /// Each run uses a clone of `work`. If the closure owns a value that cannot be cloned, put it into an [`Arc`].
     ///

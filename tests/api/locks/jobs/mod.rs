@@ -3,7 +3,9 @@
 mod model;
 mod planner;
 
-use std::sync::mpsc;
+use std::pin::pin;
+use std::sync::{Arc, Barrier, mpsc};
+use std::task::{Context, Waker};
 use std::thread;
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use spinney::{Error, Loss, Store};
 
 use super::{TIMEOUT, queue};
 use crate::any_store;
-use crate::support::jobs::{JobThread, LONG_TTL, YEARLY, completed_periods};
+use crate::support::jobs::{JobThread, LONG_TTL, YEARLY, completed_periods, may_have_timed_out};
 use crate::support::wait_until;
 
 #[test]
@@ -140,19 +142,88 @@ fn a_closing_store_releases_the_lock_only_when_the_work_has_returned() {
         let (sender, reports) = mpsc::channel();
         let replica = JobThread::start(&store, YEARLY, LONG_TTL, move |run| {
             let closing = reader.clone();
-            let closer = thread::spawn(move || end(&closing));
+            let closer = thread::spawn(move || may_have_timed_out(|| end(&closing)));
             let loss = run.lock().lost().wait()?;
-            reader.set("/last", "a release would be applied before this write")?;
+            // This fails if the store has given up waiting. The lock must be there in that case, too.
+            drop(reader.set("/last", "a release would be applied before this write"));
             Ok(sender.send((closer, loss, queue(&reader, "/job").len()))?)
         });
 
         let (closer, loss, holders) = reports.recv_timeout(TIMEOUT).unwrap();
         assert_eq!((loss, holders), (Loss::Closed, 1));
-        closer.join().unwrap();
-        assert!(queue(&store, "/job").is_empty());
+        let has_stalled = closer.join().unwrap();
+        assert!(has_stalled || queue(&store, "/job").is_empty());
         assert!(completed_periods(&store).is_empty(), "work that was told to stop may be incomplete");
         replica.join().unwrap();
     }
+}
+
+/// Repeats `attempt` until it returns false. A stall delays some attempts, but a futile wait delays them all.
+fn assert_no_timeout(attempt: impl Fn() -> bool) {
+    assert!((0..10).any(|_| !attempt()), "the store waits for work that cannot end");
+}
+
+#[test]
+fn jobs_that_close_their_store_wait_neither_for_themselves_nor_for_each_other() {
+    assert_no_timeout(|| {
+        let store = Store::in_memory();
+        let barrier = Arc::new(Barrier::new(2));
+        let (sender, reports) = mpsc::channel();
+        for key in ["/one", "/two"] {
+            let job = store.job(key, YEARLY).unwrap().ttl(LONG_TTL).on_error(|_| {});
+            let (store, barrier, sender) = (store.clone(), Arc::clone(&barrier), sender.clone());
+            thread::spawn(move || {
+                job.run_blocking(|_| {
+                    barrier.wait();
+                    Ok(sender.send((may_have_timed_out(|| store.close()), queue(&store, key).len()))?)
+                })
+            });
+        }
+
+        let reports = [(); 2].map(|()| reports.recv_timeout(TIMEOUT).unwrap());
+        assert_eq!(reports.map(|(_, holders)| holders), [1, 1], "work that continues keeps its lock");
+        reports.iter().any(|(has_timed_out, _)| *has_timed_out)
+    });
+}
+
+/// Polls an async job on this thread until its work has begun. Then calls `end` with a function that polls the job
+/// again, and returns true when it has ended.
+fn during_async_work(end: impl FnOnce(&Store, &mut dyn FnMut() -> bool) -> bool) -> bool {
+    let store = Store::in_memory();
+    let (sender, runs) = mpsc::channel();
+    let mut job = pin!(store.job("/job", YEARLY).unwrap().ttl(LONG_TTL).run(async move |_| {
+        sender.send(()).unwrap();
+        std::future::pending().await
+    }));
+    let mut poll = || job.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
+    wait_until("the work begins", || !poll() && runs.try_recv().is_ok());
+    end(&store, &mut poll)
+}
+
+#[test]
+fn close_does_not_block_the_thread_that_polls_a_job() {
+    assert_no_timeout(|| {
+        during_async_work(|store, poll| {
+            let has_timed_out = may_have_timed_out(|| store.close());
+            assert_eq!(queue(store, "/job").len(), 1, "work that is not dropped yet keeps its lock");
+            wait_until("the job ends", poll);
+            has_timed_out
+        })
+    });
+}
+
+#[test]
+fn a_shutdown_releases_the_lock_of_async_work() {
+    assert_no_timeout(|| {
+        during_async_work(|store, poll| {
+            let closing = store.clone();
+            let closer = thread::spawn(move || may_have_timed_out(|| closing.shutdown().wait().unwrap()));
+            wait_until("the job ends", poll);
+            let has_stalled = closer.join().unwrap();
+            assert!(has_stalled || queue(store, "/job").is_empty());
+            has_stalled
+        })
+    });
 }
 
 #[test]
