@@ -82,11 +82,11 @@ fn has_ended_way_back(store: &Store) -> bool {
     tree.is_grace_enabled() && !tree.lineage().is_stamped()
 }
 
-/// Whether a problem is logged without the usual delay. This applies to a peer whose history has diverged,
-/// which means that writes were lost. That is never transient, and the problem disappears as soon as the
+/// Whether a problem is logged without the usual delay. This applies to a peer with conflicting data,
+/// which means that writes may be lost. That is never transient, and the problem disappears as soon as the
 /// operator replaces the peer, so a delayed check could miss it.
 fn is_urgent(problem: &HealthProblem) -> bool {
-    problem.kind == ProblemKind::PeerForked
+    matches!(problem.kind, ProblemKind::PeerForked | ProblemKind::SecondCluster)
 }
 
 /// Readings of the wall clock and the monotonic clock, taken together so that a jump of the wall clock can be
