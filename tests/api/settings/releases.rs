@@ -86,7 +86,8 @@ fn leftover_keys_do_not_stop_a_new_field_and_the_record_keeps_its_format() {
     assert_eq!(*start(&store, WITH_RETRIES).unwrap().load(), WithRetries { workers: 8, retries: 3 });
 
     let record = store.get("/app/_first_values").unwrap();
-    let expected = "format 1\nset current /\nset current /retries\nset former /tls\nset current /workers\n";
+    let expected =
+        "format 1\nset current 0 /\nset current 1 /retries\nset former 0 /tls\nset current 0 /workers\n";
     assert_eq!(record.text(), Some(expected));
     start(&store, WITH_RETRIES).unwrap();
     assert_eq!(store.get("/app/_first_values").unwrap().modified(), record.modified());
@@ -130,6 +131,78 @@ fn a_rename_stops_the_start_until_the_value_is_copied() {
     check(Flattened { rate: 10, plain: Plain { workers: 4 } });
     check(WithDefault { rate: 10 });
     check(Skipped { rate: None });
+}
+
+#[test]
+fn a_rollback_does_not_hide_a_later_rename() {
+    types! {
+        struct WithBanner { workers: u32, banner: String }
+        struct WithMotd { workers: u32, motd: String }
+    }
+    let store = any_store();
+    start(&store, Plain { workers: 4 }).unwrap();
+    start(&store, WithBanner { workers: 4, banner: "hello".into() }).unwrap();
+    store.set("/app/banner", "edited").unwrap();
+    start(&store, Plain { workers: 4 }).unwrap();
+    assert_unreadable(start(&store, WithMotd { workers: 4, motd: "hello".into() }), "/app/motd");
+}
+
+#[test]
+fn programs_that_shared_a_directory_without_a_record_keep_running() {
+    let store = any_store();
+    store.txn().set("/app/workers", 4).set("/app/retries", 3).commit().unwrap();
+    let _old_version = store.settings::<Plain>("/app").guard().start().wait().unwrap();
+    for _ in 0..2 {
+        assert_eq!(*start(&store, WITH_RETRIES).unwrap().load(), WITH_RETRIES);
+        assert_eq!(store.settings("/app").first_values(WITH_TLS).dry_run().wait().unwrap(), []);
+        assert!(!start(&store, WITH_TLS).unwrap().load().tls);
+    }
+}
+
+#[test]
+fn a_rename_within_one_type_is_noticed_after_an_upgrade() {
+    let store = any_store();
+    store.set("/app/limit", 5_000).unwrap();
+    let _old_version = store.settings::<serde_json::Value>("/app").guard().start().wait().unwrap();
+
+    // A block is no part of a type's name, so these two have the same one.
+    {
+        types! { struct App { limit: Option<u32> } }
+        start(&store, App { limit: Some(10) }).unwrap();
+    }
+    types! { struct App { rate: Option<u32> } }
+    assert_unreadable(start(&store, App { rate: Some(10) }), "/app/rate");
+}
+
+#[test]
+fn the_advice_about_a_possible_rename_works_beside_a_guard() {
+    let store = any_store();
+    let _running = store.settings("/app").first_values(WITH_RETRIES).guard().start().wait().unwrap();
+    let message = start(&store, WITH_TLS).unwrap_err().to_string();
+    assert!(message.contains("another program") && message.contains("set the new key"), "{message}");
+    assert!(!message.contains("delete"), "{message}");
+
+    store.set("/app/tls", "true").unwrap();
+    assert_eq!(*start(&store, WITH_TLS).unwrap().load(), WITH_TLS);
+}
+
+#[test]
+fn a_reader_that_starts_right_after_the_secret_is_set_costs_no_first_value() {
+    types! { struct App { password: Secret<String>, limit: Option<u32>, #[serde(default)] tls: bool } }
+    let first = || App { password: Secret::default(), limit: None, tls: true };
+    for directory_exists in [false, true] {
+        let store = any_store();
+        if directory_exists {
+            store.set("/app/limit", 10).unwrap();
+        }
+        let message = start(&store, first()).unwrap_err().to_string();
+        assert!(message.contains("`spinney import /app FILE --data-dir DIR`"), "{message}");
+        assert!(!message.contains("previous version"), "{message}");
+
+        store.set("/app/password", "hunter2").unwrap();
+        let _reader = store.settings::<App>("/app").guard().start().wait().unwrap();
+        assert!(start(&store, first()).unwrap().load().tls);
+    }
 }
 
 #[test]

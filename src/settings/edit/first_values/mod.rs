@@ -71,6 +71,11 @@ impl<T> FirstValues<T> {
     }
 }
 
+/// Says how to set a key below `dir` if the store runs inside the service, so that a failed start leaves no server.
+pub(crate) fn without_a_server(dir: &Key) -> String {
+    format!("if no server runs, set keys of a single store with `spinney import {dir} FILE --data-dir DIR`")
+}
+
 /// Whether `path` is `outer`, or lies below it.
 pub(crate) fn is_within(path: &str, outer: &str) -> bool {
     path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

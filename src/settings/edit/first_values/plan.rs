@@ -1,5 +1,7 @@
 //! Decides which first values a directory gets, and what its record says afterwards. This module does no I/O.
 
+use std::any::type_name;
+
 use super::record::FieldRecord;
 use super::{FirstValues, WHOLE, is_within};
 use crate::base::model::key;
@@ -19,6 +21,8 @@ pub(crate) struct FirstValuesPlan {
     /// Whether any of them is a field that the directory has never had.
     pub(crate) adds_new_field: bool,
     pub(crate) record: FieldRecord,
+    /// The record on which the plan is based.
+    pub(crate) record_before: FieldRecord,
     /// Set if a field may have been renamed. The plan must then not be carried out.
     pub(crate) rename: Option<Refusal>,
 }
@@ -46,7 +50,7 @@ impl<T> FirstValuesPlanner<'_, T> {
         let NewFields { with_value, without_value } = self.new_fields();
         let required = self.add_required(&mut content);
         let mut added = self.add_fitting(&mut content, with_value);
-        let adds_new_field = !added.is_empty();
+        let mut adds_new_field = !added.is_empty();
 
         // Even if other layers supply all fields of a struct, the record needs a directory.
         let is_struct = without_value.iter().any(|path| key::parts(path).count() == 1);
@@ -62,10 +66,31 @@ impl<T> FirstValuesPlanner<'_, T> {
         }
         new_names.sort();
         new_names.dedup();
-        let rename = self.possible_rename(&content, &new_names);
+        let mut rename = self.possible_rename(&content, &new_names);
+        if rename.is_some() && self.may_be_another_program() {
+            content = Content::of(self.stored);
+            added.clear();
+            adds_new_field = false;
+            rename = None;
+        }
 
         added.extend(required);
-        FirstValuesPlan { record: self.next_record(&content), content, added, adds_new_field, rename }
+        FirstValuesPlan {
+            record: self.next_record(&content),
+            record_before: self.record.clone(),
+            content,
+            added,
+            adds_new_field,
+            rename,
+        }
+    }
+
+    /// Whether this type may have shared the directory with the recorded ones before there was a record. Its fields
+    /// then only look new, and it has to keep running with the keys as they are.
+    fn may_be_another_program(&self) -> bool {
+        self.record.is_inherited()
+            && !self.record.types.contains(type_name::<T>())
+            && self.read(&Content::of(self.stored)).is_ok()
     }
 
     fn new_fields(&self) -> NewFields {
@@ -195,7 +220,12 @@ impl<T> FirstValuesPlanner<'_, T> {
     fn next_record(&self, content: &Content) -> FieldRecord {
         let mut fields = self.record.fields.clone();
         let used = self.written_back(content).unwrap_or(Content::Missing(0));
+        let newest = self.first.fields.iter().map(|path| self.record.generation(path)).max().unwrap_or(0);
         for (path, field) in &mut fields {
+            // After a rollback, the next release may still rename a field that this version has never known.
+            if field.generation > newest {
+                continue;
+            }
             // A field that the first values no longer contain may still be read, for example through an alias.
             field.is_current =
                 field.is_current && content.contains(path) && self.is_read(content, &used, path);
@@ -204,8 +234,14 @@ impl<T> FirstValuesPlanner<'_, T> {
             let field = fields.entry(path.clone()).or_default();
             field.is_current = true;
             field.was_set |= content.contains(path);
+            field.generation = self.record.generation(path);
         }
-        FieldRecord { fields, is_reconstructed: false }
+
+        let mut types = self.record.types.clone();
+        if self.record.is_inherited() {
+            types.insert(type_name::<T>().to_owned());
+        }
+        FieldRecord { fields, is_reconstructed: false, types }
     }
 
     /// Reads `content` with all other layers, and serializes the value again. The result shows which keys the type

@@ -5,15 +5,16 @@
 //!
 //! ```text
 //!   format 1
-//!   set current /
-//!   unset current /banner
-//!   set former /legacy
-//!   set current /pool
-//!   set current /pool/max
+//!   type shop::Settings
+//!   set current 0 /
+//!   unset current 1 /banner
+//!   set former 0 /legacy
+//!   set current 0 /pool
+//!   set current 2 /pool/max
 //! ```
 //! An empty value is a record without fields, with which an operator can ask for the first values again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::node::Node;
 
@@ -21,6 +22,8 @@ use crate::base::node::Node;
 pub(crate) const RECORD_NAME: &str = "_first_values";
 
 const FIRST_LINE: &str = "format 1";
+const RECONSTRUCTED_LINE: &str = "reconstructed";
+const TYPE_PREFIX: &str = "type ";
 
 /// Stands for a line break in a path. A literal `%` is always `%25` there, so this is not ambiguous.
 const LINE_BREAK: &str = "%0A";
@@ -29,16 +32,20 @@ const LINE_BREAK: &str = "%0A";
 pub(crate) struct FieldRecord {
     /// The fields by their path, such as `/pool/max`.
     pub(crate) fields: BTreeMap<String, RecordedField>,
-    /// True if the directory has no record, so that it is not known which fields the previous version has read.
+    /// True if no version has recorded its fields yet, so that it is not known which ones the previous one has read.
     pub(crate) is_reconstructed: bool,
+    /// The names of the Rust types that have started. Empty unless replicas used the directory before it had a record.
+    pub(crate) types: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecordedField {
     /// Whether the field has had a value in the store.
     pub(crate) was_set: bool,
-    /// Whether the version that has started last reads the field.
+    /// Whether the field is still in use. Only a version that is at least as new as the field can end that.
     pub(crate) is_current: bool,
+    /// Orders the fields by age: each version that adds fields gives them the next number.
+    pub(crate) generation: u32,
 }
 
 impl FieldRecord {
@@ -52,9 +59,23 @@ impl FieldRecord {
 
         let mut record = Self::default();
         for line in lines {
+            if line == RECONSTRUCTED_LINE {
+                record.is_reconstructed = true;
+                continue;
+            }
+            if let Some(name) = line.strip_prefix(TYPE_PREFIX) {
+                record.types.insert(name.to_owned());
+                continue;
+            }
+
             let (value, rest) = line.split_once(' ')?;
-            let (usage, path) = rest.split_once(' ')?;
-            let field = RecordedField { was_set: value != "unset", is_current: usage != "former" };
+            let (usage, rest) = rest.split_once(' ')?;
+            let (generation, path) = rest.split_once(' ')?;
+            let field = RecordedField {
+                was_set: value != "unset",
+                is_current: usage != "former",
+                generation: generation.parse().ok()?,
+            };
             record.fields.insert(path.trim_end_matches('/').replace(LINE_BREAK, "\n"), field);
         }
         Some(record)
@@ -62,13 +83,32 @@ impl FieldRecord {
 
     pub(crate) fn encode(&self) -> String {
         let mut text = format!("{FIRST_LINE}\n");
+        if self.is_reconstructed {
+            text += &format!("{RECONSTRUCTED_LINE}\n");
+        }
+        for name in &self.types {
+            text += &format!("{TYPE_PREFIX}{name}\n");
+        }
         for (path, field) in &self.fields {
             let value = if field.was_set { "set" } else { "unset" };
             let usage = if field.is_current { "current" } else { "former" };
             let path = if path.is_empty() { "/" } else { path };
-            text += &format!("{value} {usage} {}\n", path.replace('\n', LINE_BREAK));
+            text += &format!("{value} {usage} {} {}\n", field.generation, path.replace('\n', LINE_BREAK));
         }
         text
+    }
+
+    /// Whether replicas have used the directory before it had a record, as with version 0.4.
+    pub(crate) fn is_inherited(&self) -> bool {
+        !self.types.is_empty()
+    }
+
+    /// Returns the generation of the field at `path`, or the next one if the field is new.
+    pub(super) fn generation(&self, path: &str) -> u32 {
+        match self.fields.get(path) {
+            Some(field) => field.generation,
+            None => self.fields.values().map(|field| field.generation.saturating_add(1)).max().unwrap_or(0),
+        }
     }
 
     pub(super) fn is_new(&self, path: &str) -> bool {

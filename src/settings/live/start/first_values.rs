@@ -1,6 +1,7 @@
 //! Starts settings that have first values: collects the inputs of a [`FirstValuesPlan`], and carries it out.
 
 use super::search::StartSearch;
+use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::engine::Refusal;
@@ -9,7 +10,7 @@ use crate::settings::convert::content::{self, Content};
 use crate::settings::convert::read_error::is_about_missing_key;
 use crate::settings::edit::first_values::plan::{FirstValuesPlan, FirstValuesPlanner};
 use crate::settings::edit::first_values::record::{FieldRecord, RECORD_NAME, RecordedField};
-use crate::settings::edit::first_values::{FirstValues, WHOLE, is_within};
+use crate::settings::edit::first_values::{FirstValues, WHOLE, is_within, without_a_server};
 use crate::settings::edit::write::{Changes, Depends};
 use crate::settings::live::directory;
 use crate::settings::live::handle::StartingValue;
@@ -19,10 +20,6 @@ use crate::store::{Store, View};
 /// How often the write is repeated after a conflict or an unknown outcome. A replica that loses the race against
 /// another one finds nothing left to write at its next attempt, so a few are enough.
 const RETRIES_MAX: usize = 20;
-
-/// If the store runs inside the service, a failed start can leave no server on which to correct a key.
-const WITHOUT_A_SERVER: &str = "if no server runs, supply the value in a variable with `environment`, or start the \
-                                previous version to edit the key";
 
 impl<T> StartSearch<'_, T> {
     /// Like [`StartSearch::run`], but first writes those of the `first` values that are due.
@@ -136,17 +133,21 @@ impl<T> StartSearch<'_, T> {
             let was_deleted = stored.descendant(path).is_none()
                 && has_existed(self.store, &content::below(self.dir, path)?).await?;
             if was_used || was_deleted {
-                record.fields.insert(path.clone(), RecordedField { was_set: was_deleted, is_current: true });
+                let field = RecordedField { was_set: was_deleted, is_current: true, generation: 0 };
+                record.fields.insert(path.clone(), field);
             }
         }
         if !record.fields.is_empty() {
             record.fields.entry(WHOLE.to_owned()).or_default();
         }
+        if was_used {
+            record.types.insert(std::any::type_name::<T>().to_owned());
+        }
         Ok(record)
     }
 
     /// Writes the values and the record in one transaction, which fails if anyone else has changed the directory
-    /// since `view`. Writes nothing unless the result is valid. Returns whether it has written a value.
+    /// since `view`. Writes no value unless the result is valid. Returns whether it has written a value.
     async fn write_first_values(
         &self,
         plan: FirstValuesPlan,
@@ -159,7 +160,13 @@ impl<T> StartSearch<'_, T> {
         let completed = plan.content.to_node(self.dir);
         match self.reader.read_and_check(completed.clone(), view.index()).err() {
             Some(_) if plan.added.is_empty() => return Ok(false),
-            Some(problem) => return Err(self.blame_layer(problem, &completed, &plan.added)),
+            Some(problem) => {
+                if may_write && is_about_missing_key(&problem.reason) {
+                    // The missing key is the error to report, even if this write fails too.
+                    let _ = self.keep_fields_new(&plan, view).await;
+                }
+                return Err(self.blame_layer(problem, &completed, &plan.added));
+            }
             None => {}
         }
 
@@ -197,13 +204,31 @@ impl<T> StartSearch<'_, T> {
         }
     }
 
+    /// Records that the first values of an unused directory are still due, before the start asks for a missing key.
+    /// Once that key is set, a process that writes nothing may start first, which would make the directory look used.
+    async fn keep_fields_new(&self, plan: &FirstValuesPlan, view: &View) -> Result<(), Error> {
+        let has_record = directory::find(view.root(), self.dir).child(RECORD_NAME).is_some();
+        if has_record || plan.record_before.is_inherited() || plan.content.children().is_none() {
+            return Ok(());
+        }
+
+        let key = content::below(self.dir, RECORD_NAME)?;
+        let transaction = self.store.txn().check(&key).at(Index::default());
+        transaction.set(&key, plan.record_before.encode()).submit().await?;
+        Ok(())
+    }
+
+    fn way_out(&self) -> String {
+        format!("{}, or supply the value in a variable with `environment`", without_a_server(self.dir))
+    }
+
     /// Extends the `error` of a start if the directory `stored` is at fault. Any other layer is named already.
     fn with_way_out(&self, error: Error, stored: &Node) -> Error {
         let Error::Unreadable { key, mut reason } = error else { return error };
         if let Origin::Default | Origin::Store(_) =
             self.reader.origin(stored, &self.reader.with_file(stored), &key)
         {
-            reason += &format!("; {WITHOUT_A_SERVER}");
+            reason += &format!("; {}", self.way_out());
         }
         Error::Unreadable { key, reason }
     }
@@ -217,11 +242,11 @@ impl<T> StartSearch<'_, T> {
                 "correct `first_values`, or a value that replaces them in the store, the file or a variable"
                     .to_owned()
             }
-            Origin::Default => format!("set {key} in the store; {WITHOUT_A_SERVER}"),
+            Origin::Default => format!("set {key} in the store; {}", self.way_out()),
             Origin::Store(_) if added.iter().any(|added| is_within(&path, added)) => {
                 format!("correct {key} in `first_values`")
             }
-            Origin::Store(_) => format!("correct {key} in the store; {WITHOUT_A_SERVER}"),
+            Origin::Store(_) => format!("correct {key} in the store; {}", self.way_out()),
             origin => format!("correct the {origin}"),
         };
         Error::Unreadable { key, reason: format!("{reason}; no first value was written; {advice}") }

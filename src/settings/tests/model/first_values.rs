@@ -74,9 +74,25 @@ struct Listener {
 #[derive(Clone, Default)]
 struct Truth {
     values: BTreeMap<&'static str, String>,
-    /// The fields of all releases that have run, and those of the last one.
-    known: BTreeSet<&'static str>,
-    latest: &'static [&'static str],
+    /// The fields of all releases that have run, each with the number of fields that were known before it.
+    known: BTreeMap<&'static str, usize>,
+    /// The fields that no release has removed. A rollback removes none.
+    current: BTreeSet<&'static str>,
+    started: BTreeSet<&'static [&'static str]>,
+    is_upgraded: bool,
+}
+
+impl Truth {
+    fn note_start(&mut self, fields: &'static [&'static str]) {
+        let count = self.known.len();
+        let mut newest = 0;
+        for &field in fields {
+            newest = newest.max(*self.known.entry(field).or_insert(count));
+        }
+        self.current.retain(|field| self.known[field] > newest);
+        self.current.extend(fields);
+        self.started.insert(fields);
+    }
 }
 
 struct Service<'w, 'p> {
@@ -102,7 +118,7 @@ pub(super) fn run(world: &mut World<'_>) {
             0..9 => service.start(release),
             9..12 => service.set(field, &(100 + step).to_string()),
             12 => service.deploy_with_typo(release, field),
-            13 if service.truth.known.contains(field) => service.set(field, TYPO),
+            13 if service.truth.known.contains_key(field) => service.set(field, TYPO),
             13 | 14 => service.set("wrokers", "8"),
             15..18 => service.delete(field),
             18 => backup = service.backup(),
@@ -118,14 +134,17 @@ impl Service<'_, '_> {
         if self.world.random_below(2) == 0 {
             self.store.put("/app/leader").value("web-1").ttl(Duration::from_secs(3600)).send().unwrap();
         }
-        self.start(0);
+        self.truth.is_upgraded = self.world.random_below(3) == 0;
+        if !self.truth.is_upgraded && self.world.random_below(2) == 0 {
+            self.start(0);
+        }
         self.set("password", "hunter2");
 
-        if self.world.random_below(3) == 0 {
+        if self.truth.is_upgraded {
             self.set("workers", "2");
             self.set("legacy", "3");
             drop(self.store.settings::<Original>("/app").start().wait().unwrap());
-            self.truth.known.extend(RELEASES[0]);
+            self.truth.note_start(RELEASES[0]);
             self.world.reached.insert("an upgrade finds an optional key absent");
         }
         self.start(0);
@@ -207,8 +226,7 @@ impl Service<'_, '_> {
         };
 
         self.truth.values.extend(due.iter().map(|field| (*field, FIRST.to_string())));
-        self.truth.known.extend(fields);
-        self.truth.latest = fields;
+        self.truth.note_start(fields);
 
         // The check sees a first value just before it is written, which is the worst moment for another writer.
         let mut builder = builder();
@@ -235,10 +253,10 @@ impl Service<'_, '_> {
     }
 
     /// Returns the fields that have to get their first value, or `None` if the release has to refuse the directory.
-    fn due_fields(&mut self, fields: &[&'static str]) -> Option<Vec<&'static str>> {
-        let Truth { values, known, latest } = &self.truth;
+    fn due_fields(&mut self, fields: &'static [&'static str]) -> Option<Vec<&'static str>> {
+        let Truth { values, known, current, started, is_upgraded } = &self.truth;
         let absent = fields.iter().copied().filter(|field| !values.contains_key(field));
-        let (deleted, due): (Vec<_>, Vec<_>) = absent.partition(|field| known.contains(field));
+        let (deleted, due): (Vec<_>, Vec<_>) = absent.partition(|field| known.contains_key(field));
 
         let has_typo = fields.iter().any(|field| values.get(field).is_some_and(|value| value == TYPO));
         if has_typo || !values.contains_key("password") {
@@ -250,11 +268,16 @@ impl Service<'_, '_> {
         }
 
         let is_left_over = |field: &&str| !fields.contains(field) && values.contains_key(field);
-        if !due.is_empty() && latest.iter().any(is_left_over) {
+        if !due.is_empty() && current.iter().any(is_left_over) {
+            // Each release has a type of its own, so it may be another program that has shared the directory.
+            if *is_upgraded && !started.contains(&fields) && !due.iter().any(|field| REQUIRED.contains(field))
+            {
+                return Some(Vec::new());
+            }
             self.world.reached.insert("a field may have been renamed");
             return None;
         }
-        if !due.is_empty() && known.iter().any(is_left_over) {
+        if !due.is_empty() && known.keys().any(is_left_over) {
             self.world.reached.insert("a field is added beside the key of a former one");
         }
         Some(due)
