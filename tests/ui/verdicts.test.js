@@ -85,7 +85,7 @@ test("a revert to a refused state is taken back", async (t) => {
   await setAndWait("0");
   await setAndWait("8");
   const page = await openPatiently(t, `history${KEY}`);
-  await button(page, "Revert…").first().click();
+  await button(page, "Revert this part…").first().click();
   await button(page, "Revert").click();
   await see(page.getByRole("dialog"), "It was reverted automatically.");
   assert.equal(await store.get(KEY), "8");
