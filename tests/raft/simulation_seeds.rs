@@ -38,6 +38,7 @@ const FOUND: &[(u64, &str)] = &[
     (4_453_509, "simulator: a disk is lost that a membership in a late message needs: script e30"),
     (718_413_611, "later terms inherit the time of a truncated entry: tests/raft/log_time.rs"),
     (61_000_257, "simulator: a leader starts from its wall clock, and dies before the checker sees that"),
+    (62_010_250, "simulator: the former id of a member that has joined anew counts as a running peer"),
 ];
 
 fn sweep(first: u64, seeds: u64, twice: bool) -> Report {

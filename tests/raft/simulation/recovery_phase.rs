@@ -71,8 +71,8 @@ impl World {
     /// the same for a moment.
     fn stop_forgotten_members(&mut self) {
         let Some((_, membership)) = self.settled() else { return };
-        let is_up =
-            |member: &MemberId| self.places.get(member).is_some_and(|place| self.machines[place.0].is_up());
+        // A machine that has joined anew no longer answers under its former id.
+        let is_up = |member: &MemberId| self.machines.iter().any(|it| it.member() == *member && it.is_up());
         let is_forgotten = |machine: &&Machine| {
             let known = machine.replica.as_ref().map(|replica| replica.raft().membership());
             machine.is_up()
