@@ -1,9 +1,8 @@
 //! Resolver of host names, with a cache.
 //!
-//! A lookup by the operating system cannot be interrupted, and takes 5 s or more if the name server does not
-//! respond. Each lookup therefore runs on its own thread. For a new name, the caller waits until its timeout.
-//! The lookup continues after that, so a retry can pick up the result. Once a result is cached, callers
-//! receive it immediately, and a stale result is refreshed in the background.
+//! Each lookup runs on its own thread. For a new name, the caller waits until its timeout. The lookup continues
+//! after that, so a retry can pick up the result. Once a result is cached, callers receive it immediately, and a
+//! stale result is refreshed in the background.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,11 +14,8 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use super::error::NetError;
+use crate::base::os::names::CachedName;
 use crate::base::os::threads::spawn;
-
-/// A cached result that is this old is refreshed at its next use, because the member may have moved to
-/// another address.
-const REFRESH_AFTER: Duration = Duration::from_secs(1);
 
 /// Resolver of host names. Clones share one cache.
 #[derive(Clone, Default)]
@@ -27,7 +23,7 @@ pub struct Resolver(Arc<NameCache>);
 
 #[derive(Default)]
 struct NameCache {
-    lookups: Mutex<BTreeMap<String, Lookup>>,
+    lookups: Mutex<BTreeMap<String, CachedName>>,
     /// Notified when a lookup has ended.
     ended: Condvar,
     /// In tests, a function that replaces the operating system's resolver.
@@ -35,24 +31,6 @@ struct NameCache {
 }
 
 type ResolveFn = dyn Fn(&str) -> Vec<SocketAddr> + Send + Sync;
-
-/// The cached state of one host name.
-#[derive(Default)]
-struct Lookup {
-    /// Addresses of the last successful lookup.
-    addresses: Vec<SocketAddr>,
-    /// Why the latest lookup failed. It is only reported if no earlier lookup has found addresses.
-    failure: Option<LookupFailure>,
-    is_under_way: bool,
-    ended_at: Option<Instant>,
-}
-
-#[derive(Clone, Copy)]
-enum LookupFailure {
-    /// The lookup itself failed with this OS error code, so it is unknown whether the name exists.
-    System(i32),
-    NoAddress,
-}
 
 impl Resolver {
     /// Resolver that calls `look_up`, and never asks the system.
@@ -82,26 +60,20 @@ impl Resolver {
         let unknown = |source| NetError::Io { action: "resolve the host name", source };
         let end = clock() + timeout;
         let mut lookups = self.0.lookups.lock();
-        let lookup = lookups.entry(address.to_owned()).or_default();
-        let is_fresh =
-            lookup.ended_at.is_some_and(|ended_at| clock().duration_since(ended_at) < REFRESH_AFTER);
-        if !is_fresh && !lookup.is_under_way {
+        let name = lookups.entry(address.to_owned()).or_default();
+        if name.needs_lookup(clock()) {
             self.start(address, clock).map_err(unknown)?;
-            lookup.is_under_way = true;
-            lookup.failure = None;
+            name.begin_lookup();
         }
 
         // Return cached addresses even if they are stale. Wait only if there is no result at all.
         loop {
-            match lookups.get(address) {
-                Some(lookup) if !lookup.addresses.is_empty() => return Ok(lookup.addresses.clone()),
-                Some(Lookup { failure: Some(LookupFailure::System(code)), .. }) => {
-                    return Err(unknown(io::Error::from_raw_os_error(*code)));
-                }
-                Some(Lookup { failure: Some(LookupFailure::NoAddress), .. }) => {
-                    return Err(NetError::Broken { problem: "the host name has no address" });
-                }
-                _ => {}
+            if let Some(result) = lookups.get(address).and_then(CachedName::result) {
+                return result.map(<[_]>::to_vec).map_err(|error| match error.raw_os_error() {
+                    // The lookup itself failed, so it is unknown whether the name exists.
+                    Some(code) => unknown(io::Error::from_raw_os_error(code)),
+                    None => NetError::Broken { problem: "the host name has no address" },
+                });
             }
             if self.0.ended.wait_until(&mut lookups, end).timed_out() {
                 // `NetError::TimedOut` would be wrong here, because it tells the caller that the member was
@@ -115,14 +87,13 @@ impl Resolver {
     /// keep being replaced by ones with new host names.
     pub(super) fn forget(&self, addresses: &[String]) {
         let mut lookups = self.0.lookups.lock();
-        lookups.retain(|name, lookup| lookup.is_under_way || !addresses.contains(name));
+        lookups.retain(|address, name| name.is_in_progress() || !addresses.contains(address));
     }
 
     /// Whether the first lookup of `address` is in progress.
     #[must_use]
     pub fn is_pending(&self, address: &str) -> bool {
-        let lookups = self.0.lookups.lock();
-        lookups.get(address).is_some_and(|lookup| lookup.is_under_way && lookup.ended_at.is_none())
+        self.0.lookups.lock().get(address).is_some_and(CachedName::is_first_in_progress)
     }
 
     /// Starts a thread that looks up `address` and caches the result. The caller holds the cache's lock, so
@@ -131,18 +102,8 @@ impl Resolver {
         let names = Arc::clone(&self.0);
         let address = address.to_owned();
         let look_up = move || {
-            let found = address.to_socket_addrs().map(Iterator::collect::<Vec<_>>);
-            let mut lookups = names.lookups.lock();
-            let lookup = lookups.entry(address).or_default();
-            lookup.is_under_way = false;
-            lookup.ended_at = Some(clock());
-            match found {
-                Ok(addresses) if !addresses.is_empty() => lookup.addresses = addresses,
-                found => {
-                    let code = found.err().and_then(|error| error.raw_os_error());
-                    lookup.failure = Some(code.map_or(LookupFailure::NoAddress, LookupFailure::System));
-                }
-            }
+            let found = address.to_socket_addrs().map(Iterator::collect);
+            names.lookups.lock().entry(address).or_default().end_lookup(found, clock());
             names.ended.notify_all();
         };
         spawn("spinney-resolve", look_up).map(drop)
@@ -188,25 +149,22 @@ mod tests {
     #[test]
     fn a_slow_lookup_goes_on_and_its_result_is_cached() {
         let resolver = Resolver::default();
-        let slow = |change: &dyn Fn(&mut Lookup)| {
+        let slow = |change: &dyn Fn(&mut CachedName)| {
             change(resolver.0.lookups.lock().entry("slow:1".to_owned()).or_default());
             resolver.0.ended.notify_all();
         };
-        slow(&|lookup| lookup.is_under_way = true);
+        slow(&CachedName::begin_lookup);
         let started = Instant::now();
         assert!(matches!(resolve(&resolver, "slow:1", Duration::from_millis(20)), Err(NetError::Io { .. })));
         assert!(started.elapsed() >= Duration::from_millis(20));
         let found: SocketAddr = "127.0.0.1:1".parse().unwrap();
         thread::scope(|scope| {
             let waiting = scope.spawn(|| resolve(&resolver, "slow:1", TIMEOUT));
-            slow(&|lookup| {
-                lookup.addresses = vec![found];
-                lookup.ended_at = Some(Instant::now());
-            });
+            slow(&|name| name.end_lookup(Ok(vec![found]), Instant::now()));
             assert_eq!(waiting.join().unwrap().unwrap(), [found]);
         });
-        // A new lookup starts, and the last result is used meanwhile.
-        slow(&|lookup| lookup.ended_at = None);
+        // During the next lookup, the last result is used.
+        slow(&CachedName::begin_lookup);
         assert_eq!(resolve(&resolver, "slow:1", Duration::ZERO).unwrap(), [found]);
     }
 }

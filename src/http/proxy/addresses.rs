@@ -12,9 +12,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// Once the result of a DNS lookup is this old, the name is looked up again, because the member may have
-/// moved.
-const RESULT_MAX_AGE: Duration = Duration::from_secs(1);
+use crate::base::os::names::CachedName;
 
 /// Maximum time to wait for a lookup if no address is known. The system tries three name servers for 5 s each.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -25,17 +23,7 @@ const UPDATE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Cache for the addresses of one host, with at most one lookup in progress.
 #[derive(Default)]
-pub(super) struct AddressCache(Arc<watch::Sender<Lookups>>);
-
-#[derive(Default)]
-struct Lookups {
-    /// Result of the last successful lookup.
-    addresses: Vec<SocketAddr>,
-    /// Error of the last lookup.
-    error: Option<String>,
-    is_in_progress: bool,
-    ended: Option<Instant>,
-}
+pub(super) struct AddressCache(Arc<watch::Sender<CachedName>>);
 
 impl AddressCache {
     /// Returns the host's addresses. Runs `look_up` first if the cached result is missing or stale. Fails
@@ -44,43 +32,27 @@ impl AddressCache {
         &self,
         look_up: impl Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
     ) -> Result<Vec<SocketAddr>, String> {
-        if self.0.send_if_modified(Lookups::start_if_due) {
-            let lookups = Arc::clone(&self.0);
+        let has_begun = self.0.send_if_modified(|name| {
+            let needs_lookup = name.needs_lookup(Instant::now().into_std());
+            if needs_lookup {
+                name.begin_lookup();
+            }
+            needs_lookup
+        });
+        if has_begun {
+            let name = Arc::clone(&self.0);
             tokio::spawn(async move {
                 let found = look_up.await;
-                lookups.send_modify(|lookups| lookups.end(found));
+                name.send_modify(|name| name.end_lookup(found, Instant::now().into_std()));
             });
         }
 
-        let limit = if self.0.borrow().addresses.is_empty() { FIRST_TIMEOUT } else { UPDATE_TIMEOUT };
-        let _ = timeout(limit, self.0.subscribe().wait_for(|lookups| !lookups.is_in_progress)).await;
-        let Lookups { addresses, error, .. } = &*self.0.borrow();
-        if addresses.is_empty() {
-            return Err(error.as_deref().unwrap_or("no name server has responded yet").to_owned());
-        }
-        Ok(addresses.clone())
-    }
-}
-
-impl Lookups {
-    /// If the cached result is missing or stale and no lookup is running, marks a lookup as in progress and
-    /// returns `true`. The caller must then start it.
-    fn start_if_due(&mut self) -> bool {
-        let is_due = !self.is_in_progress && self.ended.is_none_or(|ended| ended.elapsed() >= RESULT_MAX_AGE);
-        self.is_in_progress |= is_due;
-        is_due
-    }
-
-    /// Records the result of a lookup. After a failure, the previous addresses stay in the cache.
-    fn end(&mut self, found: io::Result<Vec<SocketAddr>>) {
-        self.is_in_progress = false;
-        self.ended = Some(Instant::now());
-        match found {
-            Ok(addresses) => {
-                self.addresses = addresses;
-                self.error = None;
-            }
-            Err(error) => self.error = Some(error.to_string()),
+        let limit = if self.0.borrow().result().is_none() { FIRST_TIMEOUT } else { UPDATE_TIMEOUT };
+        let _ = timeout(limit, self.0.subscribe().wait_for(|name| !name.is_in_progress())).await;
+        match self.0.borrow().result() {
+            Some(Ok(addresses)) => Ok(addresses.to_vec()),
+            Some(Err(error)) => Err(error.to_string()),
+            None => Err("no name server has responded yet".to_owned()),
         }
     }
 }
@@ -98,7 +70,8 @@ mod tests {
     }
 
     fn let_age(addresses: &AddressCache) {
-        addresses.0.send_modify(|lookups| lookups.ended = None);
+        let long_ago = Instant::now().into_std() - Duration::from_secs(2);
+        addresses.0.send_modify(|name| name.end_lookup(Err(io::ErrorKind::TimedOut.into()), long_ago));
     }
 
     #[tokio::test]
