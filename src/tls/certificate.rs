@@ -8,6 +8,7 @@
 
 use super::pem::field;
 use crate::base::model::ids::Timestamp;
+use crate::base::model::rfc3339;
 
 /// DER tags of a certificate's optional fields for the version and the extensions.
 const VERSION: u8 = 0xa0;
@@ -97,24 +98,11 @@ fn time(tag: u8, text: &[u8]) -> Option<Timestamp> {
         _ => return None,
     };
 
-    let [month, day, hour, minute, second] = std::array::from_fn(|part| number(&rest[2 * part..][..2]));
-    if !(1..=12).contains(&month) || day == 0 {
-        return None;
-    }
     if year < 1970 {
         return Some(Timestamp::default());
     }
-
-    let days = days_before(year, month) + day - 1;
-    Some(Timestamp::new((((days * 24 + hour) * 60 + minute) * 60 + second) * 1000))
-}
-
-/// Returns the number of days from 1 January 1970 to the start of a month.
-fn days_before(year: u64, month: u64) -> u64 {
-    const DAYS_BEFORE_MONTH: [u64; 12] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334];
-    let leap_days_until = |year: u64| year / 4 - year / 100 + year / 400;
-    let leap_days = leap_days_until(year - u64::from(month <= 2)) - leap_days_until(1969);
-    (year - 1970) * 365 + leap_days + DAYS_BEFORE_MONTH[month as usize - 1]
+    let [month, day, hour, minute, second] = std::array::from_fn(|part| number(&rest[2 * part..][..2]));
+    rfc3339::from_calendar([year, month, day, hour, minute, second])
 }
 
 #[cfg(test)]

@@ -35,20 +35,25 @@ pub(crate) fn parse(text: &str) -> Option<Timestamp> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let number = |digits: &str| digits.parse::<u32>().ok().map(u64::from);
     let fields: Vec<u64> = whole.split(['-', 'T', ':']).map(number).collect::<Option<_>>()?;
-    let [year @ 1970..1_000_000, month, day, hour @ 0..24, minute @ 0..60, second @ 0..60] = fields[..]
-    else {
-        return None;
-    };
     if fraction.len() > 3 {
         return None;
     }
     let millis = number(&format!("{fraction:0<3}"))?;
+    Some(Timestamp::new(from_calendar(fields.try_into().ok()?)?.get() + millis))
+}
+
+/// Converts year, month, day, hour, minute and second in UTC. Returns `None` if that time does not exist, or is
+/// before 1970.
+pub(crate) fn from_calendar(fields: [u64; 6]) -> Option<Timestamp> {
+    let [year @ 1970..1_000_000, month, day, hour @ 0..24, minute @ 0..60, second @ 0..60] = fields else {
+        return None;
+    };
 
     // Search the days around that year, which also rejects dates such as 30 February. The estimate uses the
     // average length of a year, and is off by less than two days.
     let new_year = (year - 1970) * 146_097 / 400;
     let days = (new_year.saturating_sub(2)..new_year + 369).find(|days| date(*days) == (year, month, day))?;
-    Some(Timestamp::new((days * DAY_SECONDS + hour * 3600 + minute * 60 + second) * 1000 + millis))
+    Some(Timestamp::new((days * DAY_SECONDS + hour * 3600 + minute * 60 + second) * 1000))
 }
 
 /// Returns year, month and day of the date that is `days` after 1 January 1970.
