@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
+use std::time::Duration;
 
 use anstyle::AnsiColor;
+use similar::{ChangeTag, TextDiff};
 
 use super::history::at_index_failure;
 use crate::cli::args::Diff;
@@ -13,6 +15,13 @@ use crate::cli::failure::CommandFailure;
 use crate::cli::secrets::Mask;
 use crate::cli::terminal;
 use crate::settings::REDACTED;
+
+/// Number of unchanged lines that are shown before and after a change, as in `diff -u`.
+const CONTEXT_LINES: usize = 3;
+
+/// Maximum time to search for the lines that two values share. Large values that differ almost everywhere would
+/// take minutes. After this time, the parts that are left are shown as removed and added.
+const SEARCH_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// A node without children, which is the unit that `diff` compares.
 #[derive(PartialEq)]
@@ -90,21 +99,28 @@ pub(super) fn has_lines(old: &str, new: &str) -> bool {
     old.trim_end().contains('\n') || new.trim_end().contains('\n')
 }
 
-/// Prints a simple diff of two multi-line values. It omits the lines that they share at the start and at the
-/// end, and shows the rest as removed and added.
+/// Prints the lines in which two values differ, and a few unchanged lines around them. A removed line has its
+/// number in `old`, and each other line its number in `new`.
 pub(super) fn show_lines(out: &mut impl Write, old: &str, new: &str) -> io::Result<()> {
-    let mut old: Vec<_> = old.split('\n').collect();
-    let mut new: Vec<_> = new.split('\n').collect();
-    while !old.is_empty() && old.last() == new.last() {
-        old.pop();
-        new.pop();
-    }
-    let equal = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
+    // A final line break is shown, as an empty line, only if one of the values lacks it.
+    let (old, new) = old.strip_suffix('\n').zip(new.strip_suffix('\n')).unwrap_or((old, new));
+    let old: Vec<_> = old.split('\n').collect();
+    let new: Vec<_> = new.split('\n').collect();
+    let diff = TextDiff::configure().timeout(SEARCH_TIME_MAX).diff_slices(&old, &new);
 
-    for (sign, lines) in [('-', old), ('+', new)] {
-        for (number, line) in (1..).zip(lines).skip(equal) {
+    for (position, hunk) in diff.grouped_ops(CONTEXT_LINES).iter().enumerate() {
+        if position > 0 {
+            writeln!(out, "      ...")?;
+        }
+        for change in hunk.iter().flat_map(|operation| diff.iter_changes(operation)) {
+            let index = change.new_index().or(change.old_index()).expect("a line is in one of the values");
+            let text = format!("{}: {}", index + 1, terminal::lines(change.value()));
             write!(out, "    ")?;
-            signed_line(out, sign, &format!("{number}: {}", terminal::lines(line)))?;
+            match change.tag() {
+                ChangeTag::Equal => writeln!(out, "  {text}")?,
+                ChangeTag::Delete => signed_line(out, '-', &text)?,
+                ChangeTag::Insert => signed_line(out, '+', &text)?,
+            }
         }
     }
     Ok(())
@@ -113,4 +129,81 @@ pub(super) fn show_lines(out: &mut impl Write, old: &str, new: &str) -> io::Resu
 fn signed_line(out: &mut impl Write, sign: char, text: &str) -> io::Result<()> {
     let style = if sign == '-' { AnsiColor::Red } else { AnsiColor::Green }.on_default();
     writeln!(out, "{style}{sign} {text}{style:#}")
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn shown(old: &str, new: &str) -> String {
+        let mut shown = Vec::new();
+        show_lines(&mut anstream::StripStream::new(&mut shown), old, new).unwrap();
+        String::from_utf8(shown).unwrap()
+    }
+
+    /// Checks that each line of the diff has the right number, and that the diff turns `old` into `new`.
+    fn check(old: &[String], new: &[String]) {
+        let shown = shown(&old.join("\n"), &new.join("\n"));
+        let mut old_kept: BTreeMap<usize, _> = (1..).zip(old).collect();
+        let mut new_kept: BTreeMap<usize, _> = (1..).zip(new).collect();
+        for line in shown.lines().filter(|line| line.trim() != "...") {
+            let (number, text) = line[6..].split_once(": ").unwrap();
+            let number = number.parse().unwrap();
+            let found = match &line[4..5] {
+                "-" => old_kept.remove(&number),
+                "+" => new_kept.remove(&number),
+                _ => new_kept.get(&number).copied(),
+            };
+            assert_eq!(found.map(String::as_str), Some(text), "{line}");
+        }
+        assert!(old_kept.values().eq(new_kept.values()));
+    }
+
+    #[test]
+    fn distant_changes_are_shown_without_the_lines_between_them() {
+        let old: String = (1..=100).map(|number| format!("line {number}\n")).collect();
+        let new = old.replace("line 2\n", "").replace("line 99\n", "changed\n");
+        let expected = [
+            "      1: line 1",
+            "    - 2: line 2",
+            "      2: line 3",
+            "      3: line 4",
+            "      4: line 5",
+            "      ...",
+            "      95: line 96",
+            "      96: line 97",
+            "      97: line 98",
+            "    - 99: line 99",
+            "    + 98: changed",
+            "      99: line 100",
+        ];
+        assert_eq!(shown(&old, &new).lines().collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn a_final_line_break_is_shown_only_if_it_has_changed() {
+        assert_eq!(shown("a\nb", "a\nb\n"), "      1: a\n      2: b\n    + 3: \n");
+        assert_eq!(shown("a\nb\n", "a\nb\n"), "");
+    }
+
+    proptest! {
+        #[test]
+        fn a_diff_turns_the_old_value_into_the_new(
+            old in prop::collection::vec("[abc]", 1..30),
+            new in prop::collection::vec("[abc]", 1..30),
+        ) {
+            check(&old, &new);
+        }
+    }
+
+    /// A complete search would take billions of steps.
+    #[test]
+    #[ignore = "long"]
+    fn huge_values_that_differ_everywhere_get_a_correct_diff() {
+        let old: Vec<_> = (0..150_000).map(|number| number.to_string()).collect();
+        let new: Vec<_> = old.iter().rev().cloned().collect();
+        check(&old, &new);
+    }
 }
