@@ -103,7 +103,7 @@ pub use segment::Identity;
 pub use segment_pool::SpareJob;
 pub use snapshot::{
     SnapshotFormat, SnapshotHeader, SnapshotKind, SnapshotReader, SnapshotWriter, open_snapshot,
-    remove_snapshot, remove_snapshots_before, snapshot_path, snapshots, write_snapshot,
+    remove_snapshot, snapshot_path, snapshots, write_snapshot,
 };
 pub use snapshot_receiver::{SnapshotReceiver, install_snapshot, read_snapshot_part};
 pub use space::WriteClass;

@@ -511,16 +511,6 @@ pub fn open_snapshot(
     SnapshotReader::new(files.open(&name)?, files.path(&name))
 }
 
-/// Removes all snapshots that end before `index`.
-pub fn remove_snapshots_before(disk: &Arc<dyn Disk>, index: LogIndex) -> Result<(), WalError> {
-    for old in snapshots(disk)? {
-        if old < index {
-            remove_snapshot(disk, old)?;
-        }
-    }
-    Ok(())
-}
-
 /// Removes the snapshot that covers the log up to `index`.
 pub fn remove_snapshot(disk: &Arc<dyn Disk>, index: LogIndex) -> Result<(), WalError> {
     Files(Arc::clone(disk)).remove(&name_of(index))

@@ -136,7 +136,7 @@ fn saved_snapshots_are_listed_and_opened() {
         assert!(bytes > 100);
     }
     assert_eq!(snapshots(&disks).unwrap(), [5, 77, 300].map(LogIndex::new));
-    remove_snapshots_before(&disks, LogIndex::new(77)).unwrap();
+    remove_snapshot(&disks, LogIndex::new(5)).unwrap();
     assert_eq!(snapshots(&disks).unwrap(), [77, 300].map(LogIndex::new));
     let lost = disk.power_loss(1);
     let reader = open_snapshot(&arc(&lost), LogIndex::new(300)).unwrap();
