@@ -6,10 +6,15 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+// The tests of later versions use the macros of this module, so it comes first.
+#[macro_use]
+mod second_version;
+
 mod bench_comparison;
 mod errors;
 mod expiry;
 mod first_version;
+mod fourth_version;
 mod history;
 mod layers;
 mod limits;
@@ -20,9 +25,6 @@ mod model;
 #[cfg(all(feature = "connect", feature = "http"))]
 mod on_mirror;
 mod paths;
-// `third_version` uses the macros of this module.
-#[macro_use]
-mod second_version;
 mod settings;
 mod store;
 #[path = "../support/mod.rs"]
