@@ -229,6 +229,9 @@ mod stream;
 #[cfg(test)]
 #[path = "../tests/support/sizes.rs"]
 mod test_sizes;
+#[cfg(test)]
+#[path = "../tests/support/surface.rs"]
+mod test_surface;
 #[cfg(feature = "testing")]
 pub mod testing;
 #[cfg(any(feature = "client", feature = "connect-tls", feature = "tls"))]

@@ -34,6 +34,8 @@ mod interrupt;
 mod output;
 mod secrets;
 mod signals;
+#[cfg(all(test, feature = "cli"))]
+mod surface;
 mod terminal;
 mod transfer;
 mod variables;

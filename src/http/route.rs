@@ -8,7 +8,7 @@ use crate::compat::url;
 
 /// The API endpoint that a request addresses. A byte slice in a variant is the percent-decoded path after the
 /// endpoint's prefix: for example, `/v2/keys/a/b` becomes `Keys(b"/a/b")`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Route<'a> {
     Keys(&'a [u8]),
     Members(&'a [u8]),
@@ -56,7 +56,7 @@ pub(crate) enum StatusRoute {
 
 /// The endpoints from which the web page loads its data. [`browse`](super::ui::browse) serves them.
 #[cfg(feature = "ui")]
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Browse<'a> {
     Nodes(&'a [u8]),
     Search(&'a [u8]),
@@ -67,6 +67,55 @@ pub(crate) enum Browse<'a> {
     Cluster,
     Whoami,
 }
+
+/// Builds a route from the rest of the path.
+type RouteWithArgument = fn(&[u8]) -> Route<'_>;
+
+/// The routes that take the rest of the path as an argument, which is usually a key. They are tried in this
+/// order, so the most frequent one comes first.
+const ROUTES_WITH_ARGUMENT: &[(&str, RouteWithArgument)] = &[
+    ("/v2/keys", |key| Route::Keys(key)),
+    ("/v2/members", |rest| Route::Members(rest)),
+    ("/v2/auth", |rest| Route::Auth(rest)),
+    ("/spinney/v1/history", |key| Route::History(key)),
+    ("/spinney/v1/revert", |key| Route::Revert(key)),
+    ("/spinney/v1/settings", |key| Route::Settings(key)),
+    ("/spinney/v1/verdict", |key| Route::Verdict(key)),
+    ("/livez", |check| Route::Probe(Probe::Liveness, check)),
+    ("/readyz", |check| Route::Probe(Probe::Readiness, check)),
+    #[cfg(feature = "ui")]
+    ("/spinney/v1/nodes", |key| Route::Browse(Browse::Nodes(key))),
+    #[cfg(feature = "ui")]
+    ("/spinney/v1/search", |key| Route::Browse(Browse::Search(key))),
+    #[cfg(feature = "ui")]
+    ("/spinney/v1/edits", |key| Route::Browse(Browse::Edits(key))),
+    #[cfg(feature = "ui")]
+    ("/spinney/v1/locks", |key| Route::Browse(Browse::Locks(key))),
+];
+
+/// The routes that take no argument in their path.
+const EXACT_ROUTES: &[(&str, Route<'static>)] = &[
+    ("/spinney/v1/snapshot", Route::Snapshot),
+    ("/spinney/v1/txn", Route::Transaction),
+    ("/spinney/v1/leader", Route::Leader),
+    ("/spinney/v1/mirror", Route::Mirror),
+    ("/spinney/v1/status", Route::Status(StatusRoute::MemberStatus)),
+    ("/v2/machines", Route::Status(StatusRoute::Machines)),
+    ("/v2/stats/self", Route::Status(StatusRoute::OwnStats)),
+    ("/v2/stats/store", Route::Status(StatusRoute::StoreStats)),
+    ("/v2/stats/leader", Route::Status(StatusRoute::LeaderStats)),
+    ("/version", Route::Status(StatusRoute::Version)),
+    ("/health", Route::Status(StatusRoute::Health)),
+    ("/metrics", Route::Metrics),
+    #[cfg(feature = "ui")]
+    ("/spinney/v1/review", Route::Browse(Browse::Review)),
+    #[cfg(feature = "ui")]
+    ("/spinney/v1/changes", Route::Browse(Browse::Changes)),
+    #[cfg(feature = "ui")]
+    ("/spinney/v1/cluster", Route::Browse(Browse::Cluster)),
+    #[cfg(feature = "ui")]
+    ("/spinney/v1/whoami", Route::Browse(Browse::Whoami)),
+];
 
 impl<'a> Route<'a> {
     /// Returns the route for a request whose percent-decoded path is `path`.
@@ -80,55 +129,18 @@ impl<'a> Route<'a> {
             return Self::Unclean(clean);
         }
 
-        // These routes take the rest of the path as an argument, which is usually a key.
-        let below = |prefix: &[u8]| {
-            path.strip_prefix(prefix).filter(|rest| rest.is_empty() || rest.starts_with(b"/"))
-        };
-        let route = below(b"/v2/keys")
-            .map(Self::Keys)
-            .or_else(|| below(b"/v2/members").map(Self::Members))
-            .or_else(|| path.strip_prefix(b"/v2/auth").map(Self::Auth))
-            .or_else(|| below(b"/spinney/v1/history").map(Self::History))
-            .or_else(|| below(b"/spinney/v1/revert").map(Self::Revert))
-            .or_else(|| below(b"/spinney/v1/settings").map(Self::Settings))
-            .or_else(|| below(b"/spinney/v1/verdict").map(Self::Verdict))
-            .or_else(|| below(b"/livez").map(|check| Self::Probe(Probe::Liveness, check)))
-            .or_else(|| below(b"/readyz").map(|check| Self::Probe(Probe::Readiness, check)));
-        #[cfg(feature = "ui")]
-        let route = route
-            .or_else(|| below(b"/spinney/v1/nodes").map(Browse::Nodes).map(Self::Browse))
-            .or_else(|| below(b"/spinney/v1/search").map(Browse::Search).map(Self::Browse))
-            .or_else(|| below(b"/spinney/v1/edits").map(Browse::Edits).map(Self::Browse))
-            .or_else(|| below(b"/spinney/v1/locks").map(Browse::Locks).map(Self::Browse));
-        route.unwrap_or_else(|| Self::of_exact_path(path))
-    }
-
-    /// Looks up `path` among the routes that take no argument in their path.
-    fn of_exact_path(path: &[u8]) -> Self {
-        match path {
-            b"/spinney/v1/snapshot" => Self::Snapshot,
-            b"/spinney/v1/txn" => Self::Transaction,
-            b"/spinney/v1/leader" => Self::Leader,
-            b"/spinney/v1/mirror" => Self::Mirror,
-            b"/spinney/v1/status" => Self::Status(StatusRoute::MemberStatus),
-            b"/v2/machines" => Self::Status(StatusRoute::Machines),
-            b"/v2/stats/self" => Self::Status(StatusRoute::OwnStats),
-            b"/v2/stats/store" => Self::Status(StatusRoute::StoreStats),
-            b"/v2/stats/leader" => Self::Status(StatusRoute::LeaderStats),
-            b"/version" => Self::Status(StatusRoute::Version),
-            b"/health" => Self::Status(StatusRoute::Health),
-            b"/metrics" => Self::Metrics,
-            #[cfg(feature = "ui")]
-            b"/spinney/v1/review" => Self::Browse(Browse::Review),
-            #[cfg(feature = "ui")]
-            b"/spinney/v1/changes" => Self::Browse(Browse::Changes),
-            #[cfg(feature = "ui")]
-            b"/spinney/v1/cluster" => Self::Browse(Browse::Cluster),
-            #[cfg(feature = "ui")]
-            b"/spinney/v1/whoami" => Self::Browse(Browse::Whoami),
+        for (prefix, route_with) in ROUTES_WITH_ARGUMENT {
+            if let Some(rest) = path.strip_prefix(prefix.as_bytes())
+                && (rest.is_empty() || rest.starts_with(b"/"))
+            {
+                return route_with(rest);
+            }
+        }
+        match EXACT_ROUTES.iter().find(|(exact, _)| exact.as_bytes() == path) {
+            Some((_, route)) => route.clone(),
             #[cfg(feature = "v3")]
-            _ if crate::http::v3::has_path(path) => Self::V3,
-            _ => Self::Unknown,
+            None if crate::http::v3::has_path(path) => Self::V3,
+            None => Self::Unknown,
         }
     }
 
@@ -170,5 +182,23 @@ impl<'a> Route<'a> {
                 | Self::Transaction
                 | Self::Mirror
         )
+    }
+}
+
+#[cfg(all(test, feature = "ui"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_surface_of_routes_is_as_listed() {
+        let describe = |path: &str, argument: &str| {
+            let is_open = Route::of(&Method::GET, path.as_bytes()).is_open_to_all_pages();
+            format!("{path}{argument}{}", if is_open { "; open to the pages of other sites" } else { "" })
+        };
+        let with_argument = ROUTES_WITH_ARGUMENT.iter().map(|(prefix, _)| describe(prefix, "[/...]"));
+        let exact = EXACT_ROUTES.iter().map(|(path, _)| describe(path, ""));
+
+        let heading = "The routes of the HTTP server, without the v3 API and the files of the web page.";
+        crate::test_surface::compare("routes.txt", heading, with_argument.chain(exact).collect());
     }
 }

@@ -16,6 +16,9 @@ use clap::{Arg, ArgAction, Command};
 
 use super::values;
 
+/// The names of the command that prints the help. It is handled here, so clap does not know it.
+pub(crate) const HELP_COMMANDS: [&str; 2] = ["help", "h"];
+
 /// What the command line asks the program to do, or why it is invalid.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ParsedArguments {
@@ -144,7 +147,7 @@ impl<'a> CommandLineReader<'a> {
     /// Reads the name of a command or subcommand.
     fn read_subcommand(&mut self, word: &OsStr) -> Result<(), ParsedArguments> {
         let name = word.to_string_lossy().into_owned();
-        if self.path.is_empty() && (name == "help" || name == "h") {
+        if self.path.is_empty() && HELP_COMMANDS.contains(&name.as_str()) {
             self.is_help = true;
             return Ok(());
         }

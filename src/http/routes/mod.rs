@@ -21,9 +21,10 @@
 //! # Adding a route
 //!
 //! 1. Add a variant to [`Route`](super::route::Route) in `src/http/route.rs`. Choose a path below
-//!    `/spinney/v1/`, because `/v2/` belongs to etcd. Match the path in `Route::of` if a key follows it, and
-//!    in `Route::of_exact_path` otherwise. If the response contains the store's indexes, also list the variant
-//!    in `Route::shows_indexes`. Do not list it in `Route::is_open_to_all_pages`.
+//!    `/spinney/v1/`, because `/v2/` belongs to etcd. List the path in `ROUTES_WITH_ARGUMENT` if a key follows it,
+//!    and in `EXACT_ROUTES` otherwise. If the response contains the store's indexes, also list the variant
+//!    in `Route::shows_indexes`. Do not list it in `Route::is_open_to_all_pages`. Update
+//!    `tests/surface/routes.txt` as its failing test says.
 //! 2. Write the handler in a new file in this folder, and declare its module below. `settings.rs` is a short
 //!    example to copy. The handler must check the HTTP method and the user's permissions, because the router
 //!    checks neither. Run anything that blocks through `context.threads().run(..)`, because the handler shares

@@ -19,7 +19,7 @@
 //!    prescribes. Copy `lease::revoke` for a write, or `kv::range` for a read.
 //! 3. Add a row to [`METHODS`]. [`IncomingCall`] explains the choice between `unary`, `waiting`, `stream` and
 //!    `download`. If `refused.rs` lists the method, remove it there. If its gRPC package is new, add the
-//!    prefix to [`has_path`].
+//!    prefix to [`has_path`]. Update `tests/surface/v3_methods.txt` as its failing test says.
 //! 4. Add a test to `tests/http/v3/`. Also list a write or a linearizable read in `lagging_rights.rs` there.
 //! 5. List the method in `docs/reference/etcd-v3.md`, and add a line to `CHANGELOG.md`.
 //!
@@ -178,4 +178,16 @@ pub(super) async fn handle(
         status.message = context.rename_options(&status.message).into();
         encoding.refusal(&status)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::METHODS;
+
+    #[test]
+    fn the_surface_of_methods_is_as_listed() {
+        let lines = METHODS.iter().map(|(grpc, json, _)| [&[*grpc], *json].concat().join(" "));
+        let heading = "The methods of the v3 API: the gRPC path, and the JSON paths below /v3/ and /v3beta/.";
+        crate::test_surface::compare("v3_methods.txt", heading, lines.collect());
+    }
 }
