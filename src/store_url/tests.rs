@@ -219,6 +219,23 @@ fn no_error_shows_a_part_of_a_password() {
     }
 }
 
+/// Released programs rely on each line of the list. Run with `UPDATE_GOLDENFILES=1` after adding an option.
+#[test]
+fn the_options_are_those_in_the_list() {
+    let mut lines = Vec::new();
+    for option in OPTIONS {
+        let kinds: Vec<_> = option.modes.iter().map(|mode| format!("{mode:?}").to_lowercase()).collect();
+        lines.push(format!("{} {}\n", option.name, kinds.join(",")));
+    }
+    lines.sort();
+
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/surface/url_options.txt");
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        std::fs::write(path, lines.concat()).unwrap();
+    }
+    assert_eq!(lines.concat(), std::fs::read_to_string(path).unwrap().replace('\r', ""));
+}
+
 #[test]
 fn the_manual_lists_all_options() {
     let page = include_str!("../../docs/reference/store-url.md");
