@@ -3,10 +3,12 @@
 //! Start with `model::key` and `node`, which describe what a store contains.
 //! - `model` defines plain data, such as keys, ids, changes and log entries, and their binary encoding.
 //! - `node` defines the files and directories that make up the tree of keys.
+//! - `options` defines the options with which a store is opened, and how messages spell them.
 //! - `os` wraps system calls and starts threads. It contains all `unsafe` code of the crate.
 //! - `problem` describes the health problems that a store reports to its operator.
 
 pub(crate) mod model;
 pub(crate) mod node;
+pub(crate) mod options;
 pub(crate) mod os;
 pub(crate) mod problem;

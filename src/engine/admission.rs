@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::{QUEUED_WRITE_BYTES, StoreConfig};
 use crate::base::model::codec;
 use crate::base::node::Node;
+use crate::base::options::{TREE_BYTES, hint};
 use crate::error::Error;
 use crate::state::replica::StateMachine;
 use crate::state::tree::v3::Action;
@@ -216,9 +217,10 @@ impl Admission {
 
     fn usage(&self) -> String {
         format!(
-            "the tree takes {} bytes (setting `tree_bytes`: {})",
+            "the tree takes {} of {} bytes{}",
             self.state.tree_bytes(),
-            self.tree_bytes_max
+            self.tree_bytes_max,
+            hint(&[TREE_BYTES])
         )
     }
 }

@@ -1,5 +1,9 @@
 //! Config of a store, with its defaults and limits.
 
+use crate::base::options::{
+    EDITS, HISTORY, HISTORY_BYTES, KEY_BYTES, LOG_BYTES, OptionValue, QUEUE_BYTES, SEGMENT_BYTES,
+    StoreOption, TRANSACTION_BYTES, TREE_BYTES, VALUE_BYTES,
+};
 use crate::error::Error;
 use crate::state::tree::EditLimits;
 use crate::state::watch::HistoryLimits;
@@ -51,14 +55,14 @@ impl Default for StoreConfig {
             durability: Durability::Disk,
             history: HistoryLimits::default(),
             edits: EditLimits::default(),
-            key_bytes: 4 << 10,
-            value_bytes: 1 << 20,
-            transaction_bytes: 4 << 20,
-            tree_bytes: 2 << 30,
-            log_bytes: 64 << 20,
+            key_bytes: KEY_BYTES.default_number(),
+            value_bytes: VALUE_BYTES.default_number(),
+            transaction_bytes: TRANSACTION_BYTES.default_number(),
+            tree_bytes: TREE_BYTES.default_number(),
+            log_bytes: LOG_BYTES.default_number(),
             log_grows: true,
-            segment_bytes: 8 << 20,
-            queue_bytes: 64 << 20,
+            segment_bytes: SEGMENT_BYTES.default_number(),
+            queue_bytes: QUEUE_BYTES.default_number(),
         }
     }
 }
@@ -73,6 +77,36 @@ const OVERHEAD_BYTES: usize = 16 << 10;
 const UNQUEUED_BYTES: usize = 16 << 20;
 
 impl StoreConfig {
+    /// Stores the value of an option, whichever builder, URL or flag it comes from. Ignores options that are not
+    /// part of this config.
+    pub(crate) fn set(&mut self, option: StoreOption, value: &OptionValue) {
+        use OptionValue::Number;
+
+        let size = |number| usize::try_from(number).unwrap_or(usize::MAX);
+        match (option, value) {
+            (KEY_BYTES, &Number(bytes)) => self.key_bytes = size(bytes),
+            (VALUE_BYTES, &Number(bytes)) => self.value_bytes = size(bytes),
+            (TRANSACTION_BYTES, &Number(bytes)) => self.transaction_bytes = size(bytes),
+            (TREE_BYTES, &Number(bytes)) => self.tree_bytes = size(bytes),
+            (QUEUE_BYTES, &Number(bytes)) => self.queue_bytes = size(bytes),
+            (SEGMENT_BYTES, &Number(bytes)) => self.segment_bytes = u32::try_from(bytes).unwrap_or(u32::MAX),
+            (LOG_BYTES, &Number(bytes)) => {
+                self.log_bytes = bytes;
+                self.log_grows = false;
+            }
+            (HISTORY, &Number(changes)) => {
+                self.history.changes = size(changes);
+                self.history.revisions = size(changes);
+            }
+            (HISTORY_BYTES, &Number(bytes)) => {
+                self.history.bytes = size(bytes);
+                self.edits.bytes = size(bytes) / 2;
+            }
+            (EDITS, &Number(edits)) => self.edits.edits = size(edits),
+            _ => {}
+        }
+    }
+
     /// Returns the log size at which writes have to wait for a snapshot. If `log_grows` is set, a large tree
     /// raises the actual limit above this value.
     pub(crate) fn log_bytes_max(&self) -> u64 {
@@ -101,31 +135,30 @@ impl StoreConfig {
 
     /// Checks the range of each option, and that a segment holds the largest write.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        let refuse = |setting, reason: String| Err(Error::InvalidSetting { setting, reason });
+        let refuse = |option, reason: String| Err(Error::invalid_option(option, reason));
         if self.key_bytes < 1 {
-            return refuse("key_bytes", "must be at least 1".to_owned());
+            return refuse(KEY_BYTES, "must be at least 1".to_owned());
         }
         if self.segment_bytes < 64 << 10
             || self.segment_bytes > 1 << 30
             || !self.segment_bytes.is_multiple_of(4096)
         {
             return refuse(
-                "segment_bytes",
+                SEGMENT_BYTES,
                 "must be a multiple of 4096 from 65536 (64 KiB) to 1073741824 (1 GiB)".to_owned(),
             );
         }
 
         let max = self.record_bytes_max();
-        let fits = format!("must be at most {max} to fit into a segment (setting `segment_bytes`)");
+        let fits = format!("must be at most {max} to fit into a segment ({SEGMENT_BYTES})");
         if self.transaction_bytes > max {
-            return refuse("transaction_bytes", fits);
+            return refuse(TRANSACTION_BYTES, fits);
         }
         if self.value_bytes.saturating_add(self.key_bytes) > max {
-            return refuse("value_bytes", format!("with setting `key_bytes` {fits}"));
+            return refuse(VALUE_BYTES, format!("with {KEY_BYTES} {fits}"));
         }
         if self.log_bytes < u64::from(self.segment_bytes) {
-            let reason = "must be at least the size of a segment (setting `segment_bytes`)";
-            return refuse("log_bytes", reason.to_owned());
+            return refuse(LOG_BYTES, format!("must be at least the size of a segment ({SEGMENT_BYTES})"));
         }
         Ok(())
     }

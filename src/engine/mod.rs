@@ -44,10 +44,6 @@ mod sync_primitives;
 pub(crate) use clock::{Clock, Moment};
 #[cfg(feature = "testing")]
 pub(crate) use clock::{ClockControl, ClockFaults};
-#[cfg(feature = "cli")]
-pub(crate) use cluster::catch_up::OTHER_CLUSTER_PREFIX;
-#[cfg(feature = "cli")]
-pub(crate) use cluster::join::request::has_refusal;
 #[cfg(feature = "cluster")]
 pub(crate) use cluster::join_protocol;
 #[cfg(feature = "cluster")]

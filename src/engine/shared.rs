@@ -12,6 +12,7 @@ use super::admission::Admission;
 use super::clock::Clock;
 use super::config::StoreConfig;
 use super::result::callbacks::Callbacks;
+use crate::base::options::{TREE_BYTES, hint};
 use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::consensus::wal::Identity;
 use crate::state::replica::StateMachine;
@@ -88,7 +89,7 @@ impl Shared {
         if self.state.tree_bytes() < self.config.tree_bytes {
             return None;
         }
-        let text = "the tree is full (setting `tree_bytes`): only deletes are accepted";
+        let text = format!("the tree is full{}: only deletes are accepted", hint(&[TREE_BYTES]));
         Some(HealthProblem::new(ProblemKind::TreeFull, text))
     }
 }

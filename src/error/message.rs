@@ -5,6 +5,7 @@ use std::fmt;
 
 use super::{Error, KeyError, LeaderError, Loss, WalError};
 use crate::base::model::settings_problem::Problem;
+use crate::base::options::{EDITS, HISTORY_BYTES, PREFIXES, StoreOption, hint};
 
 /// Error messages quote at most this many characters of a key or value.
 const EXCERPT_CHARS_MAX: usize = 200;
@@ -26,19 +27,24 @@ impl fmt::Display for Error {
             Self::InvalidKey { text, reason } if text.is_empty() => write!(f, "the key {reason}"),
             Self::InvalidKey { text, reason } => write!(f, "key {:?} {reason}", excerpt(text)),
             Self::TooLarge { what, actual, limit, setting } => {
-                write!(f, "{what} of {actual} bytes exceeds the limit of {limit} (setting `{setting}`)")
+                let hint = hint(StoreOption::named(setting).as_slice());
+                write!(f, "{what} of {actual} bytes exceeds the limit of {limit}{hint}")
             }
             Self::InvalidRequest { reason } => f.write_str(reason),
             Self::HistoryGone { oldest } => {
-                write!(f, "the history reaches back only to index {oldest} (setting `edits` or setting `history_bytes`)")
+                write!(f, "the history reaches back only to index {oldest}{}", hint(&[EDITS, HISTORY_BYTES]))
             }
             Self::Refused { key, reason } => write!(f, "refused: {key}: {reason}"),
             Self::Unreadable { key, reason } => write!(f, "cannot read {key}: {reason}"),
             Self::InvalidLock { key: Some(key), reason } => write!(f, "lock {key}: {reason}"),
             Self::InvalidLock { key: None, reason } => write!(f, "lease: {reason}"),
-            Self::InvalidSetting { setting, reason } => write!(f, "setting `{setting}` {reason}"),
+            Self::InvalidSetting { setting, reason } => match StoreOption::named(setting) {
+                Some(option) if option.method == Some(setting) => write!(f, "{option} {reason}"),
+                Some(_) => write!(f, "option `{setting}` {reason}"),
+                None => write!(f, "`{setting}` {reason}"),
+            },
             Self::NotMirrored { key } => {
-                write!(f, "{key} is not mirrored: add it to `prefixes` in the store's URL, or with `Connector::mirror`")
+                write!(f, "{key} is not mirrored: add it to the mirror's prefixes{}", hint(&[PREFIXES]))
             }
             Self::Unauthorized { reason } => write!(f, "not authorized: {reason}"),
             Self::NotConnected { why } => write!(f, "not connected to a member: {why}"),

@@ -48,6 +48,7 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 pub use crate::base::model::key::KeyError;
 use crate::base::node::Node;
+use crate::base::options::StoreOption;
 #[cfg(feature = "cluster")]
 pub use crate::consensus::net::{NetError, Refusal};
 pub use crate::consensus::raft::LeaderError;
@@ -144,7 +145,7 @@ pub enum Error {
         actual: usize,
         /// Maximum size in bytes.
         limit: usize,
-        /// Name of the [`Builder`](crate::Builder) method that sets the limit.
+        /// Name of the [`Builder`](crate::Builder) method that sets the limit, which is also its name in a URL.
         setting: &'static str,
     },
     /// The request cannot be executed as given, for example because its options contradict each other.
@@ -182,7 +183,7 @@ pub enum Error {
     },
     /// An option for opening the store, or the schedule of a job, is invalid.
     InvalidSetting {
-        /// Name of the setting in [`Builder`](crate::Builder), or in a [URL](crate::Store::open_url).
+        /// Name of the option in [`Builder`](crate::Builder), or in a [URL](crate::Store::open_url).
         /// For a job, it is `schedule`.
         setting: &'static str,
         /// Description of the problem.
@@ -340,6 +341,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Creates the error for an invalid `option`. `reason` is worded to follow the option's name.
+    pub(crate) fn invalid_option(option: StoreOption, reason: impl Into<String>) -> Self {
+        Self::InvalidSetting { setting: option.name_in_errors(), reason: reason.into() }
+    }
+
     /// Whether the outcome of the write is unknown. Read the key before you repeat such a write, or give the
     /// write a condition. After any other error, a put, delete or transaction has changed nothing.
     #[must_use]

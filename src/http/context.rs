@@ -50,15 +50,12 @@ pub(crate) struct ServerInfo {
     pub(crate) name: String,
     pub(crate) client_urls: Vec<String>,
     pub(crate) peer_urls: Vec<String>,
-    /// Rewrites a message so that it refers to configuration options by the names that the user knows, such
-    /// as command-line flags. With `None`, messages keep the names of the library's builder methods.
-    pub(crate) rename_options: Option<fn(&str) -> String>,
     /// Writes a line to the log of the program that runs the server. `None` if that program keeps no log.
     pub(crate) log: Option<fn(&str)>,
     /// True if the server serves the web page at `/ui/`.
     #[cfg(feature = "ui")]
     pub(crate) has_ui: bool,
-    /// TLS settings of the listeners.
+    /// TLS config of the listeners.
     #[cfg(feature = "tls")]
     pub(crate) tls: Vec<Tls>,
 }
@@ -282,24 +279,6 @@ impl ApiContext {
             ApiError::without_index(300, format!("{BACKUPS_MAX} backups are being sent already"))
                 .with_status(StatusCode::SERVICE_UNAVAILABLE)
         })
-    }
-
-    /// Rewrites `message` so that it refers to configuration options by the names that the user knows, such
-    /// as command-line flags. See [`ServerInfo::rename_options`].
-    pub(crate) fn rename_options(&self, message: &str) -> String {
-        self.info.rename_options.map_or_else(|| message.to_owned(), |rename_options| rename_options(message))
-    }
-
-    /// Rewrites the names of configuration options in the cause of `error`, as [`Self::rename_options`] does.
-    /// Errors with a code below 200 stay unchanged, because their cause can contain the user's keys or
-    /// values.
-    pub(crate) fn rename_options_in(&self, mut error: ApiError) -> ApiError {
-        if error.code >= 200
-            && let Ok(cause) = str::from_utf8(&error.cause)
-        {
-            error.cause = self.rename_options(cause).into();
-        }
-        error
     }
 
     /// Reads a whole request body. Fails if it exceeds the server's size limit, or takes too long to arrive.

@@ -13,7 +13,6 @@ use axum::http::header::{
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method};
 
-#[cfg(feature = "cli")]
 use crate::base::model::redact::without_password;
 
 const ANY: HeaderValue = HeaderValue::from_static("*");
@@ -51,7 +50,6 @@ pub enum Cors {
 
 impl Cors {
     /// Parses a list of origins, separated by commas. `*` allows all origins.
-    #[cfg(feature = "cli")]
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let origins: Vec<_> = text.split(',').map(str::trim).filter(|origin| !origin.is_empty()).collect();
         if origins.contains(&"*") {
@@ -134,7 +132,6 @@ fn split(origin: &str) -> Option<(&str, &str)> {
 }
 
 /// Returns true if `text` is of the form `host` or `host:port`, without a user name or a path.
-#[cfg(feature = "cli")]
 fn is_address(text: &str) -> bool {
     let parsed = text.parse::<axum::http::uri::Authority>();
     parsed.is_ok_and(|address| {
@@ -187,7 +184,6 @@ mod tests {
         }
     }
 
-    #[cfg(feature = "cli")]
     #[test]
     fn parses_lists_of_origins() {
         let origins = |list: &[&str]| Ok(Cors::Origins(list.iter().map(|&one| one.to_owned()).collect()));

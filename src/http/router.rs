@@ -12,8 +12,10 @@ use super::context::ApiContext;
 use super::cors::Cors;
 use super::route::Route;
 use super::routes::{probes, settings, snapshot, status, store_metrics, transaction, verdict};
+use super::v2::error::ApiError;
 use super::v2::{keys, members};
 use super::{auth, mirror};
+use crate::base::options::{CORS, HOST_WHITELIST};
 use crate::compat::url;
 use crate::http::transport::busy_poll::Load;
 use crate::http::transport::certificate_user::CertificateUser;
@@ -74,13 +76,13 @@ impl ApiRouter {
 
         let response = if is_unlisted && !is_open {
             let message =
-                "web pages of other sites may use this path only if setting `cors` lists them by name";
-            response::message(StatusCode::FORBIDDEN, context.rename_options(message))
+                format!("web pages of other sites may use this path only if {CORS} lists them by name");
+            response::message(StatusCode::FORBIDDEN, message)
         } else if parts.method == Method::OPTIONS {
             Response::new(Body::empty())
         } else if !cors.allows(&parts) {
-            let message = "web pages of this origin may not change anything here (setting `cors`)";
-            response::message(StatusCode::FORBIDDEN, context.rename_options(message))
+            let message = format!("web pages of this origin may not change anything here ({CORS})");
+            response::message(StatusCode::FORBIDDEN, message)
         } else if !context.limits().allows_v2 && path.starts_with(b"/v2/") {
             v2_is_off(context)
         } else {
@@ -90,8 +92,7 @@ impl ApiRouter {
         // The connection can carry another request only if the rest of this request's body is consumed.
         let is_reusable = request_body::discard(body, context.limits()).await;
         let response = context.memory().admit(&parts.method, account, response).await;
-        let mut response =
-            response.unwrap_or_else(|full| context.rename_options_in(full.into()).into_response());
+        let mut response = response.unwrap_or_else(|full| ApiError::from(full).into_response());
         if !is_reusable {
             response.headers_mut().insert(CONNECTION, CLOSE);
         }
@@ -113,8 +114,7 @@ impl Handler for ApiRouter {
     }
 
     fn refuse_host(&self, request: &Request<Body>) -> Option<ApiResponse> {
-        let refusal =
-            self.hosts.refusal(request, || self.context.rename_options("setting `host_whitelist`"))?;
+        let refusal = self.hosts.refusal(request, || HOST_WHITELIST.to_string())?;
         self.context.request_metrics().count(request.method(), refusal.status());
         Some(refusal)
     }

@@ -63,7 +63,6 @@ pub struct Server {
     hosts: HostWhitelist,
     limits: Limits,
     listeners: Vec<Listener>,
-    rename_options: Option<fn(&str) -> String>,
     log: Option<fn(&str)>,
     #[cfg(feature = "ui")]
     has_ui: bool,
@@ -82,7 +81,6 @@ impl Server {
             hosts: HostWhitelist::default(),
             limits: Limits::default(),
             listeners: Vec::new(),
-            rename_options: None,
             log: None,
             #[cfg(feature = "ui")]
             has_ui: false,
@@ -143,14 +141,6 @@ impl Server {
     #[cfg(feature = "cli")]
     pub(crate) fn log(mut self, log: fn(&str)) -> Self {
         self.log = Some(log);
-        self
-    }
-
-    /// Sets a function that rewrites messages, so that they name command-line flags instead of the library's
-    /// configuration options.
-    #[cfg(feature = "cli")]
-    pub(crate) fn rename_options(mut self, rename_options: fn(&str) -> String) -> Self {
-        self.rename_options = Some(rename_options);
         self
     }
 
@@ -318,7 +308,7 @@ impl Server {
     /// report on their TLS certificates.
     #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
     pub(super) fn api_router(self, protocols: &[Protocol]) -> ApiRouter {
-        let Self { store, name, client_urls, peer_urls, cors, hosts, limits, rename_options, .. } = self;
+        let Self { store, name, client_urls, peer_urls, cors, hosts, limits, .. } = self;
         #[cfg(feature = "cluster")]
         if let Some(cluster) = store.cluster() {
             cluster.offer_client_urls(&client_urls);
@@ -328,7 +318,6 @@ impl Server {
             name,
             client_urls,
             peer_urls,
-            rename_options,
             log: self.log,
             #[cfg(feature = "ui")]
             has_ui: self.has_ui,

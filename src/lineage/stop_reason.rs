@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::conflict::DataSummary;
 use super::reply::Reply;
 use super::targets::JoinConfig;
+use crate::base::options::{JOINING, PEERS};
 use crate::consensus::wal::STOP_FILE;
 
 /// Why a member no longer takes part in its cluster. `Cluster::stop_reason` returns it.
@@ -140,19 +141,19 @@ impl fmt::Display for StopReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let directory = shell_word(&self.directory);
         let move_away = format!("move {directory} away (it may hold the only copy of some writes)");
-        let join = format!("to join as a new member, {move_away} and start with setting `join`");
+        let join = format!("to join as a new member, {move_away} and start with {JOINING}");
         let export = format!("`spinney export --all --data-dir {directory} /` shows its keys");
         let recover = format!("stop all members and run `spinney recover {directory}`");
         f.write_str(&self.finding)?;
         match self.kind {
             StopKind::OtherCluster if self.is_refused_restore => write!(
                 f,
-                "; to join that cluster, {move_away} and start with setting `join`; to replace that cluster and give up \
+                "; to join that cluster, {move_away} and start with {JOINING}; to replace that cluster and give up \
                  its newer writes, stop all its members first; to rehearse a restore, use other peers and another secret"
             ),
             StopKind::MustRejoin => write!(
                 f,
-                "; to join as a new member, delete {directory}, which holds no keys, and start with setting `join`"
+                "; to join as a new member, delete {directory}, which holds no keys, and start with {JOINING}"
             ),
             StopKind::Removed => write!(f, "; {join}"),
             StopKind::Superseded => write!(
@@ -178,7 +179,7 @@ impl fmt::Display for StopReason {
                 f,
                 "; {export}; {join}; if this directory has the right data, instead stop both clusters, run `spinney recover \
                  {directory}` unless most of its members still have their data, and let the others join in that \
-                 way; if they are meant to be two, remove that member from setting `peers`"
+                 way; if they are meant to be two, remove that member from {PEERS}"
             ),
             StopKind::DiskFailed => Ok(()),
         }

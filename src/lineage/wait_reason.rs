@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use super::phase::RivalClaim;
 use super::stop_reason::shell_word;
+use crate::base::options::{CLUSTER_TOKEN, JOINING, PEERS};
 
 /// Why a member cannot serve yet. The `Display` text also tells the operator what to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,8 +57,8 @@ impl fmt::Display for WaitReason {
             Self::Founders(names) => write!(
                 f,
                 "the data directory was empty: waiting for {} to confirm that this member has lost no data; start all \
-                 members with the same setting `peers` and setting `cluster_token`; if one is lost for good, empty this \
-                 directory, which holds no keys, and start with setting `join`",
+                 members with the same {PEERS} and {CLUSTER_TOKEN}; if one is lost for good, empty this \
+                 directory, which holds no keys, and start with {JOINING}",
                 names.join(" and ")
             ),
             Self::NoLeaderToJoin { peer } => write!(
@@ -76,7 +77,7 @@ impl fmt::Display for WaitReason {
                 f,
                 "waiting for a leader to send this member its first data; start the other members; if their cluster was \
                  replaced or has removed this member, move {} away (it may hold the only copy of some writes) and \
-                 start with setting `join`",
+                 start with {JOINING}",
                 shell_word(directory)
             ),
             Self::NoMajority { missing, .. } if missing.is_empty() => f.write_str(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::Store;
 use crate::base::model::ids::Index;
+use crate::base::options::{self, OptionValue, StoreOption};
 use crate::consensus::wal::{Disk, FileDisk};
 #[cfg(feature = "testing")]
 use crate::engine::ClockFaults;
@@ -64,10 +65,8 @@ impl Builder {
     ///
     /// With [`Store::enable_v3`], this also sets how many revisions are kept for v3 clients that watch or
     /// read the past. The default for revisions is 100,000.
-    pub fn history(mut self, changes: usize) -> Self {
-        self.config.history.changes = changes;
-        self.config.history.revisions = changes;
-        self
+    pub fn history(self, changes: usize) -> Self {
+        self.with_option(options::HISTORY, &changes.into())
     }
 
     /// Maximum size of the history of recent changes, in bytes. Default: 64 MiB. The size of a change
@@ -86,37 +85,31 @@ impl Builder {
     /// assert_eq!(resync.history_from.get(), 6);
     /// # Ok::<(), spinney::Error>(())
     /// ```
-    pub fn history_bytes(mut self, bytes: usize) -> Self {
-        self.config.history.bytes = bytes;
-        self.config.edits.bytes = bytes / 2;
-        self
+    pub fn history_bytes(self, bytes: usize) -> Self {
+        self.with_option(options::HISTORY_BYTES, &bytes.into())
     }
 
     /// Maximum number of [edits](Store::edits), the writes to keys without a TTL, that the store remembers.
     /// Default: 10,000. Edits also have a memory limit of their own, which is half of
     /// [`Builder::history_bytes`].
-    pub fn edits(mut self, edits: usize) -> Self {
-        self.config.edits.edits = edits;
-        self
+    pub fn edits(self, edits: usize) -> Self {
+        self.with_option(options::EDITS, &edits.into())
     }
 
     /// Maximum size of a key in bytes. Default: 4 KiB.
-    pub fn key_bytes(mut self, bytes: usize) -> Self {
-        self.config.key_bytes = bytes;
-        self
+    pub fn key_bytes(self, bytes: usize) -> Self {
+        self.with_option(options::KEY_BYTES, &bytes.into())
     }
 
     /// Maximum size of a value in bytes. Default: 1 MiB. A whole write must also fit into one log file: its
     /// key, its value, and the value that its condition compares with. See [`Builder::segment_bytes`].
-    pub fn value_bytes(mut self, bytes: usize) -> Self {
-        self.config.value_bytes = bytes;
-        self
+    pub fn value_bytes(self, bytes: usize) -> Self {
+        self.with_option(options::VALUE_BYTES, &bytes.into())
     }
 
     /// Maximum size of a transaction in bytes. Default: 4 MiB. It must fit into a segment of the log.
-    pub fn transaction_bytes(mut self, bytes: usize) -> Self {
-        self.config.transaction_bytes = bytes;
-        self
+    pub fn transaction_bytes(self, bytes: usize) -> Self {
+        self.with_option(options::TRANSACTION_BYTES, &bytes.into())
     }
 
     /// Approximate maximum memory for all keys and values, in bytes. Default: 2 GiB. Each file and directory
@@ -128,9 +121,8 @@ impl Builder {
     /// The write that fills the tree may overshoot the limit by a margin: an eighth of the limit, but at
     /// least 4 KiB and at most 1 MiB. A full tree accepts only deletes and renewals of TTLs. In a cluster,
     /// the leader's limit applies, too.
-    pub fn tree_bytes(mut self, bytes: usize) -> Self {
-        self.config.tree_bytes = bytes;
-        self
+    pub fn tree_bytes(self, bytes: usize) -> Self {
+        self.with_option(options::TREE_BYTES, &bytes.into())
     }
 
     /// Size of the log in bytes at which a snapshot replaces it. Default: 64 MiB plus the size of all keys
@@ -139,23 +131,27 @@ impl Builder {
     /// The log can grow to four times this size plus one segment. Writes then wait for the snapshot. If no
     /// snapshot can be taken, writes that need space fail. Deletes and expiry continue while the disk has
     /// space.
-    pub fn log_bytes(mut self, bytes: u64) -> Self {
-        self.config.log_bytes = bytes;
-        self.config.log_grows = false;
-        self
+    pub fn log_bytes(self, bytes: u64) -> Self {
+        self.with_option(options::LOG_BYTES, &OptionValue::Number(bytes))
     }
 
     /// Size of each log file (segment) in bytes: a multiple of 4096 from 64 KiB to 1 GiB. Default: 8 MiB.
-    pub fn segment_bytes(mut self, bytes: u32) -> Self {
-        self.config.segment_bytes = bytes;
-        self
+    pub fn segment_bytes(self, bytes: u32) -> Self {
+        self.with_option(options::SEGMENT_BYTES, &OptionValue::Number(bytes.into()))
     }
 
     /// Maximum total size of the writes that were submitted but have not completed, in bytes. Default: 64
     /// MiB. Further writes fail with [`Error::Busy`]. Renewals of TTLs have a separate budget of the same
     /// size, but at least 4 MiB.
-    pub fn queue_bytes(mut self, bytes: usize) -> Self {
-        self.config.queue_bytes = bytes;
+    pub fn queue_bytes(self, bytes: usize) -> Self {
+        self.with_option(options::QUEUE_BYTES, &bytes.into())
+    }
+
+    /// Sets an option by its row in the table, as store URLs and flags do.
+    pub(crate) fn with_option(mut self, option: StoreOption, value: &OptionValue) -> Self {
+        self.config.set(option, value);
+        #[cfg(feature = "cluster")]
+        self.cluster.set(option, value);
         self
     }
 
@@ -188,8 +184,8 @@ impl Builder {
         #[cfg(feature = "cluster")]
         if self.cluster.is_wanted() {
             let Some(dir) = &self.dir else {
-                let reason = "is missing: a member of a cluster needs a directory".to_owned();
-                return Err(Error::InvalidSetting { setting: "dir", reason });
+                let reason = "is missing: a member of a cluster needs a directory";
+                return Err(Error::invalid_option(options::DIR, reason));
             };
             self.config.check()?;
             self.cluster.check()?;
@@ -217,7 +213,7 @@ fn without_cluster(engine: Arc<StandaloneEngine>) -> Engine {
     engine.into()
 }
 
-/// Opens a store on any [`Disk`], such as a simulated one. The setting [`Builder::dir`] is ignored.
+/// Opens a store on any [`Disk`], such as a simulated one. The option [`Builder::dir`] is ignored.
 ///
 /// # Errors
 ///

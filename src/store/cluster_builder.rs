@@ -298,7 +298,7 @@ impl Builder {
     /// Enables leader leases, so that [`get_latest`](super::Store::get_latest) on the leader needs no round
     /// trip. Default: off; a majority confirms each read.
     ///
-    /// With this setting, a member that hears from a leader promises not to vote for another one for most of
+    /// With this option, a member that hears from a leader promises not to vote for another one for most of
     /// an election timeout. While a majority has made this promise, the leader answers reads alone.
     ///
     /// Leases assume that the members' clocks run, and differ in speed by less than a tenth. A suspended

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::{Store, parse};
 use crate::base::model::key::Key;
 use crate::base::model::redact::Redacted;
+use crate::base::options::{self, OptionValue, StoreOption};
 use crate::engine::mirror::protocol::{NAME_BYTES_MAX, Prefixes};
 use crate::engine::{Address, Credentials, Engine, MirrorConfig, MirrorEngine, StoreConfig};
 use crate::error::Error;
@@ -126,7 +127,7 @@ impl Store {
             preferred: None,
             prefixes: None,
             credentials: Credentials::default(),
-            request_timeout: Duration::from_secs(5),
+            request_timeout: options::REQUEST_TIMEOUT.default_time(),
             cache: None,
             // The size of a log segment also limits the size of values. A mirror writes no log, so use the
             // maximum, and leave that check to the member.
@@ -199,52 +200,51 @@ impl Connector {
     }
 
     /// Maximum number of changes in the history: see [`Builder::history`](super::Builder::history).
-    pub fn history(mut self, changes: usize) -> Self {
-        self.config.history.changes = changes;
-        self
+    pub fn history(self, changes: usize) -> Self {
+        self.with_option(options::HISTORY, &changes.into())
     }
 
     /// Maximum size of the history: see [`Builder::history_bytes`](super::Builder::history_bytes). If the
     /// member sends a longer history, the mirror keeps only the newest changes.
-    pub fn history_bytes(mut self, bytes: usize) -> Self {
-        self.config.history.bytes = bytes;
-        self
+    pub fn history_bytes(self, bytes: usize) -> Self {
+        self.with_option(options::HISTORY_BYTES, &bytes.into())
     }
 
     /// Maximum size of a key: see [`Builder::key_bytes`](super::Builder::key_bytes). The member's limit
     /// applies, too.
-    pub fn key_bytes(mut self, bytes: usize) -> Self {
-        self.config.key_bytes = bytes;
-        self
+    pub fn key_bytes(self, bytes: usize) -> Self {
+        self.with_option(options::KEY_BYTES, &bytes.into())
     }
 
     /// Maximum size of a value: see [`Builder::value_bytes`](super::Builder::value_bytes). The member's limit
     /// applies, too.
-    pub fn value_bytes(mut self, bytes: usize) -> Self {
-        self.config.value_bytes = bytes;
-        self
+    pub fn value_bytes(self, bytes: usize) -> Self {
+        self.with_option(options::VALUE_BYTES, &bytes.into())
     }
 
     /// Maximum size of a transaction: see [`Builder::transaction_bytes`](super::Builder::transaction_bytes).
     /// The member's limit applies, too.
-    pub fn transaction_bytes(mut self, bytes: usize) -> Self {
-        self.config.transaction_bytes = bytes;
-        self
+    pub fn transaction_bytes(self, bytes: usize) -> Self {
+        self.with_option(options::TRANSACTION_BYTES, &bytes.into())
     }
 
     /// Maximum memory for the mirrored keys and values: see
     /// [`Builder::tree_bytes`](super::Builder::tree_bytes). This mirror's own writes are refused beyond the
     /// limit. Together with `history_bytes`, it also limits the size of a full copy that the mirror accepts
     /// from a member.
-    pub fn tree_bytes(mut self, bytes: usize) -> Self {
-        self.config.tree_bytes = bytes;
-        self
+    pub fn tree_bytes(self, bytes: usize) -> Self {
+        self.with_option(options::TREE_BYTES, &bytes.into())
     }
 
     /// Maximum total size of the writes that were submitted but have not completed: see
     /// [`Builder::queue_bytes`](super::Builder::queue_bytes).
-    pub fn queue_bytes(mut self, bytes: usize) -> Self {
-        self.config.queue_bytes = bytes;
+    pub fn queue_bytes(self, bytes: usize) -> Self {
+        self.with_option(options::QUEUE_BYTES, &bytes.into())
+    }
+
+    /// Sets a limit by its row in the table of options, as store URLs do.
+    pub(crate) fn with_option(mut self, option: StoreOption, value: &OptionValue) -> Self {
+        self.config.set(option, value);
         self
     }
 

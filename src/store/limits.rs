@@ -4,6 +4,7 @@ use super::Store;
 use crate::base::model::codec;
 use crate::base::model::edit::NOTE_BYTES_MAX;
 use crate::base::model::key::Key;
+use crate::base::options::{KEY_BYTES, SEGMENT_BYTES, StoreOption, TRANSACTION_BYTES, VALUE_BYTES};
 use crate::engine::StoreConfig;
 use crate::error::Error;
 use crate::state::tree::v3::{self, Action, Write};
@@ -26,33 +27,28 @@ impl Store {
 impl Limits<'_> {
     /// Checks the length of a key that a write may create.
     pub(super) fn key(self, key: &Key) -> Result<(), Error> {
-        check("key", key.len(), self.0.key_bytes, "key_bytes")
+        check("key", key.len(), self.0.key_bytes, KEY_BYTES)
     }
 
     /// Checks the length of the key that `create_in_order` would generate in `directory`.
     pub(super) fn key_in_order(self, directory: &Key) -> Result<(), Error> {
-        check("key", directory.len() + IN_ORDER_NAME_BYTES, self.0.key_bytes, "key_bytes")
+        check("key", directory.len() + IN_ORDER_NAME_BYTES, self.0.key_bytes, KEY_BYTES)
     }
 
     /// Checks the length of a key to delete. `key_bytes` does not apply, because the key may have been
     /// created under a higher limit. The request only has to fit into a log record.
     pub(super) fn key_to_remove(self, key: &Key, condition: &Condition) -> Result<(), Error> {
         let bytes = key.len() + compared_bytes(Some(condition));
-        check("key to remove", bytes, self.0.record_bytes_max(), "segment_bytes")
+        check("key to remove", bytes, self.0.record_bytes_max(), SEGMENT_BYTES)
     }
 
     /// Checks three sizes: the value to write, the value that the condition compares with, and their sum.
     pub(super) fn values(self, value: &[u8], condition: Option<&Condition>) -> Result<(), Error> {
         let written = value.len();
         let compared = compared_bytes(condition);
-        check("value", written, self.0.value_bytes, "value_bytes")?;
-        check("value to compare with", compared, self.0.value_bytes, "value_bytes")?;
-        check(
-            "value with one to compare with",
-            written + compared,
-            self.0.values_bytes_max(),
-            "segment_bytes",
-        )
+        check("value", written, self.0.value_bytes, VALUE_BYTES)?;
+        check("value to compare with", compared, self.0.value_bytes, VALUE_BYTES)?;
+        check("value with one to compare with", written + compared, self.0.values_bytes_max(), SEGMENT_BYTES)
     }
 
     /// Checks the length of the note attached to an edit. This limit is fixed, and cannot be configured.
@@ -64,7 +60,7 @@ impl Limits<'_> {
     /// Checks the encoded size of a whole transaction. Its operations were checked one by one when they were
     /// added.
     pub(super) fn transaction(self, command: &Command) -> Result<(), Error> {
-        check("transaction", codec::encoded_len(command), self.0.transaction_bytes, "transaction_bytes")
+        check("transaction", codec::encoded_len(command), self.0.transaction_bytes, TRANSACTION_BYTES)
     }
 
     /// Checks the sizes in a write of etcd's v3 API. `key_bytes` applies to the path under which the tree
@@ -83,10 +79,10 @@ impl Limits<'_> {
             // A single put is also sent as a transaction. Exempt it from `transaction_bytes`, because
             // `value_bytes` may allow a larger value.
             if txn.compares.len() + txn.writes().count() > 1 {
-                check("transaction", bytes, self.0.transaction_bytes, "transaction_bytes")?;
+                check("transaction", bytes, self.0.transaction_bytes, TRANSACTION_BYTES)?;
             }
         }
-        check("request", bytes, self.0.record_bytes_max(), "segment_bytes")
+        check("request", bytes, self.0.record_bytes_max(), SEGMENT_BYTES)
     }
 
     /// Checks the sizes in a command of the HTTP API. A plain transaction is skipped, because it was checked
@@ -129,6 +125,6 @@ fn compared_bytes(condition: Option<&Condition>) -> usize {
     condition.and_then(|condition| condition.value.as_ref()).map_or(0, |value| value.0.len())
 }
 
-fn check(what: &'static str, actual: usize, limit: usize, setting: &'static str) -> Result<(), Error> {
-    if actual > limit { Err(Error::TooLarge { what, actual, limit, setting }) } else { Ok(()) }
+fn check(what: &'static str, actual: usize, limit: usize, option: StoreOption) -> Result<(), Error> {
+    if actual > limit { Err(Error::TooLarge { what, actual, limit, setting: option.name }) } else { Ok(()) }
 }

@@ -3,7 +3,8 @@
 use std::fs::File;
 use std::io::{self, Read};
 
-use super::options::StoreUrl;
+use super::url::StoreUrl;
+use crate::base::options::StoreOption;
 use crate::error::Error;
 
 /// Maximum size of a file with a secret. Without a limit, `secret_file=/dev/urandom` would use up all memory.
@@ -12,8 +13,8 @@ const SECRET_BYTES_MAX: usize = 64 << 10;
 /// Returns the secret in the option `option`, or else in the file that `file_option` names.
 pub(super) fn secret(
     url: &StoreUrl,
-    option: &str,
-    file_option: &'static str,
+    option: StoreOption,
+    file_option: StoreOption,
 ) -> Result<Option<Vec<u8>>, Error> {
     match url.text(option) {
         Some(text) => Ok(Some(without_final_line_breaks(text.into()))),
@@ -22,7 +23,7 @@ pub(super) fn secret(
 }
 
 /// Reads the file that `option` names. Returns `None` if the option is not set.
-pub(super) fn read_secret(url: &StoreUrl, option: &'static str) -> Result<Option<Vec<u8>>, Error> {
+pub(super) fn read_secret(url: &StoreUrl, option: StoreOption) -> Result<Option<Vec<u8>>, Error> {
     let Some(path) = url.text(option) else { return Ok(None) };
 
     // The errors leave the path out, because the user may have given the secret itself in its place.
@@ -45,6 +46,6 @@ fn without_final_line_breaks(mut secret: Vec<u8>) -> Vec<u8> {
 }
 
 /// Returns the error for TLS that `option` has asked for, but that cannot be set up. `error` names the file.
-pub(super) fn tls_error(url: &StoreUrl, option: &'static str, error: &io::Error) -> Error {
+pub(super) fn tls_error(url: &StoreUrl, option: StoreOption, error: &io::Error) -> Error {
     url.invalid(option, &format!("asks for TLS, which cannot be set up: {error}"))
 }

@@ -8,17 +8,15 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::files;
-use super::options::StoreUrl;
+use super::url::StoreUrl;
 use crate::base::model::ids::Index;
+use crate::base::options;
 #[cfg(feature = "tls")]
 use crate::consensus::net::PeerTls;
 use crate::engine::Clock;
 use crate::error::Error;
 use crate::lineage::WaitReason;
 use crate::store::{Builder, Store};
-
-/// Default of the option `wait`. It leaves an operator enough time to start the members by hand.
-const WAIT_DEFAULT: Duration = Duration::from_secs(600);
 
 /// Interval at which a member of a new cluster checks whether the first leader has begun its work.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -31,12 +29,12 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Opens the member. It stops waiting for its cluster when `is_cancelled` becomes true.
 pub(super) fn open(url: &StoreUrl, is_cancelled: &Arc<AtomicBool>) -> Result<Store, Error> {
-    let wait = url.timeout("wait").unwrap_or(WAIT_DEFAULT);
+    let wait = url.timeout(options::WAIT).unwrap_or_else(|| options::WAIT.default_time());
     let deadline = Clock::deadline(wait);
 
     let builder = with_credentials(builder(url, wait), url)?.on_wait(wait_printer(url));
-    let store = builder.cancel_flag(Arc::clone(is_cancelled)).open()?;
-    if url.is_set("leave_on_stop") {
+    let store = builder.cancel_flag(Arc::clone(is_cancelled)).open().map_err(|error| url.respell(error))?;
+    if url.is_set(options::LEAVE_ON_STOP) {
         store.leave_at_shutdown();
     }
 
@@ -60,62 +58,54 @@ fn wait_printer(url: &StoreUrl) -> impl Fn(&WaitReason) + use<> {
 }
 
 fn builder(url: &StoreUrl, wait: Duration) -> Builder {
-    let name = url.text("name").unwrap_or_default();
-    let mut builder = Store::builder().dir(&url.target).member(name);
+    let name = url.text(options::NAME).unwrap_or_default();
+    let mut builder = super::builder(url).dir(&url.target).member(name);
 
-    if url.is_set("peers") {
+    if url.is_set(options::PEERS) {
         // Always wait for all peers, because the one that is missing may have run alone and hold the data.
         builder = builder.peers(url.peers()).wait_for_peers(wait);
-    } else if url.text("founder") == Some(name) {
+    } else if url.text(options::FOUNDER) == Some(name) {
         // The founder's directory is also empty after a lost disk or a typo in its path. It must then return to
         // its cluster, and not create a second one.
-        for address in url.list("join") {
+        for address in url.list(options::JOIN) {
             builder = builder.join_if_running(address);
         }
     } else {
         builder = builder.retry_join_for(wait);
-        for address in url.list("join") {
+        for address in url.list(options::JOIN) {
             builder = builder.join(address);
         }
     }
 
-    if let Some(address) = url.text("listen").or(url.own_peer_address()) {
+    if !url.is_set(options::LISTEN)
+        && let Some(address) = url.own_peer_address()
+    {
         builder = builder.listen(address);
-    }
-    if let Some(address) = url.text("advertise") {
-        builder = builder.advertise(address);
-    }
-    if let Some(count) = url.count("voters") {
-        builder = builder.voters(count);
-    }
-    if let Some(token) = url.text("cluster_token") {
-        builder = builder.cluster_token(token);
-    }
-    if let Some(timeout) = url.timeout("request_timeout") {
-        builder = builder.request_timeout(timeout);
     }
     builder
 }
 
 /// Reads the secrets and certificates by which members recognise each other, and adds them to `builder`.
 fn with_credentials(mut builder: Builder, url: &StoreUrl) -> Result<Builder, Error> {
-    if let Some(secret) = files::secret(url, "secret", "secret_file")? {
+    if let Some(secret) = files::secret(url, options::SECRET, options::SECRET_FILE)? {
         builder = builder.secret(secret);
     }
-    if let Some(secret) = files::read_secret(url, "previous_secret_file")? {
+    if let Some(secret) = files::read_secret(url, options::PREVIOUS_SECRET_FILE)? {
         builder = builder.previous_secret(secret);
     }
 
     #[cfg(feature = "tls")]
-    if let Some(certificate) = url.text("peer_cert_file")
-        && let Some(key) = url.text("peer_key_file")
-        && let Some(ca) = url.text("peer_ca_file")
+    if let Some(certificate) = url.text(options::PEER_CERT_FILE)
+        && let Some(key) = url.text(options::PEER_KEY_FILE)
+        && let Some(ca) = url.text(options::PEER_CA_FILE)
     {
         let tls = PeerTls::new(certificate, key, ca);
-        builder = builder.peer_tls(tls.map_err(|error| files::tls_error(url, "peer_cert_file", &error))?);
-    } else if url.is_set("peer_auto_tls") {
+        builder =
+            builder.peer_tls(tls.map_err(|error| files::tls_error(url, options::PEER_CERT_FILE, &error))?);
+    } else if url.is_set(options::PEER_AUTO_TLS) {
         let tls = PeerTls::without_files();
-        builder = builder.peer_tls(tls.map_err(|error| files::tls_error(url, "peer_auto_tls", &error))?);
+        builder =
+            builder.peer_tls(tls.map_err(|error| files::tls_error(url, options::PEER_AUTO_TLS, &error))?);
     }
     Ok(builder)
 }

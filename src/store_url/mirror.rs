@@ -1,7 +1,8 @@
 //! Opens the mirror that a store URL describes.
 
 use super::files;
-use super::options::{StoreUrl, items};
+use super::url::StoreUrl;
+use crate::base::options::{self, items};
 use crate::error::Error;
 use crate::store::Store;
 #[cfg(feature = "connect-tls")]
@@ -9,38 +10,37 @@ use crate::tls::mirror::ClientTls;
 
 pub(super) fn open(url: &StoreUrl) -> Result<Store, Error> {
     let mut connector = Store::connector(items(&url.target));
-    for prefix in url.list("prefixes") {
+    for (option, value) in url.given() {
+        connector = connector.with_option(option, &value);
+    }
+    for prefix in url.list(options::PREFIXES) {
         connector = connector.mirror(prefix);
     }
-    if let Some(name) = url.text("name") {
+    if let Some(name) = url.text(options::NAME) {
         connector = connector.name(name);
     }
-    if let Some(path) = url.text("cache") {
+    if let Some(path) = url.text(options::CACHE) {
         connector = connector.cache(path);
     }
-    if let Some(timeout) = url.timeout("request_timeout") {
+    if let Some(timeout) = url.timeout(options::REQUEST_TIMEOUT) {
         connector = connector.request_timeout(timeout);
     }
 
-    if let Some(user) = url.text("user")
-        && let Some(password) = files::secret(url, "password", "password_file")?
+    if let Some(user) = url.text(options::USER)
+        && let Some(password) = files::secret(url, options::PASSWORD, options::PASSWORD_FILE)?
     {
-        let not_text = |_| url.invalid("password_file", "names a file that is not valid UTF-8");
+        let not_text = |_| url.invalid(options::PASSWORD_FILE, "names a file that is not valid UTF-8");
         connector = connector.user(user, String::from_utf8(password).map_err(not_text)?);
     }
 
     #[cfg(feature = "connect-tls")]
-    if let Some(ca) = url.text("ca_file") {
-        let tls = match (url.text("cert_file"), url.text("key_file")) {
+    if let Some(ca) = url.text(options::CA_FILE) {
+        let tls = match (url.text(options::CERT_FILE), url.text(options::KEY_FILE)) {
             (Some(certificate), Some(key)) => ClientTls::with_client_auth(certificate, key, ca),
             _ => ClientTls::new(ca),
         };
-        connector = connector.tls(tls.map_err(|error| files::tls_error(url, "ca_file", &error))?);
+        connector = connector.tls(tls.map_err(|error| files::tls_error(url, options::CA_FILE, &error))?);
     }
 
-    match connector.connect() {
-        // The connector knows this option by another name.
-        Err(Error::InvalidSetting { setting: "mirror", reason }) => Err(url.invalid("prefixes", &reason)),
-        connected => connected,
-    }
+    connector.connect().map_err(|error| url.respell(error))
 }

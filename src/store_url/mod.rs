@@ -7,30 +7,31 @@
 //! Parsing and the rules are pure code, so a typo is refused before any file or socket is created. Their
 //! errors name an option, but never quote its value, because a misplaced password could be anywhere.
 //!
-//! To add an option, give it a row in `options.rs` and in `docs/reference/store-url.md`, list what it needs or
-//! excludes in `rules.rs`, and pass it on where its kind of store is opened.
+//! `src/base/options/` defines the options, and says how to add one. If it needs or excludes another option only
+//! in a URL, list that in `rules.rs`.
 
 mod files;
 #[cfg(feature = "cluster")]
 mod member;
 #[cfg(feature = "connect")]
 mod mirror;
-mod options;
 mod parse;
 mod rules;
 #[cfg(feature = "http")]
 mod serve;
 #[cfg(test)]
 mod tests;
+mod url;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::base::options::{LISTEN, NAME, StoreMode};
 use crate::base::os::calls::host_name;
 use crate::base::os::threads::spawn;
 use crate::error::Error;
 use crate::store::{Builder, Store, Waiter};
-use options::{StoreMode, StoreUrl};
+use url::StoreUrl;
 
 impl Store {
     /// Opens the store that `url` describes. Prefer [`Store::from_env`], unless your program has its own
@@ -44,6 +45,7 @@ impl Store {
     /// | `member:data?join=HOST:PORT&listen=HOST:PORT` | a member that joins a cluster |
     /// | `http://HOST:PORT,http://HOST:PORT?prefixes=/app` | a mirror of those servers |
     ///
+    /// Limits have the names of their [`Builder`] methods, as in `dir:data?tree_bytes=8G`.
     /// With the option `serve=HOST:PORT`, a store that is not a mirror serves the HTTP API and the web page
     /// until it closes. The manual lists [all options][options].
     ///
@@ -52,7 +54,7 @@ impl Store {
     ///
     /// If you drop the waiter, the attempt ends in the background, and frees its directory and its ports.
     ///
-    /// [options]: https://docs.rs/crate/spinney/latest/source/docs/reference/store-url.md
+    /// [options]: https://docs.rs/crate/spinney/latest/source/docs/reference/options.md
     ///
     /// # Errors
     ///
@@ -150,7 +152,7 @@ fn open(url: &StoreUrl, is_cancelled: &Arc<AtomicBool>) -> Result<Store, Error> 
     let server = serve::PreparedServer::bind(url)?;
 
     let store = match url.mode {
-        StoreMode::Memory => named_builder(url).open()?,
+        StoreMode::Memory => builder(url).open().map_err(|error| url.respell(error))?,
         StoreMode::Directory => open_directory(url)?,
         #[cfg(feature = "cluster")]
         StoreMode::Member => member::open(url, is_cancelled)?,
@@ -167,19 +169,19 @@ fn open(url: &StoreUrl, is_cancelled: &Arc<AtomicBool>) -> Result<Store, Error> 
     Ok(store)
 }
 
-fn named_builder(url: &StoreUrl) -> Builder {
-    Store::builder().standalone_name(url.text("name"))
+/// Returns a builder with the options of `url` that it can take as they are, such as the limits.
+fn builder(url: &StoreUrl) -> Builder {
+    let named = Store::builder().standalone_name(url.text(NAME));
+    url.given().fold(named, |builder, (option, value)| builder.with_option(option, &value))
 }
 
 fn open_directory(url: &StoreUrl) -> Result<Store, Error> {
-    match named_builder(url).dir(&url.target).open() {
-        // The directory belongs to a cluster. The builder asks for `listen`, which `dir:` does not accept.
-        Err(Error::InvalidSetting { setting: "listen", reason }) => {
-            let cause = reason.trim_start_matches("is missing: ");
-            Err(url.invalid_url(format!(
-                "cannot be opened, because {cause}; open it with `member:` instead of `dir:`"
-            )))
-        }
-        opened => opened,
-    }
+    builder(url).dir(&url.target).open().map_err(|error| match error {
+        // The builder asks for `listen`, which `dir:` does not accept.
+        Error::InvalidSetting { setting, .. } if setting == LISTEN.name => url.invalid_url(
+            "names a directory that belongs to a cluster: open it with `member:` instead of `dir:`"
+                .to_owned(),
+        ),
+        error => url.respell(error),
+    })
 }

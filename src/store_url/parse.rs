@@ -6,11 +6,9 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
-use super::options::{
-    GivenValue, OPTIONS, StoreMode, StoreUrl, URL_VARIABLE, UrlOption, ValueForm, find_option, is_client_url,
-    is_name, items, variable_of,
-};
+use super::url::{GivenValue, StoreUrl, URL_VARIABLE, url_options, variable_of};
 use crate::base::model::spelling::{edit_distance, nearest};
+use crate::base::options::*;
 use crate::error::{Error, excerpt};
 
 /// Maximum length of a URL, and of the value of a variable. It leaves room for the largest cluster.
@@ -18,6 +16,15 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 
 /// A word that differs from a known one in at most this many letters is taken for a misspelling of it.
 const TYPOS_MAX: usize = 2;
+
+/// The options for which a variable without `_STORE`, such as `SPINNEY_NAME`, is refused as a mistake. Do not add
+/// to this list: a program that uses such a variable for its own purposes would no longer start after an upgrade.
+#[rustfmt::skip]
+const GUESSED: &[StoreOption] = &[
+    NAME, CERT_FILE, KEY_FILE, CA_FILE, SERVE, CLIENT_URL, HOST_WHITELIST, REQUEST_TIMEOUT, PEERS, JOIN, FOUNDER,
+    LISTEN, ADVERTISE, WAIT, VOTERS, LEAVE_ON_STOP, CLUSTER_TOKEN, SECRET, SECRET_FILE, PREVIOUS_SECRET_FILE,
+    PEER_CERT_FILE, PEER_KEY_FILE, PEER_CA_FILE, PEER_AUTO_TLS, PREFIXES, CACHE, USER, PASSWORD, PASSWORD_FILE,
+];
 
 const VALID_FORMS: &str = "write `dir:PATH` or `memory:` to run alone, `member:PATH?peers=NAME=HOST:PORT,…` \
                            for a member, or `http://HOST:PORT` for a mirror";
@@ -41,7 +48,7 @@ pub(super) fn from_variables(variables: &BTreeMap<OsString, OsString>) -> Result
     };
     let mut url = parse_url(URL_VARIABLE, text)?;
 
-    for option in OPTIONS {
+    for option in url_options() {
         let variable = variable_of(option.name);
         if let Some(text) = read(&variable)? {
             set_option(&mut url, option, GivenValue { text: text.to_owned(), is_from_variable: true })?;
@@ -50,7 +57,10 @@ pub(super) fn from_variables(variables: &BTreeMap<OsString, OsString>) -> Result
         // `SPINNEY_NAME` is an obvious guess for `SPINNEY_STORE_NAME`. If the option is set as well, a script
         // probably uses the shorter variable for its own purposes.
         let guess = variable.replacen("_STORE", "", 1);
-        if url.text(option.name).is_none() && variables.contains_key(OsStr::new(&guess)) {
+        if url.text(option).is_none()
+            && GUESSED.contains(&option)
+            && variables.contains_key(OsStr::new(&guess))
+        {
             return Err(invalid(unknown_variable(&guess, Some(&variable))));
         }
     }
@@ -60,7 +70,7 @@ pub(super) fn from_variables(variables: &BTreeMap<OsString, OsString>) -> Result
 /// Refuses a variable that seems to be meant for the store, but would have no effect. Others, such as the
 /// `SPINNEY_LOCK_TOKEN` that `spinney lock` passes to its command, are ignored.
 fn check_variable_names(variables: &BTreeMap<OsString, OsString>) -> Result<(), String> {
-    let mut known: Vec<_> = OPTIONS.iter().map(|option| variable_of(option.name)).collect();
+    let mut known: Vec<_> = url_options().map(|option| variable_of(option.name)).collect();
     known.push(URL_VARIABLE.to_owned());
 
     for name in variables.keys().filter_map(|name| name.to_str()) {
@@ -93,7 +103,7 @@ fn unknown_variable(name: &str, meant: Option<&str>) -> String {
 }
 
 fn nearest_option(name: &str) -> Option<&'static str> {
-    nearest(name, &OPTIONS.iter().map(|option| option.name).collect::<Vec<_>>())
+    nearest(name, &url_options().map(|option| option.name).collect::<Vec<_>>())
 }
 
 fn parse_url(label: &'static str, text: &str) -> Result<StoreUrl, Error> {
@@ -194,11 +204,11 @@ fn parse_servers(list: &str) -> Result<String, String> {
 fn parse_option(url: &mut StoreUrl, part: &str) -> Result<(), Error> {
     let name_end = part.find(|c: char| !c.is_ascii_alphanumeric() && !"_-".contains(c));
     let (name, rest) = part.split_at(name_end.unwrap_or(part.len()));
-    let Some(option) = find_option(name) else {
+    let Some(option) = url_options().find(|option| option.name == name) else {
         return Err(url.invalid_url(unknown_option(name, rest.starts_with('='), url.mode)));
     };
 
-    let refuse = |reason: &str| url.invalid(option.name, reason);
+    let refuse = |reason: &str| url.invalid(option, reason);
     if option.form == ValueForm::Secret {
         return Err(refuse(&format!(
             "must not be in the URL, which can end up in logs: write `{name}_file=PATH`, or set {} for \
@@ -224,7 +234,7 @@ fn unknown_option(name: &str, has_value: bool, mode: StoreMode) -> String {
         format!("did you mean `{meant}`?")
     } else {
         let valid =
-            OPTIONS.iter().filter(|option| option.modes.contains(&mode) && option.form != ValueForm::Secret);
+            url_options().filter(|option| option.modes.contains(&mode) && option.form != ValueForm::Secret);
         let names: Vec<_> = valid.map(|option| option.name).collect();
         format!("the options of {} are {}", mode.form(), names.join(", "))
     };
@@ -239,10 +249,10 @@ fn unknown_option(name: &str, has_value: bool, mode: StoreMode) -> String {
 }
 
 /// Adds an option to `url`, and checks that it is new, fits the kind of store, and has a valid value.
-fn set_option(url: &mut StoreUrl, option: &UrlOption, value: GivenValue) -> Result<(), Error> {
+fn set_option(url: &mut StoreUrl, option: StoreOption, value: GivenValue) -> Result<(), Error> {
     let is_duplicate = url.values.insert(option.name, value).is_some();
     let text = &url.values[option.name].text;
-    let refuse = |reason: &str| Err(url.invalid(option.name, reason));
+    let refuse = |reason: &str| Err(url.invalid(option, reason));
 
     if is_duplicate {
         return refuse("is already set in the URL: remove one of the two");
@@ -261,7 +271,7 @@ fn set_option(url: &mut StoreUrl, option: &UrlOption, value: GivenValue) -> Resu
     if text.len() > TEXT_BYTES_MAX {
         return refuse(&format!("is longer than {TEXT_BYTES_MAX} bytes"));
     }
-    option.form.check(text).or_else(|expected| refuse(&format!("must be {expected}")))
+    option.form.parse(text).map(drop).or_else(|expected| refuse(&format!("must be {expected}")))
 }
 
 /// Replaces each `%XX` by the byte that it stands for. Unlike in a web form, a `+` stays as it is.

@@ -1,36 +1,37 @@
 //! Checks that the options of a store URL fit together, and that the program was built with their features.
 
-use super::options::{StoreMode, StoreUrl, items};
+use super::url::StoreUrl;
+use crate::base::options::*;
 use crate::error::Error;
 
 /// Each row contains an option, the options of which it needs at least one, and the reason.
-const NEEDS: &[(&str, &[&str], &str)] = &[
-    ("join", &["listen"], "the other members must be able to reach this one"),
-    ("founder", &["join"], "the members in `peers` create their cluster together"),
-    ("leave_on_stop", &["join"], "the members in `peers` are expected to return"),
-    ("leave_on_stop", &["voters"], "a member that has left could otherwise not restart from its directory"),
-    ("cluster_token", &["peers"], "it only distinguishes clusters with the same initial members"),
-    ("previous_secret_file", &["secret_file", "secret"], "a new secret must replace the previous one"),
-    ("peer_cert_file", &["peer_key_file"], "a certificate is useless without its key"),
-    ("peer_cert_file", &["peer_ca_file"], "members check each other's certificates"),
-    ("peer_key_file", &["peer_cert_file"], "a key is useless without its certificate"),
-    ("peer_ca_file", &["peer_cert_file"], "each member presents a certificate"),
-    ("cert_file", &["key_file"], "a certificate is useless without its key"),
-    ("key_file", &["cert_file"], "a key is useless without its certificate"),
-    ("client_url", &["serve"], "it applies to the HTTP server"),
-    ("host_whitelist", &["serve"], "it applies to the HTTP server"),
-    ("user", &["password_file", "password"], "a user logs in with a password"),
-    ("password", &["user"], "the mirror would otherwise connect as a guest"),
-    ("password_file", &["user"], "the mirror would otherwise connect as a guest"),
+const NEEDS: &[(StoreOption, &[StoreOption], &str)] = &[
+    (JOIN, &[LISTEN], "the other members must be able to reach this one"),
+    (FOUNDER, &[JOIN], "the members in `peers` create their cluster together"),
+    (LEAVE_ON_STOP, &[JOIN], "the members in `peers` are expected to return"),
+    (LEAVE_ON_STOP, &[VOTERS], "a member that has left could otherwise not restart from its directory"),
+    (CLUSTER_TOKEN, &[PEERS], "it only distinguishes clusters with the same initial members"),
+    (PREVIOUS_SECRET_FILE, &[SECRET_FILE, SECRET], "a new secret must replace the previous one"),
+    (PEER_CERT_FILE, &[PEER_KEY_FILE], "a certificate is useless without its key"),
+    (PEER_CERT_FILE, &[PEER_CA_FILE], "members check each other's certificates"),
+    (PEER_KEY_FILE, &[PEER_CERT_FILE], "a key is useless without its certificate"),
+    (PEER_CA_FILE, &[PEER_CERT_FILE], "each member presents a certificate"),
+    (CERT_FILE, &[KEY_FILE], "a certificate is useless without its key"),
+    (KEY_FILE, &[CERT_FILE], "a key is useless without its certificate"),
+    (CLIENT_URL, &[SERVE], "it applies to the HTTP server"),
+    (HOST_WHITELIST, &[SERVE], "it applies to the HTTP server"),
+    (CORS, &[SERVE], "it applies to the HTTP server"),
+    (BODY_BYTES, &[SERVE], "it applies to the HTTP server"),
+    (BODY_TIMEOUT, &[SERVE], "it applies to the HTTP server"),
+    (BUFFER_BYTES, &[SERVE], "it applies to the HTTP server"),
+    (USER, &[PASSWORD_FILE, PASSWORD], "a user logs in with a password"),
+    (PASSWORD, &[USER], "the mirror would otherwise connect as a guest"),
+    (PASSWORD_FILE, &[USER], "the mirror would otherwise connect as a guest"),
 ];
 
 /// Pairs of options that contradict each other.
-const CONFLICTS: &[(&str, &str)] = &[
-    ("join", "peers"),
-    ("secret", "secret_file"),
-    ("password", "password_file"),
-    ("peer_auto_tls", "peer_cert_file"),
-];
+const CONFLICTS: &[(StoreOption, StoreOption)] =
+    &[(JOIN, PEERS), (SECRET, SECRET_FILE), (PASSWORD, PASSWORD_FILE), (PEER_AUTO_TLS, PEER_CERT_FILE)];
 
 /// Whether this crate was built with `feature`, which is one of those that a URL can need.
 pub(super) fn is_compiled_in(feature: &str) -> bool {
@@ -48,15 +49,17 @@ pub(super) fn is_compiled_in(feature: &str) -> bool {
 pub(super) fn check(url: &StoreUrl, has_feature: impl Fn(&str) -> bool) -> Result<(), Error> {
     check_features(url, has_feature)?;
 
-    for (option, other) in CONFLICTS {
+    for &(option, other) in CONFLICTS {
         if url.is_set(option) && url.is_set(other) {
-            return Err(
-                url.invalid(option, &format!("cannot be combined with `{other}`: remove one of the two"))
-            );
+            return Err(url.invalid(
+                option,
+                &format!("cannot be combined with `{}`: remove one of the two", other.name),
+            ));
         }
     }
-    for (option, needed, reason) in NEEDS {
-        if url.is_set(option) && !needed.iter().any(|other| url.is_set(other)) {
+    for &(option, needed, reason) in NEEDS {
+        if url.is_set(option) && !needed.iter().any(|other| url.is_set(*other)) {
+            let needed: Vec<_> = needed.iter().map(|other| other.name).collect();
             return Err(url.invalid(option, &format!("needs `{}`, because {reason}", needed.join("` or `"))));
         }
     }
@@ -73,10 +76,10 @@ fn check_features(url: &StoreUrl, has_feature: impl Fn(&str) -> bool) -> Result<
         (url.mode == StoreMode::Member, "`member:`", "cluster"),
         (is_mirror, "a mirror", "connect"),
         (is_mirror && has_server_with(url, "https:"), "`https:`", "connect-tls"),
-        (url.is_set("serve"), "`serve`", "http"),
-        (!is_mirror && url.is_set("cert_file"), "`cert_file`", "tls"),
-        (url.is_set("peer_cert_file"), "`peer_cert_file`", "tls"),
-        (url.is_set("peer_auto_tls"), "`peer_auto_tls`", "tls"),
+        (url.is_set(SERVE), "`serve`", "http"),
+        (!is_mirror && url.is_set(CERT_FILE), "`cert_file`", "tls"),
+        (url.is_set(PEER_CERT_FILE), "`peer_cert_file`", "tls"),
+        (url.is_set(PEER_AUTO_TLS), "`peer_auto_tls`", "tls"),
     ];
     for (is_used, what, feature) in uses {
         if is_used && !has_feature(feature) {
@@ -95,12 +98,12 @@ fn has_server_with(url: &StoreUrl, scheme: &str) -> bool {
 fn check_member(url: &StoreUrl) -> Result<(), Error> {
     // Without these options, the builder would create a new cluster. That must not happen just because a shell
     // has cut the URL off at an `&`.
-    if !url.is_set("peers") && !url.is_set("join") {
+    if !url.is_set(PEERS) && !url.is_set(JOIN) {
         let reason = "does not say where the cluster is: add `peers=NAME=HOST:PORT,…` or `join=HOST:PORT`";
         return Err(url.invalid_url(reason.to_owned()));
     }
-    if !url.is_set("name") {
-        return Err(url.invalid("name", "is missing, and the host's name cannot be used: add `name=web-1`"));
+    if !url.is_set(NAME) {
+        return Err(url.invalid(NAME, "is missing, and the host's name cannot be used: add `name=web-1`"));
     }
 
     let peers = url.peers();
@@ -111,7 +114,7 @@ fn check_member(url: &StoreUrl) -> Result<(), Error> {
         {
             let reason =
                 format!("repeats a name or an address at position {}: list each member once", position + 1);
-            return Err(url.invalid("peers", &reason));
+            return Err(url.invalid(PEERS, &reason));
         }
     }
     if !peers.is_empty() && url.own_peer_address().is_none() {
@@ -120,19 +123,17 @@ fn check_member(url: &StoreUrl) -> Result<(), Error> {
             "must be one of the names in `peers` ({}); its default is the host's name",
             names.join(", ")
         );
-        return Err(url.invalid("name", &reason));
+        return Err(url.invalid(NAME, &reason));
     }
     Ok(())
 }
 
 fn check_server_tls(url: &StoreUrl) -> Result<(), Error> {
-    if url.is_set("cert_file") && !url.is_set("serve") {
-        return Err(url.invalid("cert_file", "needs `serve`; TLS between members uses `peer_cert_file`"));
+    if url.is_set(CERT_FILE) && !url.is_set(SERVE) {
+        return Err(url.invalid(CERT_FILE, "needs `serve`; TLS between members uses `peer_cert_file`"));
     }
-    if url.is_set("ca_file") && !url.is_set("cert_file") {
-        return Err(
-            url.invalid("ca_file", "needs `cert_file`, because only TLS can check client certificates")
-        );
+    if url.is_set(CA_FILE) && !url.is_set(CERT_FILE) {
+        return Err(url.invalid(CA_FILE, "needs `cert_file`, because only TLS can check client certificates"));
     }
     Ok(())
 }
@@ -142,12 +143,12 @@ fn check_mirror_tls(url: &StoreUrl) -> Result<(), Error> {
     if uses_tls && has_server_with(url, "http:") {
         return Err(url.invalid_url("mixes `http:` and `https:`: use the same for all servers".to_owned()));
     }
-    if uses_tls && !url.is_set("ca_file") {
+    if uses_tls && !url.is_set(CA_FILE) {
         let reason =
             "is missing: `https:` needs the CAs to trust, as in `ca_file=/etc/ssl/certs/ca-certificates.crt`";
-        return Err(url.invalid("ca_file", reason));
+        return Err(url.invalid(CA_FILE, reason));
     }
-    for option in ["ca_file", "cert_file"] {
+    for option in [CA_FILE, CERT_FILE] {
         if !uses_tls && url.is_set(option) {
             return Err(url.invalid(option, "is set, but no server would use it: write `https://HOST:PORT`"));
         }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use super::options::{OPTIONS, StoreMode, StoreUrl};
+use super::url::{StoreUrl, url_options, variable_of};
 use super::{UnclaimedStore, files, parse, rules};
 use crate::base::model::random::Random;
+use crate::base::options::{self, StoreMode, ValueForm};
 use crate::error::Error;
 use crate::store::Store;
 
@@ -45,7 +46,7 @@ fn valid_urls_give_a_mode_a_target_and_a_name() {
         ("https://[::1]?ca_file=ca&name=m", StoreMode::Mirror, "https://[::1]", Some("m")),
     ] {
         let url = from_text(text).unwrap();
-        assert_eq!((url.mode, url.target.as_str(), url.text("name")), (mode, target, name), "{text}");
+        assert_eq!((url.mode, url.target.as_str(), url.text(options::NAME)), (mode, target, name), "{text}");
     }
 }
 
@@ -76,6 +77,8 @@ fn invalid_urls_are_refused_with_the_part_and_a_way_out() {
         ("dir:d?name=a/b", "must be a name such as"),
         ("dir:d?serve=2379", "`serve` must be HOST:PORT"),
         ("dir:d?xyzzy=1", "`xyzzy`: the options of `dir:PATH` are name, "),
+        ("dir:d?body_bytes=1M", "needs `serve`"),
+        ("http://a:1?log_bytes=1G", "does not apply to a mirror"),
         ("dir:d?cert_file=c&key_file=k", "needs `serve`"),
         ("dir:d?serve=a:1&ca_file=c", "needs `cert_file`"),
         ("dir:d?key_file=-----BEGIN PRIVATE KEY", "not its content"),
@@ -116,10 +119,10 @@ fn invalid_urls_are_refused_with_the_part_and_a_way_out() {
 fn variables_set_options_literally_and_those_of_others_are_ignored() {
     let url = from_variables(
         "SPINNEY_STORE=http://a:1?user=u SPINNEY_STORE_PASSWORD=%40&=@ SPINNEY_USER=u SPINNEY_LOCK_TOKEN=1 \
-         SPINNEY_FILE=f SPINNEY_VERIFY=1 SPINNEY_SEEDS=1 SPINNEY=p SPINNEY_PORT=1 SPINNEY_SERVICE_HOST=h \
+         SPINNEY_HISTORY=h SPINNEY_FILE=f SPINNEY_VERIFY=1 SPINNEY_SEEDS=1 SPINNEY=p SPINNEY_PORT=1 SPINNEY_SERVICE_HOST=h \
          SPINNEY_STORE_PORT_2379_TCP=t SPINNEY_STORE_SERVICE_HOST=h ETCD_NAME=n ETCDCTL_ENDPOINTS=e",
     );
-    assert_eq!(url.unwrap().text("password"), Some("%40&=@"));
+    assert_eq!(url.unwrap().text(options::PASSWORD), Some("%40&=@"));
 }
 
 #[test]
@@ -141,6 +144,65 @@ fn invalid_variables_are_refused() {
         let message = message(from_variables(line));
         assert!(message.contains(expected), "{line}: {message}");
     }
+}
+
+#[test]
+fn each_option_can_be_set_in_the_url_and_by_its_variable() {
+    for option in url_options() {
+        let (good, bad) = option.form.examples();
+        let (name, variable) = (option.name, variable_of(option.name));
+        for mode in option.modes {
+            let location = match mode {
+                StoreMode::Memory => "memory:",
+                StoreMode::Directory => "dir:d",
+                StoreMode::Member => "member:d",
+                StoreMode::Mirror => "http://h:1",
+            };
+            let in_url = |value| parse::from_text(&format!("{location}?{name}={value}"));
+            let by_variable = |value| {
+                let pairs = [("SPINNEY_STORE", location), (variable.as_str(), value)];
+                parse::from_variables(&pairs.map(|(name, value)| (name.into(), value.into())).into())
+            };
+
+            assert_eq!(by_variable(good).unwrap().text(option), Some(good));
+            if option.form != ValueForm::Secret {
+                assert_eq!(in_url(good).unwrap().text(option), Some(good));
+            }
+            if let Some(bad) = bad {
+                assert!(message(in_url(bad)).starts_with(&format!("option `{name}` must be ")), "{name}");
+                assert!(message(by_variable(bad)).contains(&format!("(from {variable}) must be ")), "{name}");
+            }
+        }
+    }
+}
+
+#[test]
+fn each_limit_in_a_url_has_the_effect_of_its_method() {
+    let plain = Store::builder;
+    for (option, by_method) in [
+        ("key_bytes=7K", plain().key_bytes(7 << 10)),
+        ("value_bytes=7K", plain().value_bytes(7 << 10)),
+        ("transaction_bytes=7K", plain().transaction_bytes(7 << 10)),
+        ("tree_bytes=7K", plain().tree_bytes(7 << 10)),
+        ("log_bytes=7K", plain().log_bytes(7 << 10)),
+        ("segment_bytes=7K", plain().segment_bytes(7 << 10)),
+        ("queue_bytes=7K", plain().queue_bytes(7 << 10)),
+        ("history=7", plain().history(7)),
+        ("history_bytes=7K", plain().history_bytes(7 << 10)),
+        ("edits=7", plain().edits(7)),
+    ] {
+        let by_url = format!("{:?}", super::builder(&from_text(&format!("memory:?{option}")).unwrap()));
+        assert_eq!(by_url, format!("{by_method:?}"), "{option}");
+        assert_ne!(by_url, format!("{:?}", plain()), "{option}");
+    }
+}
+
+#[test]
+fn an_error_of_the_builder_names_the_variable_that_has_caused_it() {
+    let opened =
+        super::open_on_thread(from_variables("SPINNEY_STORE=memory: SPINNEY_STORE_KEY_BYTES=0")).wait();
+    assert!(matches!(opened, Err(Error::InvalidSetting { setting: "key_bytes", .. })));
+    assert_eq!(message(opened), "option `key_bytes` (from SPINNEY_STORE_KEY_BYTES) must be at least 1");
 }
 
 #[test]
@@ -169,7 +231,10 @@ fn no_single_typo_turns_a_cluster_into_a_local_store() {
             let replaced = (' '..='~').map(|typo| format!("{before}{typo}{after}"));
             for typed in replaced.chain([before.to_owned(), format!("{before}{after}")]) {
                 let Ok(url) = from_text(&typed) else { continue };
-                assert!(url.mode == mode && (mode == StoreMode::Mirror || url.is_set("join")), "{typed}");
+                assert!(
+                    url.mode == mode && (mode == StoreMode::Mirror || url.is_set(options::JOIN)),
+                    "{typed}"
+                );
             }
         }
     }
@@ -212,7 +277,7 @@ fn no_error_shows_a_part_of_a_password() {
         let (before, after) = place.rsplit_once("PASS").unwrap();
         let line = format!("SPINNEY_STORE={before}{password}{after}");
 
-        let read = from_variables(&line).and_then(|url| files::read_secret(&url, "password_file"));
+        let read = from_variables(&line).and_then(|url| files::read_secret(&url, options::PASSWORD_FILE));
         let Err(error) = read else { panic!("seed {seed}: {line} was accepted") };
         let shown = format!("{error} {error:#} {error:?} {error:#?}");
         assert!(!shown.contains(MARK), "seed {seed}: {line}: {shown}");
@@ -223,7 +288,7 @@ fn no_error_shows_a_part_of_a_password() {
 #[test]
 fn the_options_are_those_in_the_list() {
     let mut lines = Vec::new();
-    for option in OPTIONS {
+    for option in url_options() {
         let kinds: Vec<_> = option.modes.iter().map(|mode| format!("{mode:?}").to_lowercase()).collect();
         lines.push(format!("{} {}\n", option.name, kinds.join(",")));
     }
@@ -234,14 +299,6 @@ fn the_options_are_those_in_the_list() {
         std::fs::write(path, lines.concat()).unwrap();
     }
     assert_eq!(lines.concat(), std::fs::read_to_string(path).unwrap().replace('\r', ""));
-}
-
-#[test]
-fn the_manual_lists_all_options() {
-    let page = include_str!("../../docs/reference/store-url.md");
-    for option in OPTIONS {
-        assert!(page.contains(&format!("`{}`", option.name)), "{}", option.name);
-    }
 }
 
 #[test]

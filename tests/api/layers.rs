@@ -17,6 +17,7 @@ const LAYERS: &[&[&str]] = &[
     &["state::revisions"],
     &["state::tree", "state::watch", "consensus::raft", "consensus::wal", "consensus::net"],
     &["tls", "state::wheel", "base::node"],
+    &["base::options"],
     &["base::model", "base::os", "base::problem"],
 ];
 

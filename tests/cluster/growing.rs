@@ -148,7 +148,7 @@ fn no_cluster_begins_beside_a_peer_that_runs_without_the_setting() {
     });
     assert!(others[0].set("/b", 1).is_err());
     wait_until("the way out", || {
-        others[0].status().problems.iter().any(|problem| problem.contains("need the same setting `peers`"))
+        others[0].status().problems.iter().any(|problem| problem.contains("need the same option `peers`"))
     });
 }
 

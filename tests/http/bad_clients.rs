@@ -195,16 +195,12 @@ fn the_error_for_a_large_value_names_the_limit_and_the_setting() {
     let form = format!("value={}", "x".repeat((1 << 20) + 1));
     let reply = Client::new(address).unwrap().call("PUT", "/v2/keys/a", Some(&form)).unwrap();
     assert_eq!(reply.head.status, 413);
-    assert!(
-        reply.text().contains("exceeds the limit of 1048576 (setting `value_bytes`)"),
-        "{}",
-        reply.text()
-    );
+    assert!(reply.text().contains("exceeds the limit of 1048576 (option `value_bytes`)"), "{}", reply.text());
     let form = format!("value={}", "x".repeat(10 << 20));
     let reply = Client::new(address).unwrap().call("PUT", "/v2/keys/a", Some(&form)).unwrap();
     assert_eq!(reply.head.status, 413);
     assert!(
-        reply.text().contains("exceeds the limit of 10485760 bytes (setting `body_bytes`)"),
+        reply.text().contains("exceeds the limit of 10485760 bytes (option `body_bytes`)"),
         "{}",
         reply.text()
     );

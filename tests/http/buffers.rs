@@ -85,7 +85,7 @@ async fn a_request_that_waits_too_long_gets_status_503_and_an_applied_write_neve
         let response = call(method, target, value_bytes).await;
         assert_eq!(response.status(), 503, "{method} {target}");
         let body = axum::body::to_bytes(response.into_body(), 1_000).await.unwrap();
-        assert!(String::from_utf8_lossy(&body).contains("setting `buffer_bytes`"), "{body:?}");
+        assert!(String::from_utf8_lossy(&body).contains("option `buffer_bytes`"), "{body:?}");
     }
     assert!(store.get("/b").is_err());
     assert_eq!(call("DELETE", "/v2/keys/a", 0).await.status(), 200);

@@ -198,7 +198,7 @@ fn a_full_store_is_not_healthy() {
     assert_eq!((reply.head.status, &*reply.text()), (200, "{\"health\":\"true\"}"));
     client.call("PUT", "/v2/keys/a", Some("value=1")).unwrap();
     let reply = client.call("GET", "/health", None).unwrap();
-    let reason = "the tree is full (setting `tree_bytes`): only deletes are accepted";
+    let reason = "the tree is full (option `tree_bytes`): only deletes are accepted";
     let unhealthy = format!("{{\"health\":\"false\",\"reason\":\"{reason}\"}}\n");
     assert_eq!((reply.head.status, &*reply.text()), (503, &*unhealthy));
     let reply = client.call("PUT", "/v2/keys/b", Some("value=1")).unwrap();

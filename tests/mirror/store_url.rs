@@ -91,6 +91,22 @@ fn the_server_lives_until_the_store_ends_in_any_way() {
 }
 
 #[test]
+fn a_url_sets_the_limits_that_errors_name() {
+    let address = free_addresses(1)[0];
+    let store = open(&format!("memory:?serve={address}&tree_bytes=16K&body_bytes=1K&cors=http://app"));
+    let full = store.set("/a", "x".repeat(100_000)).unwrap_err();
+    assert!(full.to_string().ends_with("of 16384 bytes (option `tree_bytes`)"), "{full}");
+    assert_eq!(status_of(address, "PUT", "/v2/keys/a", Some(&format!("value={}", "x".repeat(2000)))), 413);
+
+    let mut client = Client::new(address).unwrap();
+    client.send_raw(b"PUT /v2/keys/a?value=1 HTTP/1.1\r\nHost: h\r\nOrigin: http://app\r\n\r\n").unwrap();
+    assert_eq!(client.head().unwrap().status, 201);
+
+    let mirror = open(&format!("http://{address}?key_bytes=4"));
+    assert!(matches!(mirror.set("/long", 1), Err(Error::TooLarge { limit: 4, setting: "key_bytes", .. })));
+}
+
+#[test]
 fn an_unusable_port_or_file_leaves_no_directory_behind() {
     let data = directory();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();

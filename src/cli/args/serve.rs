@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgAction, Args, ValueEnum};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 
 use super::values;
+use crate::base::options::{OPTIONS, OptionValue, StoreOption, ValueForm};
 
 /// How safely a write must be stored before the server acknowledges it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -41,7 +42,7 @@ fn enable_v3(text: &str) -> Result<EnableV3, values::ValueError> {
     Ok(if is_on { EnableV3::Always } else { EnableV3::Never })
 }
 
-/// TLS settings for clients at https:// URLs.
+/// TLS options for clients at https:// URLs.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Clients")]
 pub(crate) struct ServerTls {
@@ -61,7 +62,7 @@ pub(crate) struct ServerTls {
     pub(crate) trusted_ca_file: Option<PathBuf>,
 }
 
-/// TLS settings for other members at https:// URLs.
+/// TLS options for other members at https:// URLs.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Cluster")]
 pub(crate) struct MemberTls {
@@ -107,7 +108,7 @@ pub(crate) struct Serve {
         help_heading = "Member"
     )]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Read all settings from this file in etcd's YAML format; other flags and variables are ignored
+    /// Read all options from this file in etcd's YAML format; other flags and variables are ignored
     #[arg(
         long,
         env = "ETCD_CONFIG_FILE",
@@ -251,40 +252,53 @@ pub(crate) struct Serve {
     pub(crate) client_flags: ClientFlags,
 }
 
-/// Limits of a store and its server. Each flag has the name of the setting in their messages.
-#[derive(Args, Debug)]
-#[command(next_help_heading = "Limits, in bytes or as 5M")]
-pub(crate) struct StoreLimits {
-    /// Maximum size of a value [default: 10M, as in etcd; 7M in a cluster]
-    #[arg(long, env = "ETCD_VALUE_BYTES", value_name = "SIZE", value_parser = values::size)]
-    pub(crate) value_bytes: Option<u64>,
-    /// Maximum length of a key
-    #[arg(long, env = "ETCD_KEY_BYTES", value_name = "SIZE", value_parser = values::size, default_value = "4K")]
-    pub(crate) key_bytes: u64,
-    /// Maximum size of a transaction [default: 4M]
-    #[arg(long, env = "ETCD_TRANSACTION_BYTES", value_name = "SIZE", value_parser = values::size)]
-    pub(crate) transaction_bytes: Option<u64>,
-    /// Maximum memory for all keys and values; beyond it, only deletes are accepted [default: 2G]
-    #[arg(long, env = "ETCD_TREE_BYTES", value_name = "SIZE", value_parser = values::size)]
-    pub(crate) tree_bytes: Option<u64>,
-    /// Size of the log that triggers a snapshot [default: 64M plus the size of all keys and values]
-    #[arg(long, env = "ETCD_LOG_BYTES", value_name = "SIZE", value_parser = values::size)]
-    pub(crate) log_bytes: Option<u64>,
-    /// Size of one file of the log [default: 8M, or more if --value-bytes needs it]
-    #[arg(long, env = "ETCD_SEGMENT_BYTES", value_name = "SIZE", value_parser = values::size)]
-    pub(crate) segment_bytes: Option<u64>,
-    /// Number of changes kept for watches that start in the past [default: 1000, and 100000 revisions for v3]
-    #[arg(long, env = "ETCD_HISTORY", value_name = "CHANGES")]
-    pub(crate) history: Option<usize>,
-    /// Maximum memory for the history of changes
-    #[arg(long, env = "ETCD_HISTORY_BYTES", value_name = "SIZE", value_parser = values::size, default_value = "64M")]
-    pub(crate) history_bytes: u64,
-    /// Number of edits kept for `history`, `diff` and `revert`. They use at most half of --history-bytes
-    #[arg(long, env = "ETCD_EDITS", value_name = "EDITS", default_value_t = 10_000)]
-    pub(crate) edits: usize,
-    /// Maximum memory for all large requests and responses together; beyond it, they wait or get status 503
-    #[arg(long, env = "ETCD_BUFFER_BYTES", value_name = "SIZE", value_parser = values::size, default_value = "256M")]
-    pub(crate) buffer_bytes: u64,
+/// The flags that are generated from the table of options, and the values that they were given.
+#[derive(Debug)]
+pub(crate) struct StoreLimits(pub(crate) Vec<(StoreOption, OptionValue)>);
+
+impl Args for StoreLimits {
+    fn augment_args(command: Command) -> Command {
+        command.args(OPTIONS.iter().filter_map(generated_flag))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for StoreLimits {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let generated = OPTIONS.iter().filter(|option| option.help.is_some());
+        let given = generated.filter_map(|option| Some((*option, matches.get_one(option.name).cloned()?)));
+        Ok(Self(given.collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+/// Returns the flag of `option`, or `None` if the option has none, or one that is declared in this file.
+fn generated_flag(option: &StoreOption) -> Option<Arg> {
+    let (flag, help, form) = (option.flag?, option.help?, option.form);
+    let help = match option.default_in_help.or(option.default) {
+        Some(default) => format!("{help} [default: {default}]"),
+        None => help.to_owned(),
+    };
+    let value_name = match form {
+        ValueForm::Size => "SIZE",
+        ValueForm::Count => "N",
+        _ => "VALUE",
+    };
+    let arg = Arg::new(option.name)
+        .long(flag)
+        .env(format!("ETCD_{}", flag.to_ascii_uppercase().replace('-', "_")))
+        .value_name(value_name)
+        .value_parser(move |text: &str| form.parse(text).map_err(|expected| format!("should be {expected}")))
+        .help(help)
+        .help_heading("Limits, in bytes or as 5M");
+    Some(arg)
 }
 
 /// Flags of etcd that change what clients get. Their values stay text here, because most invalid ones only

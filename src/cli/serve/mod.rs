@@ -17,6 +17,8 @@
 //!
 //! # Adding a flag
 //!
+//! If the flag sets an option of the store, follow `src/base/options/mod.rs`, which generates it. Otherwise:
+//!
 //! 1. Add a field to `Serve` in `src/cli/args/serve.rs`, or to one of its groups, such as `StoreLimits`. The
 //!    doc comment becomes the help. Give `--some-flag` the variable `ETCD_SOME_FLAG`, even if etcd has no
 //!    such flag. Take the parser from `src/cli/args/values.rs`: a boolean needs `values::switch`.
@@ -26,11 +28,9 @@
 //!    invalid value must only cause a warning, so that the server still starts after an upgrade.
 //!    `client_options.rs` handles such flags. But a flag that restricts access is obeyed or stops the start.
 //! 3. Validate the value in `ServeConfig::from_flags`, which runs before any file or socket is created.
-//! 4. Pass the value on: to the HTTP server in [`run`], to the store in [`open`] or `store_limits.rs`, or to
+//! 4. Pass the value on: to the HTTP server in [`run`], to the store in [`open`], or to
 //!    the cluster in `peers.rs`. Choose a default that works beside older members, which lack the flag.
-//! 5. If messages of the library name the option, check that [`store_limits::with_flags`] translates it to
-//!    your flag, and add it to the test `settings_in_messages_have_flags`.
-//! 6. Add a test to `tests/cli/serving.rs`, and a line to `CHANGELOG.md`. Describe the flag in
+//! 5. Add a test to `tests/cli/serving.rs`, and a line to `CHANGELOG.md`. Describe the flag in
 //!    `docs/reference/server.md`: `tests/cli/manual.rs` fails until the manual names it.
 
 mod client_options;
@@ -64,6 +64,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
 use crate::base::model::ids::MemberId;
+use crate::base::options::{DIR, Vocabulary};
 use crate::base::problem::ProblemKind;
 use crate::cli::args::Serve;
 use crate::cli::failure::{CommandFailure, explain};
@@ -72,7 +73,6 @@ use crate::cli::signals;
 use crate::cli::transfer::reject_etcd_directory;
 use crate::consensus::net::{NetError, Refusal, RejectedConnections, Rejection};
 use crate::consensus::wal::WalError;
-use crate::engine::{OTHER_CLUSTER_PREFIX, has_refusal};
 use crate::error::Error;
 use crate::http::{Server, Startup};
 use crate::lineage::{StopKind, StopReason};
@@ -86,6 +86,7 @@ use wait_log::WaitLog;
 /// Runs the server until SIGTERM or SIGINT, and returns when the requests in progress have finished. `notes`
 /// are remarks from parsing the command line, such as ignored flags, and are logged first.
 pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure> {
+    Vocabulary::Serve.use_in_messages();
     signals::handle(|signal| {
         log(&format!("{}: stopped before clients were served", signal.name()));
         service_manager::stopping();
@@ -126,8 +127,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
 
     // Start the HTTP server before the store opens, so that `/health` can say what the member is waiting for.
     let mut limits = descriptors.limit_connections(config.clients.limits.clone(), 1);
-    limits.body_bytes = serve.limits.body_bytes(limits.body_bytes);
-    limits.buffer_bytes = usize::try_from(serve.limits.buffer_bytes).unwrap_or(usize::MAX);
+    serve.limits.apply_to_server(&mut limits);
     let startup = Startup::begin(listeners, for_metrics, config.hosts.clone(), limits.clone());
     let startup = startup.map_err(|error| cannot_serve(&error))?;
     for url in metrics_urls {
@@ -139,7 +139,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
     log_opened(&store, &config);
 
     let server = Server::new(store.clone()).name(config.name.clone()).cors(config.cors.clone()).log(log);
-    let server = server.hosts(config.hosts.clone()).rename_options(store_limits::with_flags).ui(serve.ui);
+    let server = server.hosts(config.hosts.clone()).ui(serve.ui);
     startup.opened(server.limits(limits).client_urls(client_urls).peer_urls(config.peers.urls.clone()));
 
     // The HTTP server handles connections on its own threads. This thread only monitors the member, and waits
@@ -153,7 +153,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
                 never = problem_log::report(&store, &tls, descriptors) => match never {},
                 reason = until_exit_reason(store.cluster(), serve.voters.is_some()) => {
                     service_manager::stopping();
-                    startup.not_ready_reason().set(Some(store_limits::with_flags(&reason.to_string())));
+                    startup.not_ready_reason().set(Some(reason.to_string()));
                     log("this member no longer takes part: stopping after the requests in progress");
                 }
             }
@@ -243,7 +243,7 @@ fn shut_down(store: Store, config: &ServeConfig, leave_on_stop: bool) -> Result<
     drop(store);
 
     if let Some(reason) = exit_reason {
-        return Err(CommandFailure::plain(store_limits::with_flags(&reason.to_string())));
+        return Err(CommandFailure::plain(reason));
     }
     if let Some(problem) = problems.iter().find(|problem| problem.kind == ProblemKind::LogFailed) {
         let index = index.get();
@@ -424,28 +424,12 @@ fn open(
     Ok(store)
 }
 
-/// Returns the message for a failure to open the store. It names the flags of `serve` instead of the
-/// library's options, and adds a hint for common mistakes.
+/// Returns the message for a failure to open the store. It adds a hint for common mistakes.
 fn open_error(config: &ServeConfig, error: &Error) -> String {
     let path = &config.data_dir;
-    if let Error::InvalidSetting { setting, reason } = error {
-        let reason = store_limits::with_flags(reason);
-        if let Some(stop_reason) = reason.strip_prefix(OTHER_CLUSTER_PREFIX) {
-            return stop_reason.to_owned();
-        }
-        return match *setting {
-            // Show the path instead of `--data-dir`, because the user may not have given that flag.
-            "dir" => format!("{} {reason}", path.display()),
-            _ => format!("--{} {reason}", store_limits::flag(setting)),
-        };
-    }
-
     let hint = match error {
         Error::Net(NetError::Insecure { .. }) => {
             "; for certificates, use --peer-trusted-ca-file; if only members can reach the port, use --allow-insecure-peers"
-        }
-        Error::NotJoined { why } if !has_refusal(why) => {
-            "; check the members in --initial-cluster, and that it has their URLs for peers"
         }
         Error::Forgotten { .. } => ", with --initial-cluster-state existing",
         Error::Log(WalError::InUse { .. }) => "; is a server running on it?",
@@ -461,8 +445,13 @@ fn open_error(config: &ServeConfig, error: &Error) -> String {
         _ => "",
     };
 
-    let reason = store_limits::with_flags(&explain(error));
+    let reason = explain(error);
     match error {
+        // Show the path instead of `--data-dir`, because the user may not have given that flag.
+        Error::InvalidSetting { setting, reason } if *setting == DIR.name => {
+            format!("{} {reason}", path.display())
+        }
+        Error::InvalidSetting { .. } => reason,
         // These need no prefix, because they already say what failed, as in
         // `cannot create DIR: Permission denied`.
         Error::Log(WalError::Io { .. } | WalError::NoSpace { .. })

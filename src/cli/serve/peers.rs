@@ -11,6 +11,7 @@ use super::{log, own_address};
 use crate::base::model::ids::MemberId;
 use crate::base::model::redact::without_password;
 use crate::base::model::url::UrlParts;
+use crate::base::options::{ELECTION_TIMEOUT, HEARTBEAT};
 use crate::cli::args::{ClusterState, MemberTls, Serve, non_empty};
 use crate::consensus::net::{PeerTls, Secret};
 use crate::store::{Builder, MemberInfo};
@@ -302,7 +303,7 @@ impl MemberFlags {
         })
     }
 
-    /// Returns the secret and the TLS settings with which this member connects to others.
+    /// Returns the secret and the TLS config with which this member connects to others.
     pub(super) fn credentials(&self) -> Result<(Option<Secret>, Option<PeerTls>), String> {
         let mut secrets = Vec::new();
         for bytes in self.secrets()?.into_iter().flatten() {
@@ -449,12 +450,12 @@ fn reject_cluster_flags(serve: &Serve) -> Result<(), String> {
 /// Returns the heartbeat interval and the minimum election timeout. If only one of their flags is set, the
 /// other default is adjusted so that the timeout spans at least five heartbeats.
 fn timeouts(serve: &Serve) -> Result<(Duration, Duration), String> {
-    const HEARTBEAT: u64 = 50;
-    const ELECTION: u64 = 300;
+    let default_heartbeat = HEARTBEAT.default_time().as_millis() as u64;
+    let default_election = ELECTION_TIMEOUT.default_time().as_millis() as u64;
     let (heartbeat, election) = match (serve.heartbeat_interval, serve.election_timeout) {
-        (None, None) => (HEARTBEAT, ELECTION),
-        (Some(heartbeat), None) => (heartbeat, ELECTION.max(heartbeat.saturating_mul(5))),
-        (None, Some(election)) => (HEARTBEAT.min(election / 5), election),
+        (None, None) => (default_heartbeat, default_election),
+        (Some(heartbeat), None) => (heartbeat, default_election.max(heartbeat.saturating_mul(5))),
+        (None, Some(election)) => (default_heartbeat.min(election / 5), election),
         (Some(heartbeat), Some(election)) => (heartbeat, election),
     };
     if heartbeat < 10 {

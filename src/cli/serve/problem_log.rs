@@ -7,7 +7,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::descriptors::Descriptors;
 use super::log;
-use super::store_limits::with_flags;
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::cli::commands::auth::OPEN_TO_GUESTS;
@@ -56,9 +55,6 @@ pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors)
         was_open = is_open;
 
         let (_, mut problems) = store.engine().log_status();
-        for problem in &mut problems {
-            problem.text = with_flags(&problem.text);
-        }
         problems.extend(tls.iter().filter_map(Tls::certificate_problem));
         problems.extend(descriptors.problem());
         let now = read_clocks();

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::log;
-use super::store_limits::with_flags;
 use crate::engine::Clock;
 use crate::http::NotReadyReason;
 use crate::lineage::WaitReason;
@@ -30,7 +29,7 @@ impl WaitLog {
     /// Publishes what the member is waiting for, or `None` if nothing. Call this repeatedly during the wait,
     /// because log lines are rate-limited, and a suppressed line is only written by a later call.
     pub(super) fn report(&self, reason: Option<&WaitReason>) {
-        let text = reason.map(|reason| with_flags(&reason.to_string()));
+        let text = reason.map(WaitReason::to_string);
         self.health.set(text.clone());
 
         let (last_line, next_at) = &mut *self.logged.lock();

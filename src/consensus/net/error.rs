@@ -4,6 +4,8 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 
+use crate::base::options::{SECRET_FILE, hint};
+
 /// Reason why an endpoint cannot be started, or a join request cannot be sent.
 #[non_exhaustive]
 pub enum NetError {
@@ -63,7 +65,8 @@ impl fmt::Display for NetError {
             Self::Insecure { address } => {
                 write!(
                     f,
-                    "listening for peers on {address} needs a secret (setting `secret`) or certificates, because other machines can reach it"
+                    "listening for peers on {address} needs a secret{} or certificates, because other machines can reach it",
+                    hint(&[SECRET_FILE])
                 )
             }
             Self::WeakSecret { bytes, min } => {

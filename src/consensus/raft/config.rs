@@ -91,7 +91,7 @@ pub struct BadSetting {
 
 impl fmt::Display for BadSetting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "setting `{}` {}", self.setting, self.reason)
+        write!(f, "`{}` {}", self.setting, self.reason)
     }
 }
 

@@ -12,23 +12,19 @@ use std::time::Duration;
 use super::ClusterEngine;
 use super::status::ClusterStatus;
 use crate::base::model::entry::EntryId;
+use crate::base::options::StoreOption;
 use crate::consensus::raft::is_initial_member;
 use crate::error::Error;
 use crate::lineage::{StopKind, StopReason};
 
-/// The start of the `reason` in an [`Error::InvalidSetting`] when a configured peer belongs to another
-/// cluster. The full message consists of the setting's name, this prefix, and the reason why the member
-/// stopped.
-pub(crate) const OTHER_CLUSTER_PREFIX: &str = "leads to another cluster: ";
-
-/// Converts the reason why a member stopped into the error that opening the store returns. `peers_setting`
-/// names the setting that lists the other members, if there is one.
-pub(super) fn open_error(reason: &StopReason, peers_setting: Option<&'static str>) -> Error {
-    match (reason.kind(), peers_setting) {
+/// Converts the reason why a member stopped into the error that opening the store returns. `peers_option`
+/// is the option that lists the other members, if there is one.
+pub(super) fn open_error(reason: &StopReason, peers_option: Option<StoreOption>) -> Error {
+    match (reason.kind(), peers_option) {
         // A configured peer belongs to another cluster. Report that as `InvalidSetting`, because existing
         // programs match on that variant to detect this case.
-        (StopKind::OtherCluster | StopKind::Superseded, Some(setting)) => {
-            Error::InvalidSetting { setting, reason: format!("{OTHER_CLUSTER_PREFIX}{reason}") }
+        (StopKind::OtherCluster | StopKind::Superseded, Some(option)) => {
+            Error::invalid_option(option, format!("leads to another cluster: {reason}"))
         }
         _ => Error::Stopped { why: reason.to_string() },
     }
@@ -59,7 +55,7 @@ impl ClusterEngine {
             // The member has stopped taking part, but its data does not conflict with the cluster's and is
             // stale at worst. So let `open` succeed, and the program read that data.
             StopKind::Removed | StopKind::LostData | StopKind::MustRejoin => Ok(()),
-            _ => Err(open_error(&reason, self.peers_setting)),
+            _ => Err(open_error(&reason, self.peers_option)),
         }
     }
 

@@ -7,6 +7,10 @@ use std::time::Duration;
 
 use super::join_place::MEMBERS_MAX;
 use crate::base::model::redact::Redacted;
+use crate::base::options::{
+    ADVERTISE, CLUSTER_TOKEN, ELECTION_TIMEOUT, FORGET_AFTER, HEARTBEAT, JOIN, LISTEN, NAME, OptionValue,
+    PEERS, PREVIOUS_SECRET_FILE, REQUEST_TIMEOUT, SECRET_FILE, StoreOption, VOTERS, WAIT,
+};
 use crate::consensus::net::{NetConfig, NetError, PeerTls, Resolver, Secret};
 use crate::consensus::raft;
 use crate::consensus::voters::VotersConfig;
@@ -25,9 +29,6 @@ const LEASE: raft::Lease = raft::Lease { tick_ms: TICK.as_millis() as u32, drift
 /// When voters are chosen automatically, an unreachable voter is replaced by another member after this many
 /// maximum election timeouts. That leaves it enough time to restart.
 const TIMEOUTS_UNTIL_REPLACED: u32 = 5;
-
-/// How long a member may be absent before it is removed automatically, unless `forget_after` is set.
-const FORGET_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// The largest allowed value of the setting `voters`. More voters would slow writes down and add little
 /// safety.
@@ -77,7 +78,7 @@ pub(crate) struct ClusterConfig {
     /// off.
     pub(crate) voters: Option<usize>,
     /// If the cluster manages its membership automatically (the option `voters`), how long a member may be
-    /// absent before it is removed. Default: [`FORGET_AFTER`].
+    /// absent before it is removed.
     pub(crate) forget_after: Option<Duration>,
     pub(crate) heartbeat: Duration,
     /// Minimum and maximum election timeout.
@@ -124,7 +125,7 @@ impl Default for ClusterConfig {
             join_timeout: None,
             join_if_running: Vec::new(),
             is_open_cancelled: Arc::default(),
-            token: "spinney-cluster".to_owned(),
+            token: CLUSTER_TOKEN.default.unwrap_or_default().to_owned(),
             secret: None,
             previous_secrets: Vec::new(),
             tls: None,
@@ -132,10 +133,10 @@ impl Default for ClusterConfig {
             stays_learner: false,
             voters: None,
             forget_after: None,
-            heartbeat: Duration::from_millis(50),
-            election: (Duration::from_millis(300), Duration::from_millis(600)),
+            heartbeat: HEARTBEAT.default_time(),
+            election: (ELECTION_TIMEOUT.default_time(), ELECTION_TIMEOUT.default_time() * 2),
             leases: false,
-            request_timeout: Duration::from_secs(5),
+            request_timeout: REQUEST_TIMEOUT.default_time(),
             clock_faults: ClockFaults::NONE,
             resolver: None,
             on_wait: None,
@@ -144,6 +145,21 @@ impl Default for ClusterConfig {
 }
 
 impl ClusterConfig {
+    /// Stores the value of an option from a URL or a flag. Ignores options that are not part of this config, and
+    /// those whose meaning depends on others, such as `join`.
+    pub(crate) fn set(&mut self, option: StoreOption, value: &OptionValue) {
+        use OptionValue::{Number, Text, Time};
+
+        match (option, value) {
+            (LISTEN, Text(address)) => self.listen = Some(address.clone()),
+            (ADVERTISE, Text(address)) => self.advertise.push(address.clone()),
+            (CLUSTER_TOKEN, Text(token)) => self.token.clone_from(token),
+            (VOTERS, &Number(count)) => self.voters = Some(usize::try_from(count).unwrap_or(usize::MAX)),
+            (REQUEST_TIMEOUT, &Time(timeout)) => self.request_timeout = timeout,
+            _ => {}
+        }
+    }
+
     /// Returns true if any option is set that makes the store a member of a cluster rather than standalone.
     pub(crate) fn is_wanted(&self) -> bool {
         self.listen.is_some()
@@ -166,13 +182,12 @@ impl ClusterConfig {
         self.waits_for_peers().or(self.join_timeout)
     }
 
-    /// Returns the name of the setting that lists the other members, `join` or `peers`, for use in error
-    /// messages. Returns `None` if neither is set.
-    pub(super) fn peers_setting(&self) -> Option<&'static str> {
+    /// Returns the option that lists the other members, `join` or `peers`, or `None` if neither is set.
+    pub(super) fn peers_option(&self) -> Option<StoreOption> {
         if !self.join.is_empty() {
-            Some("join")
+            Some(JOIN)
         } else if !self.peers.is_empty() {
-            Some("peers")
+            Some(PEERS)
         } else {
             None
         }
@@ -193,52 +208,54 @@ impl ClusterConfig {
 
     /// Checks the range of each option, and the options that need or exclude each other.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        let refuse =
-            |setting, reason: &str| Err(Error::InvalidSetting { setting, reason: reason.to_owned() });
+        let refuse = |option, reason: &str| Err(Error::invalid_option(option, reason));
 
         if self.name.is_empty() || self.name.len() > 256 {
-            return refuse("member", "must have from 1 to 256 bytes");
+            return refuse(NAME, "must have from 1 to 256 bytes");
         }
         if self.listen.is_none() {
-            return refuse("listen", "is missing: set the address where peers reach this member");
+            return refuse(LISTEN, "is missing: set the address where peers reach this member");
         }
         if !self.peers.is_empty() && !self.join.is_empty() {
             return refuse(
-                "join",
-                "cannot be combined with setting `peers`: a member either creates a cluster or joins one",
+                JOIN,
+                &format!("cannot be combined with {PEERS}: a member either creates a cluster or joins one"),
             );
         }
         if !self.peers.is_empty() && !self.peers.iter().any(|(name, _)| *name == self.name) {
-            return refuse("peers", "must include this member, with the name in setting `member`");
+            return refuse(PEERS, &format!("must include this member, with the name in {NAME}"));
         }
         if self.peers_timeout.is_some() && self.peers.is_empty() {
-            return refuse("wait_for_peers", "needs setting `peers`, with the members to wait for");
+            return refuse(WAIT, &format!("needs {PEERS}, with the members to wait for"));
         }
         if self.secret.is_none() && !self.previous_secrets.is_empty() {
-            return refuse("previous_secret", "needs setting `secret`, which replaces it");
+            return refuse(PREVIOUS_SECRET_FILE, &format!("needs {SECRET_FILE}, which replaces it"));
         }
         if self.request_timeout.is_zero() {
-            return refuse("request_timeout", "must be longer than zero");
+            return refuse(REQUEST_TIMEOUT, "must be longer than zero");
         }
 
-        self.raft().check().map_err(|bad| Error::InvalidSetting {
-            setting: "election_timeout",
-            reason: format!("or setting `heartbeat` is out of range: {bad}"),
-        })?;
+        if self.raft().check().is_err() {
+            let reason = format!(
+                "or {HEARTBEAT} is out of range: the heartbeat must be above zero, the shortest timeout at least 50 ms \
+                 and two heartbeats, and the longest above the shortest and below three hours"
+            );
+            return refuse(ELECTION_TIMEOUT, &reason);
+        }
 
         match (self.voters, self.forget_after) {
             (Some(count), _) if count.is_multiple_of(2) || count > VOTERS_MAX => refuse(
-                "voters",
+                VOTERS,
                 &format!(
                     "is {count}, but must be an odd number from 1 to {VOTERS_MAX}: 3 voters tolerate one failure, and 5 two"
                 ),
             ),
             (None, Some(_)) => refuse(
-                "forget_after",
-                "needs setting `voters`: without it, no member is removed automatically",
+                FORGET_AFTER,
+                &format!("needs {VOTERS}: without it, no member is removed automatically"),
             ),
             (_, Some(absence)) if absence < self.replace_after() => refuse(
-                "forget_after",
+                FORGET_AFTER,
                 &format!(
                     "is {} s, but must be at least {} s, after which a voter counts as absent",
                     absence.as_secs_f64(),
@@ -256,7 +273,7 @@ impl ClusterConfig {
 
     /// Returns the config for choosing voters automatically, or `None` if `voters` is not set.
     pub(super) fn voters(&self) -> Option<VotersConfig> {
-        let forget_ticks = ticks(self.forget_after.unwrap_or(FORGET_AFTER));
+        let forget_ticks = ticks(self.forget_after.unwrap_or_else(|| FORGET_AFTER.default_time()));
         Some(VotersConfig { count: self.voters?, replace_ticks: ticks(self.replace_after()), forget_ticks })
     }
 
@@ -265,12 +282,12 @@ impl ClusterConfig {
     /// them.
     pub(super) fn check_addresses(&self) -> Result<(), Error> {
         let others = self.peers.iter().filter(|(name, _)| *name != self.name);
-        let others = others.map(|(_, address)| ("peers", address));
-        let joined = self.join.iter().map(|address| ("join", address));
+        let others = others.map(|(_, address)| (PEERS, address));
+        let joined = self.join.iter().map(|address| (JOIN, address));
         match others.chain(joined).find(|(_, address)| !has_port(address)) {
-            Some((setting, address)) => {
+            Some((option, address)) => {
                 let reason = format!("has the address {address:?} without a port, such as HOST:2380");
-                Err(Error::InvalidSetting { setting, reason })
+                Err(Error::invalid_option(option, reason))
             }
             None => Ok(()),
         }

@@ -97,13 +97,14 @@ impl JoinPlace {
     }
 }
 
+/// These texts go to the joining server. They name no option, because only that server knows its spellings.
 impl fmt::Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NameInUse(name) => write!(
                 f,
-                "the name {name:?} belongs to a member that is running: choose another name (setting `member`), or stop \
-                 that member and try again"
+                "the name {name:?} belongs to a member that is running: choose another name, or stop that member \
+                 and try again"
             ),
             Self::AddressInUse(member) => write!(
                 f,

@@ -97,6 +97,7 @@ use crate::base::model::codec;
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::Timestamp;
 use crate::base::model::ids::{LogIndex, Term};
+use crate::base::options::StoreOption;
 use crate::base::problem::HealthProblem;
 #[cfg(feature = "tls")]
 use crate::consensus::net::PeerTls;
@@ -139,8 +140,8 @@ pub(crate) struct ClusterEngine {
     peer_addresses: Vec<String>,
     /// Whether the cluster existed already when this member was opened, as far as this member knows.
     cluster_existed: bool,
-    /// The name of the setting that lists the other members, for error messages.
-    peers_setting: Option<&'static str>,
+    /// The option that lists the other members, for error messages.
+    peers_option: Option<StoreOption>,
     /// The threads to join when the store closes, with the tick thread first. Empty after that.
     threads: Mutex<Vec<JoinHandle<()>>>,
 }

@@ -155,7 +155,7 @@ async fn read_json<T: FromJson + Default>(context: &ApiContext, body: &mut Body)
     let invalid = || AuthError::new(StatusCode::BAD_REQUEST, "Invalid JSON in request body.");
     let body = context.read_body(body).await.map_err(|error| match error {
         BodyError::TooLarge { .. } | BodyError::BuffersFull => {
-            AuthError::new(error.status(), context.rename_options(&error.to_string()))
+            AuthError::new(error.status(), error.to_string())
         }
         _ => invalid(),
     })?;

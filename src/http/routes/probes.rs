@@ -96,7 +96,7 @@ impl ProbeCheck {
 
     /// Runs the check, and returns the reason if it fails.
     async fn failure(self, context: &ApiContext) -> Option<String> {
-        let reason = match self {
+        match self {
             Self::DataCorruption => context.read_state(log_failure).await,
             Self::SerializableRead => {
                 // A local read cannot fail. But it hangs if the store is deadlocked, and the probe times out.
@@ -105,8 +105,7 @@ impl ProbeCheck {
             }
             Self::LinearizableRead => why_no_linearizable_read(context).await,
             Self::NonLearner => is_learner(context.store()).then(|| "not supported for learner".to_owned()),
-        };
-        reason.map(|reason| context.rename_options(&reason))
+        }
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts) -> ApiResponse {
         return response;
     }
     let response = start_backup(context, parts).await;
-    let mut response = response.unwrap_or_else(|error| context.rename_options_in(error).into_response());
+    let mut response = response.unwrap_or_else(ApiError::into_response);
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     response
 }

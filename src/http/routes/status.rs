@@ -54,7 +54,7 @@ async fn health(context: &ApiContext, uri: &Uri) -> ApiResponse {
         Some(waiting) => format!("{reason}; {waiting}"),
         None => reason,
     };
-    unhealthy(&context.rename_options(&reason))
+    unhealthy(&reason)
 }
 
 /// Returns the values of all query parameters called `name`. A parameter without `=` has an empty value.
@@ -173,15 +173,11 @@ async fn member_status(context: &ApiContext) -> ApiResponse {
         term: store.term().get(),
         index: status.index.get(),
         applied: store.position().0.get(),
-        full: store.why_full().map(|why| context.rename_options(&why)),
+        full: store.why_full(),
         awaits_vote: store.awaits_vote(),
-        voter_problems: store
-            .voter_problems()
-            .iter()
-            .map(|problem| context.rename_options(problem))
-            .collect(),
+        voter_problems: store.voter_problems(),
         mirrors: context.mirrors().connected(),
-        problems: status.problems.iter().map(|problem| context.rename_options(problem)).collect(),
+        problems: status.problems,
     };
 
     let body = serde_json::to_vec(&body).expect("strings and numbers can be encoded");

@@ -96,7 +96,7 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8]) -> 
             let json = serde_json::to_vec(&body).expect("strings and numbers can be encoded");
             response::json(StatusCode::OK, json)
         }
-        Err(error) => context.rename_options_in(error).into_response(),
+        Err(error) => error.into_response(),
     };
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     response

@@ -41,12 +41,12 @@ impl HostWhitelist {
     }
 
     /// Returns a response with status 421, as etcd does, if the request names a host that is not listed.
-    /// Returns `None` if the host is allowed. `setting` returns the name of the flag or option that
+    /// Returns `None` if the host is allowed. `option` returns the name of the flag or option that
     /// configures this list, for the error message.
     pub(crate) fn refusal<B>(
         &self,
         request: &Request<B>,
-        setting: impl FnOnce() -> String,
+        option: impl FnOnce() -> String,
     ) -> Option<ApiResponse> {
         if self.0.is_empty() {
             return None;
@@ -63,7 +63,7 @@ impl HostWhitelist {
         let message = format!(
             "the host \"{host:.SHOWN_CHARACTERS_MAX$}\" is refused, to prevent DNS rebinding: use a listed name or \
              TLS, or add the host to {}\n",
-            setting()
+            option()
         );
         Some(response::error_text(StatusCode::MISDIRECTED_REQUEST, message))
     }

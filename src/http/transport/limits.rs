@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::base::options::{BODY_BYTES, BODY_TIMEOUT, BUFFER_BYTES};
+
 /// The limits that a server imposes on its clients. Start from [`Limits::default`], and change the fields
 /// that you need.
 ///
@@ -80,12 +82,12 @@ impl Default for Limits {
         Self {
             connections: 20_000,
             waits: 20_000,
-            body_bytes: 10 << 20,
+            body_bytes: BODY_BYTES.default_number(),
             head_bytes: 1 << 20,
-            buffer_bytes: 256 << 20,
+            buffer_bytes: BUFFER_BYTES.default_number(),
             headers: 100,
             head_timeout: Duration::from_secs(5 * 60),
-            body_timeout: Duration::from_secs(30),
+            body_timeout: BODY_TIMEOUT.default_time(),
             write_timeout: Duration::from_secs(30),
             stop_timeout: Duration::from_secs(5),
             streams: 4096,

@@ -41,6 +41,7 @@ use tokio::time::timeout;
 use super::limits::Limits;
 use super::response::ApiResponse;
 use super::waiting::WaitsForEvents;
+use crate::base::options::BUFFER_BYTES;
 
 /// A request head or body of up to this size reserves no memory, because each connection has a buffer of this
 /// size anyway.
@@ -72,7 +73,7 @@ pub(crate) struct BuffersFull;
 
 impl fmt::Display for BuffersFull {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("other large requests use all buffers: try again later, or raise setting `buffer_bytes`")
+        write!(f, "other large requests use all buffers: try again later, or raise {BUFFER_BYTES}")
     }
 }
 

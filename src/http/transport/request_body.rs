@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::limits::Limits;
 use super::memory::BuffersFull;
+use crate::base::options::{BODY_BYTES, BODY_TIMEOUT, hint};
 
 /// When a handler leaves a request body unread, the server discards up to this many bytes of it, as Go's
 /// server does.
@@ -44,11 +45,12 @@ impl fmt::Display for BodyError {
             Self::TooLarge { limit } => {
                 write!(
                     f,
-                    "http: POST too large: the body exceeds the limit of {limit} bytes (setting `body_bytes`)"
+                    "http: POST too large: the body exceeds the limit of {limit} bytes{}",
+                    hint(&[BODY_BYTES])
                 )
             }
             Self::TooSlow { limit } => {
-                write!(f, "the body took longer than {limit:?} (setting `body_timeout`)")
+                write!(f, "the body took longer than {limit:?}{}", hint(&[BODY_TIMEOUT]))
             }
             Self::BuffersFull => BuffersFull.fmt(f),
             Self::Aborted(message) => f.write_str(message),

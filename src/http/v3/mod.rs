@@ -174,10 +174,7 @@ pub(super) async fn handle(
         }
         serve(IncomingCall { call, encoding, body: std::mem::take(body), waits: false }).await
     });
-    answer.await.unwrap_or_else(|mut status| {
-        status.message = context.rename_options(&status.message).into();
-        encoding.refusal(&status)
-    })
+    answer.await.unwrap_or_else(|status| encoding.refusal(&status))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::base::model::event::{Change, Effect, PREFETCHED};
 use crate::base::model::ids::Index;
 use crate::base::node::Node;
+use crate::base::options::{HISTORY, HISTORY_BYTES};
 
 /// Limits on how many recent changes a store keeps for watches that start in the past or fall behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +22,7 @@ pub struct HistoryLimits {
 
 impl Default for HistoryLimits {
     fn default() -> Self {
-        Self { changes: 1_000, bytes: 64 << 20, revisions: 100_000 }
+        Self { changes: HISTORY.default_number(), bytes: HISTORY_BYTES.default_number(), revisions: 100_000 }
     }
 }
 

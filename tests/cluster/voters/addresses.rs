@@ -113,8 +113,8 @@ fn members_that_disagree_about_the_number_say_so_and_go_on() {
     let join = |name, at: usize| joining(member(root.path(), name, addresses[at]), &addresses[..1]);
     let a = member(root.path(), "a", addresses[0]).voters(1).open().unwrap();
     let b = join("b", 1).voters(3).open().unwrap();
-    wait_until("a names b", || has_problem(&a, "setting `voters`: b has 3, and this member 1; restart them"));
-    wait_until("b names a", || has_problem(&b, "setting `voters`: a has 1, and this member 3"));
+    wait_until("a names b", || has_problem(&a, "option `voters`: b has 3, and this member 1; restart them"));
+    wait_until("b names a", || has_problem(&b, "option `voters`: a has 1, and this member 3"));
     assert_eq!(names(&a, true), ["a"]);
     wait_until("b expects no vote", || !has_problem(&b, "no vote yet"));
     b.close();

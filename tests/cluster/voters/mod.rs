@@ -311,7 +311,7 @@ fn absent_voters_that_leave_no_failure_to_tolerate_are_a_problem_with_a_way_out(
     cluster.kill(2);
     let warning = format!(
         "only 2 of 3 voters are reachable, so one more failure stops the cluster: start n3 again, or another member \
-         after `spinney member remove {gone}`; if members come and go, use setting `voters`"
+         after `spinney member remove {gone}`; if members come and go, use option `voters`"
     );
     wait_until("the warning", || store.status().problems.contains(&warning));
     // Without the setting, a new member is one more voter, and that does not help.
@@ -327,12 +327,12 @@ fn invalid_settings_are_refused_with_a_way_out() {
     let root = directory();
     let member = || small().dir(root.path()).listen("127.0.0.1:0");
     for (builder, expected) in [
-        (member().voters(0), "setting `voters` is 0, but must be an odd number from 1 to 9"),
-        (member().voters(2), "setting `voters` is 2, but must be an odd number"),
-        (member().voters(11), "setting `voters` is 11"),
-        (member().forget_after(FORGET_AFTER), "setting `forget_after` needs setting `voters`"),
+        (member().voters(0), "option `voters` is 0, but must be an odd number from 1 to 9"),
+        (member().voters(2), "option `voters` is 2, but must be an odd number"),
+        (member().voters(11), "option `voters` is 11"),
+        (member().forget_after(FORGET_AFTER), "option `forget_after` needs option `voters`"),
         (member().voters(3).forget_after(Duration::ZERO), "must be at least 3 s"),
-        (small().dir(root.path()).voters(3), "setting `listen` is missing"),
+        (small().dir(root.path()).voters(3), "option `listen` is missing"),
     ] {
         let error = builder.open().unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");

@@ -33,6 +33,7 @@ use crate::base::model::codec;
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::{Index, LogIndex, MemberId, Timestamp};
 use crate::base::model::lineage::Lineage;
+use crate::base::options::TREE_BYTES;
 use crate::consensus::net::{self, LocalIdentity};
 use crate::consensus::raft::{LeaderError, Message, ProposalError, Request, Role, StopReason};
 use crate::engine::clock::Clock;
@@ -615,7 +616,7 @@ impl Driver {
             (PendingRequest::Write { responder, .. }, CallerAnswer::Refused(ProposalError::Late))
                 if deadline > self.local.clock.monotonic() + TICK =>
             {
-                let what = "the tree of the leader cannot take the write (setting `tree_bytes`)".to_owned();
+                let what = format!("the tree of the leader cannot take the write ({TREE_BYTES})");
                 responder.send(Err(Error::NoSpace { what }));
             }
             (request, CallerAnswer::Refused(ProposalError::Late)) => request.fail(false, Error::TimedOut),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::{LogIndex, MemberId, Term};
+use crate::base::options::ADVERTISE;
 use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::consensus::raft::Role;
 use crate::engine::cluster::local::LocalMember;
@@ -158,7 +159,7 @@ fn snapshot_problems(local: &LocalMember) -> Vec<HealthProblem> {
         let name = &addresses.name;
         let text = format!(
             "member {name} needs a snapshot, but cannot be reached at its address, {error}: restart it with one \
-             where it listens (setting `advertise`)"
+             where it listens ({ADVERTISE})"
         );
         Some(HealthProblem::new(ProblemKind::SnapshotUndeliverable, text).about(member))
     };

@@ -51,7 +51,7 @@ fn check_own_hosts(server: &MemberAddresses, certificate: &PeerCertificate) -> R
         None => Ok(()),
         Some(address) => Err(format!(
             "the certificate of the new member does not name the host of its address {address}: use a certificate with \
-             that host in subjectAltName, or an address that the certificate names (setting `advertise`)"
+             that host in subjectAltName, or advertise an address that the certificate names"
         )),
     }
 }
@@ -71,7 +71,7 @@ fn check_replaced_host(
     }
     Err(format!(
         "the name {:?} belongs to a member at a host that the certificate of the new member does not name: run \
-         `spinney -u root member remove {member}` first, or choose another name (setting `member`)",
+         `spinney -u root member remove {member}` first, or choose another name",
         replaced.name
     ))
 }
@@ -100,7 +100,7 @@ fn how_to_add(local: &LocalMember, server: &MemberAddresses, place: JoinPlace) -
     format!(
         "the cluster authenticates its clients, so `root` has to add new members: run \
          {remove}`spinney -u root member add {name} {scheme}://{address}`, then start this member again; or set \
-         the same secret for all members (setting `secret`)"
+         the same secret for all members"
     )
 }
 

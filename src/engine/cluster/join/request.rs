@@ -10,6 +10,7 @@ use crossbeam_channel::{Receiver, unbounded};
 use crate::base::model::codec;
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::ClusterId;
+use crate::base::options::JOIN;
 use crate::base::os::threads::spawn;
 use crate::consensus::net::{self, NetError, Refusal, Secret};
 use crate::consensus::wal::Identity;
@@ -47,7 +48,11 @@ pub(crate) struct JoinFailure {
 
 impl From<JoinFailure> for Error {
     fn from(failure: JoinFailure) -> Self {
-        Self::NotJoined { why: failure.why }
+        let JoinFailure { mut why, is_final } = failure;
+        if !is_final {
+            why += &format!("; check the members in {JOIN}, and that it has their addresses for peers");
+        }
+        Self::NotJoined { why }
     }
 }
 
@@ -206,14 +211,6 @@ impl Applicant {
 
 type RawResponse = Result<Vec<u8>, NetError>;
 
-/// Returns true if `why`, the text of an [`Error::NotJoined`], says that a member was reached and refused the
-/// request. The text has to be searched because adding a field to that public variant would break
-/// compatibility.
-#[cfg(any(feature = "cli", test))]
-pub(crate) fn has_refusal(why: &str) -> bool {
-    why.contains(" refuses: ") || why.contains(": refused: ")
-}
-
 impl JoinFailure {
     fn of(address: &str, error: &NetError) -> Self {
         let cause = error.source().map(|source| format!(": {source}")).unwrap_or_default();
@@ -245,15 +242,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_member_that_was_reached_refuses() {
-        assert!(has_refusal(
-            &identity_in(&codec::encode(&JoinResponse::stopped()), "h:1").err().unwrap().why
-        ));
-        let refuses = |error| has_refusal(&JoinFailure::of("h:1", &error).why);
-        assert!(refuses(NetError::Refused(Refusal::SecretDiffers)));
-        assert!(!refuses(NetError::TimedOut));
+    fn the_addresses_are_doubted_only_if_no_member_has_refused() {
+        let doubts =
+            |failure| Error::from(failure).to_string().contains("check the members in option `join`");
+        assert!(!doubts(identity_in(&codec::encode(&JoinResponse::stopped()), "h:1").err().unwrap()));
+        assert!(!doubts(JoinFailure::of("h:1", &NetError::Refused(Refusal::SecretDiffers))));
+        assert!(doubts(JoinFailure::of("h:1", &NetError::TimedOut)));
         let source = io::Error::from_raw_os_error(libc::ECONNREFUSED);
-        assert!(!refuses(NetError::Io { action: "connect", source }));
+        assert!(doubts(JoinFailure::of("h:1", &NetError::Io { action: "connect", source })));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::listen::configured_addresses;
 use crate::base::model::entry::{EntryId, HardState, MemberAddresses, Membership};
 use crate::base::model::ids::{ClusterId, MemberId, Term};
+use crate::base::options::DIR;
 use crate::consensus::raft::is_initial_member;
 use crate::consensus::wal::{Disk, Identity, Recovery};
 use crate::engine::ClusterConfig;
@@ -41,7 +42,7 @@ pub(super) fn existing_member(
 
     // From here on, the directory belongs to one of the cluster's initial members, and its log contains no
     // entries.
-    let refuse = |reason: &str| Error::InvalidSetting { setting: "dir", reason: reason.to_owned() };
+    let refuse = |reason: &str| Error::invalid_option(DIR, reason);
     if !cluster.join.is_empty() {
         // Refuse the option `join` with this directory, because it would keep the old member id. The log may
         // be empty because the disk was lost, while the cluster still relies on entries that were
@@ -92,7 +93,7 @@ pub(super) fn check_name(replica: &Replica, name: &str) -> Result<(), Error> {
          directory of {name}",
         own = own.name
     );
-    Err(Error::InvalidSetting { setting: "dir", reason })
+    Err(Error::invalid_option(DIR, reason))
 }
 
 /// Returns the settings with which the member on `disk` finds its cluster.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 
 use crate::base::model::entry::MemberAddresses;
+use crate::base::options::{ADVERTISE, LISTEN};
 use crate::engine::cluster::config::{ClusterConfig, without_scheme};
 use crate::error::Error;
 
@@ -20,10 +21,8 @@ const BIND_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) fn listen(cluster: &ClusterConfig) -> Result<Vec<TcpListener>, Error> {
     let listen = |address: &String| {
         let address = without_scheme(address);
-        bind(address).map_err(|source| Error::InvalidSetting {
-            setting: "listen",
-            reason: format!("cannot be {address}: {source}"),
-        })
+        bind(address)
+            .map_err(|source| Error::invalid_option(LISTEN, format!("cannot be {address}: {source}")))
     };
     let listeners: Result<Vec<_>, _> =
         cluster.listen.iter().chain(&cluster.also_listen).map(listen).collect();
@@ -83,12 +82,12 @@ pub(super) fn own_addresses(
         peer_addresses = configured_addresses(cluster, &cluster.name);
     }
     if peer_addresses.is_empty() {
-        let reason = |source| Error::InvalidSetting { setting: "listen", reason: format!("{source}") };
+        let reason = |source| Error::invalid_option(LISTEN, format!("{source}"));
         let address = listener.local_addr().map_err(reason)?;
         if address.ip().is_unspecified() {
             let reason =
                 format!("is missing: peers cannot connect to {address}, which stands for all addresses");
-            return Err(Error::InvalidSetting { setting: "advertise", reason });
+            return Err(Error::invalid_option(ADVERTISE, reason));
         }
         peer_addresses.push(address.to_string());
     }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   stored stop reason ──────────────────────────────────────────────────► refuse
-//!   empty directory, setting `join` ─────────────────────────────────────► join, then start
+//!   empty directory, option `join` ──────────────────────────────────────► join, then start
 //!   otherwise: read the directory ──► ask the peers ──► decide ─┬─ Serve, Bootstrap ──► start
 //!                       ▲                                       ├─ Join ──────────────► join, then start
 //!                       │                                       ├─ Retire ────────────► refuse
@@ -29,6 +29,7 @@ use super::join::request::JoinFailure;
 use super::standing::Standing;
 use super::status::ClusterStatus;
 use crate::base::model::entry::MemberAddresses;
+use crate::base::options::DIR;
 use crate::consensus::raft::is_initial_member;
 use crate::consensus::wal::{Disk, Identity, Recovery};
 use crate::engine::StoreConfig;
@@ -243,9 +244,7 @@ impl MemberOpener<'_> {
         let unopened = UnopenedReplica::read(Arc::clone(&self.disk), config, identity, mode, random());
         let unopened = unopened.map_err(|error| match error {
             OpenError::Log(error) => Error::from(error),
-            other @ OpenError::OtherMember { .. } => {
-                Error::InvalidSetting { setting: "dir", reason: other.to_string() }
-            }
+            other @ OpenError::OtherMember { .. } => Error::invalid_option(DIR, other.to_string()),
         })?;
         check_name(unopened.replica(), &self.cluster.name)?;
 
@@ -285,6 +284,6 @@ impl MemberOpener<'_> {
             let known_at = reason.known_at().unwrap_or("another member").to_owned();
             return Error::Forgotten { member: self.cluster.name.clone(), known_at };
         }
-        super::catch_up::open_error(reason, self.cluster.peers_setting())
+        super::catch_up::open_error(reason, self.cluster.peers_option())
     }
 }

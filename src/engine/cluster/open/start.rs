@@ -190,7 +190,7 @@ pub(super) fn start(
         replace_after: if has_automatic_voters { Some(cluster.replace_after()) } else { None },
         peer_addresses,
         cluster_existed,
-        peers_setting: cluster.peers_setting(),
+        peers_option: cluster.peers_option(),
         threads: Mutex::new(threads),
     }))
 }

@@ -18,6 +18,7 @@ use parking_lot::{Condvar, Mutex};
 use super::join_place::{Refused, is_full};
 use crate::base::model::entry::{EntryId, Membership};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
+use crate::base::options::{CLUSTER_TOKEN, PEERS, VOTERS};
 use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::consensus::net::{Refusal, RefusedConnection};
 use crate::consensus::raft::Role;
@@ -235,9 +236,11 @@ impl ClusterStatus {
                 continue;
             };
             let advice = if *refusal == Refusal::Cluster && self.leader.is_none() {
-                "; all initial members need the same setting `peers` and setting `cluster_token`; if the cluster was \
-                 recovered or restored, move this member's directory away (it may hold the only copy of some writes) \
-                 and let it join as a new member"
+                &format!(
+                    "; all initial members need the same {PEERS} and {CLUSTER_TOKEN}; if the cluster was recovered or \
+                     restored, move this member's directory away (it may hold the only copy of some writes) and let it \
+                     join as a new member"
+                )
             } else if *refusal == Refusal::Version {
                 "; upgrade the older of the two: with etcd's v3 API enabled, all members need 0.3 or later, and in a \
                  cluster that 0.4 has created, 0.4 or later"
@@ -290,7 +293,7 @@ impl ClusterStatus {
             let theirs = shown(count);
             let own = shown(self.votes.count);
             let text = format!(
-                "members differ in setting `voters`: {name} has {theirs}, and this member {own}; restart them with the \
+                "members differ in {VOTERS}: {name} has {theirs}, and this member {own}; restart them with the \
                  same number"
             );
             HealthProblem::new(ProblemKind::VotersDiffer, text).about(member)
@@ -313,7 +316,7 @@ impl ClusterStatus {
         let advice = match self.votes.count {
             Some(_) => "another member, which takes its vote".to_owned(),
             None => format!(
-                "another member after `spinney member remove {first}`; if members come and go, use setting `voters`"
+                "another member after `spinney member remove {first}`; if members come and go, use {VOTERS}"
             ),
         };
         let text = format!(

@@ -24,6 +24,7 @@ use super::{CachedSettings, MirrorEngine};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
+use crate::base::options::{TREE_BYTES, hint};
 use crate::engine::mirror::protocol::{self, FRAME_BYTES_MAX, Image, ImageLoader, Prefixes};
 
 /// Every cache file starts with these bytes. The format number follows, as in `MAGIC_1` and `MAGIC_2`.
@@ -193,7 +194,8 @@ fn read_file(path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
         return Err(io::Error::other("it is not a file"));
     }
     if metadata.len() > bytes_max as u64 {
-        return Err(io::Error::other("it is too large (setting `tree_bytes`): raise that, or mirror less"));
+        let why = format!("it is too large for the tree{}: mirror less", hint(&[TREE_BYTES]));
+        return Err(io::Error::other(why));
     }
 
     let mut bytes = Vec::new();

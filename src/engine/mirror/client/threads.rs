@@ -12,6 +12,7 @@ use super::connection::Connection;
 use super::{ConnectError, Delivery, MirrorEngine, content_bytes_max};
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
+use crate::base::options::{HISTORY_BYTES, TREE_BYTES, hint};
 use crate::engine::mirror::protocol::{
     Changes, ConnectionId, FRAME_BYTES_MAX, Image, ImageLoader, ImagePart, ToMirror,
 };
@@ -139,9 +140,10 @@ impl MirrorEngine {
             if incoming.bytes > content_bytes_max(&self.shared.config) {
                 // The batch of changes is too large to buffer. After this error, the next connection asks for
                 // a complete copy of the current data instead, which may be far smaller.
-                return Err(ConnectError::Invalid(
-                    "its changes do not fit (setting `history_bytes`)".to_owned(),
-                ));
+                return Err(ConnectError::Invalid(format!(
+                    "its changes do not fit{}",
+                    hint(&[HISTORY_BYTES])
+                )));
             }
             incoming.bytes += frame.changes.iter().map(|change| change.bytes()).sum::<usize>();
             incoming.changes.append(&mut frame.changes);
@@ -201,8 +203,8 @@ impl MirrorEngine {
             incoming.bytes += chunk.len();
         }
         if incoming.bytes > content_bytes_max(&self.shared.config) {
-            let why = "its content does not fit (setting `tree_bytes`): raise it, or mirror less";
-            return Err(ConnectError::Permanent(why.to_owned()));
+            let why = format!("its content does not fit into the tree{}: mirror less", hint(&[TREE_BYTES]));
+            return Err(ConnectError::Permanent(why));
         }
 
         let invalid = |error| ConnectError::Invalid(format!("its image is invalid: {error}"));

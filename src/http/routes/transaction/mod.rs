@@ -69,7 +69,7 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, body: &mut Body)
             response::number(response.headers_mut(), X_ETCD_INDEX, index.get());
             response
         }
-        Err(error) => context.rename_options_in(error).into_response(),
+        Err(error) => error.into_response(),
     };
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     response

@@ -15,7 +15,7 @@ pub(super) async fn describe(context: &ApiContext) -> Value {
     let problems = problems.into_iter();
     #[cfg(feature = "tls")]
     let problems = problems.chain(context.info().tls.iter().find_map(crate::http::Tls::certificate_problem));
-    let problem = |HealthProblem { kind, text, .. }| json!({"text": context.rename_options(&text), "remedy": remedy(kind)});
+    let problem = |HealthProblem { kind, text, .. }| json!({"text": text, "remedy": remedy(kind)});
 
     // Ask the other members for what only they know: their progress, and their number of mirrors.
     let store = context.store();

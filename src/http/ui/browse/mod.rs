@@ -78,7 +78,7 @@ pub(crate) async fn handle(
         Browse::Cluster => Ok(json(cluster::describe(context).await)),
         Browse::Whoami => whoami(context, parts).await,
     };
-    let mut response = result.unwrap_or_else(|error| context.rename_options_in(error).into_response());
+    let mut response = result.unwrap_or_else(ApiError::into_response);
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     // Without this header, a browser would store the values in its disk cache.
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));

@@ -56,7 +56,7 @@ pub(crate) async fn revert(context: &ApiContext, parts: &Parts, path: &[u8]) -> 
 
 /// Turns a handler's result into a response, and adds the header with the cluster's id.
 fn finish(context: &ApiContext, result: Result<ApiResponse, ApiError>) -> ApiResponse {
-    let mut response = result.unwrap_or_else(|error| context.rename_options_in(error).into_response());
+    let mut response = result.unwrap_or_else(ApiError::into_response);
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     response
 }

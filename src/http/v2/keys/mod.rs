@@ -69,7 +69,7 @@ pub(crate) async fn handle(
         Err(error) => Err(error),
     };
 
-    let mut response = result.unwrap_or_else(|error| context.rename_options_in(error).into_response());
+    let mut response = result.unwrap_or_else(ApiError::into_response);
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
     // The lineage identifies the history that this member's data belongs to. It is sent only on request, so
     // that all other responses remain identical to etcd's.

@@ -16,6 +16,7 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 
 use crate::base::model::ids::MemberId;
+use crate::base::options::LISTEN;
 use crate::compat::json_reader::{FromJson as _, JsonValue, TypeMismatch};
 use crate::compat::json_writer;
 use crate::compat::peer_urls::peer_urls;
@@ -30,9 +31,10 @@ pub(in crate::http) use data::{
     MemberChange, MemberEntry, MembersAndLeader, change_members, is_member, rejected_connections,
 };
 
-/// The error message for a change of members in a store without a cluster.
-pub(in crate::http) const NOT_A_CLUSTER: &str =
-    "this store is not a member of a cluster: start it with setting `listen` to make it one";
+/// Returns the error message for a change of members in a store without a cluster.
+pub(in crate::http) fn not_a_cluster() -> String {
+    format!("this store is not a member of a cluster: start it with {LISTEN} to make it one")
+}
 
 /// Handles a request to `/v2/members`. `path` is the rest of its path.
 pub(crate) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], body: &mut Body) -> ApiResponse {
@@ -70,7 +72,7 @@ async fn refuse_unless_root(context: &ApiContext, parts: &Parts) -> Option<ApiRe
     match rights {
         Ok(rights) if rights.check_root().is_ok() => None,
         Ok(_) => Some(response::message(StatusCode::UNAUTHORIZED, "Insufficient credentials")),
-        Err(error) => Some(error_response(context, &error, context.member_id())),
+        Err(error) => Some(error_response(&error, context.member_id())),
     }
 }
 
@@ -139,7 +141,7 @@ async fn add(context: &ApiContext, parts: &Parts, body: &mut Body) -> Result<Api
             Ok(response::json(StatusCode::CREATED, out))
         }
         Ok(None) => Err(response::message(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error")),
-        Err(error) => Err(error_response(context, &error, MemberId::default())),
+        Err(error) => Err(error_response(&error, MemberId::default())),
     }
 }
 
@@ -173,7 +175,7 @@ async fn change(
         Err(Error::Denied { reason: LeaderError::Pointless }) if parts.method == Method::PUT => {
             Ok(no_content())
         }
-        Err(error) => Err(error_response(context, &error, member)),
+        Err(error) => Err(error_response(&error, member)),
     }
 }
 
@@ -200,7 +202,7 @@ async fn read_peer_urls(
     let body = context
         .read_body(body)
         .await
-        .map_err(|error| response::message(error.status(), context.rename_options(&error.to_string())))?;
+        .map_err(|error| response::message(error.status(), error.to_string()))?;
     let urls = parse_peer_urls(&body).and_then(peer_urls);
     urls.map_err(|message| response::message(StatusCode::BAD_REQUEST, message))
 }
@@ -265,9 +267,9 @@ fn url_exists() -> ApiResponse {
 
 /// Creates the response to a failed membership change, with the same HTTP status as etcd. Unlike etcd, it
 /// also states the reason when the status is 500.
-fn error_response(context: &ApiContext, error: &Error, member: MemberId) -> ApiResponse {
+fn error_response(error: &Error, member: MemberId) -> ApiResponse {
     match error {
-        Error::Alone => response::message(StatusCode::NOT_IMPLEMENTED, context.rename_options(NOT_A_CLUSTER)),
+        Error::Alone => response::message(StatusCode::NOT_IMPLEMENTED, not_a_cluster()),
         Error::Denied { reason: LeaderError::NoSuchMember } => no_such_member(member),
         Error::Denied { reason: LeaderError::Exists } => url_exists(),
         error => response::message(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),

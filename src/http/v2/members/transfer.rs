@@ -43,7 +43,7 @@ async fn transfer(context: &ApiContext, body: &mut Body) -> Result<ApiResponse, 
     let body = context
         .read_body(body)
         .await
-        .map_err(|error| response::message(error.status(), context.rename_options(&error.to_string())))?;
+        .map_err(|error| response::message(error.status(), error.to_string()))?;
     let request = match &*body {
         b"" => TransferRequest::default(),
         body => serde_json::from_slice(body)
@@ -59,7 +59,7 @@ async fn transfer(context: &ApiContext, body: &mut Body) -> Result<ApiResponse, 
     match change_members(context, MemberChange::Transfer(successor)).await.map_err(no_thread)? {
         // `Pointless` means that the requested member is already the leader, which counts as success.
         Ok(_) | Err(Error::Denied { reason: LeaderError::Pointless }) => Ok(list(context, b"/leader", None)),
-        Err(error) => Err(error_response(context, &error, successor.unwrap_or_default())),
+        Err(error) => Err(error_response(&error, successor.unwrap_or_default())),
     }
 }
 

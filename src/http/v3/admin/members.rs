@@ -115,7 +115,7 @@ async fn apply_change(call: &Call, change: MemberChange) -> Result<Option<Member
     match outcome.map_err(|no_thread| Status::new(Code::Unavailable, no_thread))? {
         Ok(added) => Ok(added),
         Err(Error::Denied { reason }) => denial_as_in_etcd(&change, reason).map(|()| None),
-        Err(Error::Alone) => Err(Status::new(Code::FailedPrecondition, members::NOT_A_CLUSTER)),
+        Err(Error::Alone) => Err(Status::new(Code::FailedPrecondition, members::not_a_cluster())),
         Err(error) => Err(error.into()),
     }
 }

@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use super::selection::{ReadScope, Selection, select};
 use crate::base::model::event::PREFETCHED;
 use crate::base::node::Node;
+use crate::base::options::BUFFER_BYTES;
 use crate::http::context::ApiContext;
 use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Status};
@@ -125,8 +126,9 @@ impl NodeLists {
         // A single range is at most as large as the store, but a transaction could request it 128 times. Stop
         // once the ranges read so far exceed the server's buffers.
         if self.bytes > context.limits().buffer_bytes {
-            let message = "the ranges of the transaction are too large together: read them one by one, or raise setting \
-                           `buffer_bytes`";
+            let message = format!(
+                "the ranges of the transaction are too large together: read them one by one, or raise {BUFFER_BYTES}"
+            );
             return Err(Status::new(Code::ResourceExhausted, message));
         }
 

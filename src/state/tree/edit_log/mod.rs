@@ -24,6 +24,7 @@ use crate::base::model::event::{Action, Change, Effect, PREFETCHED};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
+use crate::base::options::{EDITS, HISTORY_BYTES};
 
 /// Limits of the edit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +43,7 @@ impl EditLimits {
 
 impl Default for EditLimits {
     fn default() -> Self {
-        Self { edits: 10_000, bytes: 32 << 20 }
+        Self { edits: EDITS.default_number(), bytes: HISTORY_BYTES.default_number::<usize>() / 2 }
     }
 }
 
