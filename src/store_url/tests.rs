@@ -284,21 +284,14 @@ fn no_error_shows_a_part_of_a_password() {
     }
 }
 
-/// Released programs rely on each line of the list. Run with `UPDATE_GOLDENFILES=1` after adding an option.
 #[test]
-fn the_options_are_those_in_the_list() {
-    let mut lines = Vec::new();
-    for option in url_options() {
+fn the_surface_is_as_listed() {
+    let describe = |option: options::StoreOption| {
         let kinds: Vec<_> = option.modes.iter().map(|mode| format!("{mode:?}").to_lowercase()).collect();
-        lines.push(format!("{} {}\n", option.name, kinds.join(",")));
-    }
-    lines.sort();
-
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/surface/url_options.txt");
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        std::fs::write(path, lines.concat()).unwrap();
-    }
-    assert_eq!(lines.concat(), std::fs::read_to_string(path).unwrap().replace('\r', ""));
+        format!("{} {}", option.name, kinds.join(","))
+    };
+    let heading = "The options of a store URL, each with the kinds of store that take it.";
+    crate::test_surface::compare("url_options.txt", heading, url_options().map(describe).collect());
 }
 
 #[test]

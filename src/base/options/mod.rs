@@ -57,7 +57,7 @@ pub(crate) struct StoreOption {
     pub(crate) default: Option<&'static str>,
     /// The help of a flag that is generated from this row. Other flags are declared in `src/cli/args/serve.rs`.
     pub(crate) help: Option<&'static str>,
-    /// How that help describes the default, if `default` does not tell the whole truth.
+    /// How that help describes a default that depends on something else. The flag then has no fixed default.
     pub(crate) default_in_help: Option<&'static str>,
 }
 

@@ -27,11 +27,13 @@ pub(crate) const KEY_BYTES: StoreOption =
 pub(crate) const TRANSACTION_BYTES: StoreOption = StoreOption::new("transaction_bytes", Size, ALL)
     .default("4M")
     .flag("transaction-bytes")
-    .help("Maximum size of a transaction");
+    .help("Maximum size of a transaction")
+    .default_in_help("4M, or more with --max-request-bytes");
 pub(crate) const TREE_BYTES: StoreOption = StoreOption::new("tree_bytes", Size, ALL)
     .default("2G")
     .flag("tree-bytes")
-    .help("Maximum memory for all keys and values; beyond it, only deletes are accepted");
+    .help("Maximum memory for all keys and values; beyond it, only deletes are accepted")
+    .default_in_help("--quota-backend-bytes, or 2G");
 pub(crate) const LOG_BYTES: StoreOption = StoreOption::new("log_bytes", Size, SERVERS)
     .default("64M")
     .flag("log-bytes")

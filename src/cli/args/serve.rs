@@ -252,7 +252,7 @@ pub(crate) struct Serve {
     pub(crate) client_flags: ClientFlags,
 }
 
-/// The flags that are generated from the table of options, and the values that they were given.
+/// The flags that are generated from the table of options, and their values.
 #[derive(Debug)]
 pub(crate) struct StoreLimits(pub(crate) Vec<(StoreOption, OptionValue)>);
 
@@ -282,9 +282,9 @@ impl FromArgMatches for StoreLimits {
 /// Returns the flag of `option`, or `None` if the option has none, or one that is declared in this file.
 fn generated_flag(option: &StoreOption) -> Option<Arg> {
     let (flag, help, form) = (option.flag?, option.help?, option.form);
-    let help = match option.default_in_help.or(option.default) {
-        Some(default) => format!("{help} [default: {default}]"),
-        None => help.to_owned(),
+    let (help, default) = match option.default_in_help {
+        Some(description) => (format!("{help} [default: {description}]"), None),
+        None => (help.to_owned(), option.default),
     };
     let value_name = match form {
         ValueForm::Size => "SIZE",
@@ -296,6 +296,7 @@ fn generated_flag(option: &StoreOption) -> Option<Arg> {
         .env(format!("ETCD_{}", flag.to_ascii_uppercase().replace('-', "_")))
         .value_name(value_name)
         .value_parser(move |text: &str| form.parse(text).map_err(|expected| format!("should be {expected}")))
+        .default_value(default)
         .help(help)
         .help_heading("Limits, in bytes or as 5M");
     Some(arg)

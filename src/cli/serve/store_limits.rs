@@ -25,7 +25,7 @@ const WRITE_BYTES_MAX: u64 = 15 << 20;
 const SEGMENT_OVERHEAD: u64 = 64 << 10;
 
 impl StoreLimits {
-    /// Returns the value of the flag of `option`, or `None` if the flag is not set.
+    /// Returns the value of the flag of `option`, or `None` if it is not set and has no fixed default.
     fn given(&self, option: StoreOption) -> Option<u64> {
         match self.0.iter().find(|(given, _)| *given == option)? {
             (_, OptionValue::Number(number)) => Some(*number),
