@@ -90,7 +90,7 @@ impl Admission {
     /// Reserves queue memory for a command that is submitted asynchronously. Blocking writes need no
     /// reservation, because each thread can have only one of them pending.
     ///
-    /// Fails with [`Error::Busy`] if the submitted writes exceed the setting `queue_bytes` already.
+    /// Fails with [`Error::Busy`] if the submitted writes exceed the option `queue_bytes` already.
     pub(super) fn reserve_queue(&self, command: &Command) -> Result<Reservation, Error> {
         let mut operations = command.operations().peekable();
         let is_renewal = operations.peek().is_some() && operations.all(OperationRef::is_renewal);
@@ -107,7 +107,7 @@ impl Admission {
     /// Reserves the space in the tree that `command` needs.
     ///
     /// Fails with [`Error::NoSpace`] if the tree is full, or if this write and the other pending writes
-    /// together would exceed the setting `tree_bytes`.
+    /// together would exceed the option `tree_bytes`.
     pub(super) fn reserve_growth(&self, command: &Command) -> Result<Reservation, Error> {
         let bound = command.v3_action().map_or_else(|| growth_bound(command.operations()), v3_growth_bound);
         if bound == 0 {

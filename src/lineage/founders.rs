@@ -15,7 +15,7 @@ use crate::base::model::ids::{ClusterId, MemberId};
 use crate::consensus::raft::InitialMemberReply;
 
 /// Translates the profile `peer` into a reply for the bootstrap check of `asking`, an initial member with an
-/// empty directory. `expected` is the member that the settings place at the peer's address. Returns `None` if
+/// empty directory. `expected` is the member that the options place at the peer's address. Returns `None` if
 /// a different member answered there, and its profile does not show that the cluster already exists.
 #[must_use]
 pub fn founder_reply(
@@ -28,9 +28,9 @@ pub fn founder_reply(
         // If the peer is configured as the expected member but its data has another identity, it has run
         // alone, or was restored or recovered. The others must join it. Otherwise they would form a second
         // cluster without its data.
-        let has_expected_settings = peer.configured == Some(expected);
+        let has_expected_options = peer.configured == Some(expected);
         let is_in_changed_cluster = peer.data.cluster == cluster && peer.has_membership_changed;
-        return (has_expected_settings || is_in_changed_cluster).then_some(InitialMemberReply::MustRejoin);
+        return (has_expected_options || is_in_changed_cluster).then_some(InitialMemberReply::MustRejoin);
     }
 
     // A peer that has stopped reports no log position, because it may lack entries that it has acknowledged.

@@ -23,7 +23,7 @@
 //!   because a member was started from an old copy of its disk.
 //! - To *ask* an address means to send this member's profile there, and to receive the other member's
 //!   profile. A *greeting* is a profile that is sent over a Raft connection.
-//! - A *founder* is an initial member: one of those that form a cluster from the setting `peers`.
+//! - A *founder* is an initial member: one of those that form a cluster from the option `peers`.
 //! - A *rival* is a process that claims to serve clients with conflicting data.
 //! - A *stray* ran as a single store and was then configured for a cluster, but has not become part of it.
 //! - To *retire* means to stop taking part, with a [`StopReason`] for the operator.

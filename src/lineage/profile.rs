@@ -24,12 +24,12 @@ pub struct Profile {
     pub name: String,
     /// The addresses at which the member listens for peers. Empty until it has started to listen.
     pub addresses: Vec<String>,
-    /// The cluster id and member id that follow from the member's setting `peers`. They differ from the ids
+    /// The cluster id and member id that follow from the member's option `peers`. They differ from the ids
     /// in its data directory if the member has run alone, has joined later, or was restored or recovered.
     pub configured: Option<(ClusterId, MemberId)>,
-    /// True if the member's settings describe a different cluster than the one that its data belongs to, and
+    /// True if the member's options describe a different cluster than the one that its data belongs to, and
     /// both clusters could run at the same time.
-    pub is_outside_settings: bool,
+    pub is_outside_options: bool,
     /// Whether the member has data and a leader.
     pub phase: Phase,
     /// How long the process had run when it made this profile.
@@ -104,7 +104,7 @@ impl Profile {
             name: config.name.clone(),
             addresses: Vec::new(),
             configured: config.peers.as_ref().map(|(own, _)| (own.cluster, own.member)),
-            is_outside_settings: config.describes_other_cluster(replica.identity(), membership),
+            is_outside_options: config.describes_other_cluster(replica.identity(), membership),
             phase,
             running_time: RunningTime::default(),
             data: DataSummary::of(replica),
@@ -151,7 +151,7 @@ impl Profile {
     /// of that cluster. A restored member is never a stray, because the operator chose its data on purpose.
     #[must_use]
     pub fn is_stray(&self) -> bool {
-        self.is_outside_settings && !self.data.lineage.has_ancestors()
+        self.is_outside_options && !self.data.lineage.has_ancestors()
     }
 
     /// Returns the addresses of this member, and of those that it is connected to.

@@ -11,7 +11,7 @@ use crate::base::model::ids::{BootId, Index};
 pub struct OwnState {
     /// The description of itself that this member sends to its peers.
     pub profile: Profile,
-    /// The setting `cluster_token`.
+    /// The option `cluster_token`.
     pub token: String,
     /// The id of this member's previous start, according to its data directory. `None` if the directory was
     /// empty.

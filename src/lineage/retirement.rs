@@ -126,10 +126,10 @@ fn precedence_of_clusters(state: &OwnState, peer: &Profile, reply: &Reply) -> Pr
 
     if !is_meant_as_one_cluster(own, peer) {
         // Normally the peer is ignored, because its address may have been reused for an unrelated cluster.
-        // The exception is a member that is still alone, and whose settings tell it to form a cluster with
+        // The exception is a member that is still alone, and whose options tell it to form a cluster with
         // whatever runs at this address.
         let is_configured = reply.target().is_some_and(|target| target.is_configured);
-        let is_alone = own.is_outside_settings && own.members.len() == 1;
+        let is_alone = own.is_outside_options && own.members.len() == 1;
         let has_yet_to_join = own.is_stray() && own.configured.is_none();
         return theirs_if(is_configured && is_alone && (own.phase == Phase::Starting || has_yet_to_join));
     }
@@ -150,7 +150,7 @@ fn precedence_of_clusters(state: &OwnState, peer: &Profile, reply: &Reply) -> Pr
     }
 }
 
-/// Whether the settings of either member describe the cluster of the other, so that clients would treat the
+/// Whether the options of either member describe the cluster of the other, so that clients would treat the
 /// two as one store.
 #[must_use]
 pub fn is_meant_as_one_cluster(one: &Profile, other: &Profile) -> bool {

@@ -1,4 +1,4 @@
-//! The settings with which a member finds its cluster, and the addresses that it contacts to compare its
+//! The options with which a member finds its cluster, and the addresses that it contacts to compare its
 //! data.
 
 use std::path::PathBuf;
@@ -8,17 +8,17 @@ use crate::base::model::ids::MemberId;
 use crate::consensus::raft::is_initial_member;
 use crate::consensus::wal::Identity;
 
-/// The settings with which a member finds its cluster.
+/// The options with which a member finds its cluster.
 #[derive(Clone, Debug, Default)]
 pub struct JoinConfig {
     /// Name of the member.
     pub name: String,
     /// The member's data directory. It is used only in messages to the operator.
     pub directory: PathBuf,
-    /// This member's identity and the initial membership, as derived from the setting `peers`. `None` if that
-    /// setting names no other member.
+    /// This member's identity and the initial membership, as derived from the option `peers`. `None` if that
+    /// option names no other member.
     pub peers: Option<(Identity, Membership)>,
-    /// The addresses in the setting `join`.
+    /// The addresses in the option `join`.
     pub join: Vec<String>,
     /// If set, a member with an empty directory forms a new cluster only after all its peers have answered.
     /// If they already run a cluster, it joins that cluster.
@@ -30,15 +30,15 @@ pub struct JoinConfig {
 pub struct Target {
     /// `HOST:PORT`. A host name may stand for several servers.
     pub address: String,
-    /// The initial member that should listen at this address, according to the setting `peers`.
+    /// The initial member that should listen at this address, according to the option `peers`.
     pub founder: Option<MemberId>,
-    /// Whether the address is in the settings. Otherwise it comes from the data directory, or from another
+    /// Whether the address is in the options. Otherwise it comes from the data directory, or from another
     /// member.
     pub is_configured: bool,
 }
 
 impl Target {
-    /// Creates a target that is not in the settings.
+    /// Creates a target that is not in the options.
     #[must_use]
     pub fn at(address: &str) -> Self {
         Self { address: address.to_owned(), founder: None, is_configured: false }
@@ -55,7 +55,7 @@ impl Target {
 }
 
 impl JoinConfig {
-    /// Returns the addresses to contact: all that the settings name, and those of the other voters in the
+    /// Returns the addresses to contact: all that the options name, and those of the other voters in the
     /// stored `membership`.
     ///
     /// Non-voting members (standbys) are left out, because many of them may be gone for good. The ones that
@@ -88,13 +88,13 @@ impl JoinConfig {
         targets
     }
 
-    /// Returns the name that the setting `peers` gives to an initial member.
+    /// Returns the name that the option `peers` gives to an initial member.
     pub(super) fn name_of(&self, founder: MemberId) -> Option<&str> {
         let (_, peers) = self.peers.as_ref()?;
         Some(&peers.contacts.get(&founder)?.name)
     }
 
-    /// Whether the settings describe a second cluster that could run at the same time as the member's actual
+    /// Whether the options describe a second cluster that could run at the same time as the member's actual
     /// cluster, which `own` and `membership` describe.
     #[must_use]
     pub fn describes_other_cluster(&self, own: Identity, membership: &Membership) -> bool {

@@ -1,6 +1,6 @@
 //! Interprets the flags of etcd that change what clients get, such as `--max-txn-ops`.
 //!
-//! An invalid value causes a warning instead of an error. Versions up to 0.3 ignored these settings, and a
+//! An invalid value causes a warning instead of an error. Versions up to 0.3 ignored these options, and a
 //! server that started with them must still start after an upgrade. That does not go for flags that restrict
 //! access, because the server would be more open than its operator believes.
 

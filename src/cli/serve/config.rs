@@ -33,7 +33,7 @@ pub(super) struct ServeConfig {
     pub(super) hosts: HostWhitelist,
     pub(super) tls: Option<TlsFiles>,
     pub(super) clients: ClientOptions,
-    /// Warnings about settings that work, but are probably mistakes.
+    /// Warnings about options that work, but are probably mistakes.
     pub(super) warnings: Vec<String>,
 }
 
@@ -112,7 +112,7 @@ impl ServeConfig {
         for (flag, text) in [("name", &*name), ("data-dir", &*data_dir.to_string_lossy())] {
             if text.contains(|character: char| character.is_control()) {
                 return Err(format!(
-                    "--{flag} {text:?} has a control character; a file with settings needs Unix line endings"
+                    "--{flag} {text:?} has a control character; a file with options needs Unix line endings"
                 ));
             }
         }
@@ -178,7 +178,7 @@ impl ServeConfig {
     }
 }
 
-/// Parses `--listen-client-http-urls`. Versions up to 0.3 ignored this setting, and a server that started with
+/// Parses `--listen-client-http-urls`. Versions up to 0.3 ignored this option, and a server that started with
 /// it must still start. So an unusable value only adds to the `warnings`.
 fn usable_http_urls(serve: &Serve, warnings: &mut Vec<String>) -> Vec<Url> {
     let text = serve.client_flags.listen_client_http_urls.as_deref().unwrap_or_default();

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::{Arg, ArgAction};
 
-use super::etcd_flags::{why_setting_is_ignored, why_setting_is_refused};
+use super::etcd_flags::{why_option_is_ignored, why_option_is_refused};
 use crate::cli::args::TextFormat;
 use crate::cli::transfer::document::{Children, Document};
 use crate::cli::transfer::formats::{decode, read};
@@ -19,7 +19,7 @@ const SECTIONS: [(&str, &str); 4] = [
 ];
 
 /// Reads the config file at `path`. Returns the equivalent command-line arguments, and a note to log for each
-/// setting that matches no flag. `find` looks up a flag by its name.
+/// option that matches no flag. `find` looks up a flag by its name.
 pub(crate) fn flags<'a>(
     path: &Path,
     find: impl Fn(&str) -> Option<&'a Arg>,
@@ -28,17 +28,17 @@ pub(crate) fn flags<'a>(
     let bytes = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
     let text = decode(bytes, TextFormat::Yaml).map_err(failed)?;
     let content = read(&text, TextFormat::Yaml, "/").map_err(|error| failed(error.at("/")))?;
-    let Some(Document::Directory(settings)) = content.document else { return Ok((Vec::new(), Vec::new())) };
-    let mut settings = flatten(settings);
-    settings.retain(|(_, value)| !value.is_empty());
+    let Some(Document::Directory(options)) = content.document else { return Ok((Vec::new(), Vec::new())) };
+    let mut options = flatten(options);
+    options.retain(|(_, value)| !value.is_empty());
 
     let mut flags = Vec::new();
     let mut notes = Vec::new();
-    for (name, value) in settings {
-        if let Some(why) = why_setting_is_refused(&name) {
+    for (name, value) in options {
+        if let Some(why) = why_option_is_refused(&name) {
             return Err(failed(format!("{name} is not supported: {why}")));
         }
-        if let Some(why) = why_setting_is_ignored(&name) {
+        if let Some(why) = why_option_is_ignored(&name) {
             notes.push(format!("{name} in {} is ignored: {why}", path.display()));
             continue;
         }
@@ -64,30 +64,29 @@ fn boolean(text: &str) -> &str {
 }
 
 /// Flattens the config file, including its nested sections, into pairs of flag name and value.
-fn flatten(settings: Children) -> Vec<(String, String)> {
+fn flatten(options: Children) -> Vec<(String, String)> {
     let mut flat = Vec::new();
-    for (name, setting) in settings {
-        match (SECTIONS.iter().find(|(section, _)| *section == name), setting) {
+    for (name, option) in options {
+        match (SECTIONS.iter().find(|(section, _)| *section == name), option) {
             (Some((_, prefix)), Document::Directory(section)) => {
-                let section =
-                    section.iter().map(|(name, setting)| (format!("{prefix}{name}"), text(setting)));
+                let section = section.iter().map(|(name, option)| (format!("{prefix}{name}"), text(option)));
                 flat.extend(section);
             }
-            (_, setting) => flat.push((name, text(&setting))),
+            (_, option) => flat.push((name, text(&option))),
         }
     }
     flat
 }
 
 /// Formats a YAML value as the value of a flag. A list is joined with commas, and `null` becomes empty.
-fn text(setting: &Document) -> String {
-    match setting {
+fn text(option: &Document) -> String {
+    match option {
         Document::Value(value) => match &*String::from_utf8_lossy(value) {
             "null" | "Null" | "NULL" | "~" => String::new(),
             text => text.to_owned(),
         },
         Document::Directory(_) => {
-            let elements = setting.elements().unwrap_or_default();
+            let elements = option.elements().unwrap_or_default();
             elements.into_iter().map(text).collect::<Vec<_>>().join(",")
         }
     }
@@ -98,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn etcds_settings_become_flags() {
+    fn etcds_options_become_flags() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let text = "# comment\nname: 'default'\ndata-dir:\nsnapshot-count: 10000\nenable-v2: true\nlog-outputs: [stderr]\n\
                     client-transport-security:\n  cert-file: a.pem\n  client-cert-auth: no\npeer-transport-security:\n  \

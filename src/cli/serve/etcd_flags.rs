@@ -266,7 +266,7 @@ pub(crate) fn review(serve: &ArgMatches) -> Result<Vec<String>, CommandFailure> 
 }
 
 /// Explains why a key of the config file prevents the start, if it has no flag of the same name.
-pub(super) fn why_setting_is_refused(name: &str) -> Option<&'static str> {
+pub(super) fn why_option_is_refused(name: &str) -> Option<&'static str> {
     match name {
         "allowed-cn" | "allowed-hostname" => Some(CLIENT_NAMES),
         "peer-allowed-cn" | "peer-allowed-hostname" => Some(MEMBER_NAMES),
@@ -278,7 +278,7 @@ pub(super) fn why_setting_is_refused(name: &str) -> Option<&'static str> {
 
 /// Explains why a variable or a key of the config file has no effect, if it stands for one of [`LATER_FLAGS`]
 /// or has no flag in etcd. `name` is spelled like a flag.
-pub(super) fn why_setting_is_ignored(name: &str) -> Option<&'static str> {
+pub(super) fn why_option_is_ignored(name: &str) -> Option<&'static str> {
     match name {
         "experimental-snapshot-catch-up-entries" => Some(SNAPSHOTS),
         _ => {
@@ -313,7 +313,7 @@ pub(crate) fn unknown_variables(serve: &Command) -> Vec<String> {
         let is_for_serve = name.starts_with(PREFIX) && !name.starts_with(WATCH_PREFIX);
         if is_for_serve && !value.is_empty() && !known.contains(&name) {
             let flag = name[PREFIX.len()..].replace('_', "-").to_lowercase();
-            let why = why_setting_is_ignored(&flag).unwrap_or("there is no such flag");
+            let why = why_option_is_ignored(&flag).unwrap_or("there is no such flag");
             unknown.push(format!("{name} is ignored: {why}"));
         }
     }

@@ -151,7 +151,7 @@ pub(super) fn bind_flag(flag: &str, urls: &[Url]) -> Result<Vec<Listener>, Strin
 }
 
 /// Adds the sockets for `--listen-client-http-urls` to `listeners`. A failure is only logged, because versions
-/// up to 0.3 ignored this setting, and so started even if its port was taken.
+/// up to 0.3 ignored this option, and so started even if its port was taken.
 pub(super) fn add_http_listeners(listeners: &mut Vec<Listener>, urls: &[Url]) {
     for url in urls {
         if let Err(error) = add_listener(listeners, url) {

@@ -1,4 +1,4 @@
-//! Automatic voters: with the setting `voters`, a cluster keeps a fixed number of voters among its live
+//! Automatic voters: with the option `voters`, a cluster keeps a fixed number of voters among its live
 //! members, without help from an operator.
 //!
 //! The other members are *standbys*: Raft learners that receive the log, and are promoted when a voter has to
@@ -69,7 +69,7 @@ pub enum Intent {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// The number of voters that the sender is configured to keep. `None` if the sender runs without the
-    /// setting `voters`. The leader promotes such a member only when the member asks for it.
+    /// option `voters`. The leader promotes such a member only when the member asks for it.
     pub count: Option<usize>,
     /// Whether the sender wants to be a voter.
     pub intent: Intent,
@@ -223,7 +223,7 @@ impl Voters {
                     counts.push(count);
                     most = most.max(count);
                 }
-                // A member without the setting asks for its own vote, so there is no upper limit.
+                // A member without the option asks for its own vote, so there is no upper limit.
                 None => most = usize::MAX,
             }
         }
@@ -276,7 +276,7 @@ impl Voters {
         self.peers.iter().filter_map(|(peer, report)| Some((*peer, report.as_ref()?)))
     }
 
-    /// Returns true if the leader has reported that it runs without the setting `voters`. Such a leader
+    /// Returns true if the leader has reported that it runs without the option `voters`. Such a leader
     /// promotes a learner only on request.
     #[must_use]
     pub fn has_manual_leader(&self, raft: &Raft) -> bool {

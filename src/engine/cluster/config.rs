@@ -30,7 +30,7 @@ const LEASE: raft::Lease = raft::Lease { tick_ms: TICK.as_millis() as u32, drift
 /// maximum election timeouts. That leaves it enough time to restart.
 const TIMEOUTS_UNTIL_REPLACED: u32 = 5;
 
-/// The largest allowed value of the setting `voters`. More voters would slow writes down and add little
+/// The largest allowed value of the option `voters`. More voters would slow writes down and add little
 /// safety.
 const VOTERS_MAX: usize = 9;
 
@@ -50,7 +50,7 @@ pub(crate) struct ClusterConfig {
     pub(crate) client_urls: Vec<String>,
     /// Names and addresses of the initial members, including this one. A name may have several addresses.
     pub(crate) peers: Vec<(String, String)>,
-    /// The setting `wait_for_peers`: how long a member with an empty directory waits for the other initial
+    /// The option `wait_for_peers`: how long a member with an empty directory waits for the other initial
     /// members. If `None`, a majority of the initial members is enough to start the cluster.
     pub(crate) peers_timeout: Option<Duration>,
     /// Names and addresses of further members, which are not among the initial ones in `peers`. They are

@@ -92,7 +92,7 @@ impl Member {
             member,
             boot: BootId::new(id),
             addresses: vec![format!("m{id}")],
-            is_outside_settings: matches!(settings, Settings::UnusedPeers | Settings::UnusedJoin),
+            is_outside_options: matches!(settings, Settings::UnusedPeers | Settings::UnusedJoin),
             phase,
             running_time: RunningTime(1_000),
             data: data.summary.clone(),
@@ -186,7 +186,7 @@ fn an_empty_member_stops_no_member_with_data() {
 #[test]
 fn a_cluster_without_keys_gives_way_to_its_member_that_has_run_alone() {
     for_all_meetings(&[Phase::Empty], RUNNING, |empty, other, source| {
-        let has_run_alone = other.state.profile.is_outside_settings && other.data.generation == 0;
+        let has_run_alone = other.state.profile.is_outside_options && other.data.generation == 0;
         let is_its_member = empty.data.summary.cluster == CONFIGURED && other.describes(empty);
         !has_run_alone || !is_its_member || empty.stop_for(other, source) == Some(StopKind::OtherCluster)
     });
@@ -241,7 +241,7 @@ fn a_member_continues_if_it_has_a_leader_or_has_heard_of_one() {
         let is_leader_reported = matches!(one.phase(), Phase::Starting | Phase::Leaderless);
         let one =
             Member { data: one.data.clone(), state: OwnState { is_leader_reported, ..one.state.clone() } };
-        let has_run_alone = one.state.profile.is_outside_settings && one.data.generation == 0;
+        let has_run_alone = one.state.profile.is_outside_options && one.data.generation == 0;
         has_run_alone || one.stop_for(other, source).is_none()
     });
 }

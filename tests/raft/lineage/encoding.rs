@@ -37,7 +37,7 @@ fn profile() -> Profile {
         name: "n".to_owned(),
         addresses: vec!["a".to_owned()],
         configured: Some((ClusterId::new(3), MemberId::new(4))),
-        is_outside_settings: true,
+        is_outside_options: true,
         phase: Phase::Serving,
         running_time: RunningTime(24),
         data,

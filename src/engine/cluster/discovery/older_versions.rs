@@ -27,7 +27,7 @@ pub(super) fn question(own: &OwnState, target: &Target, responder: Responder) ->
     }
 }
 
-/// Returns the cluster id and member id that the server at `target` should have according to the setting
+/// Returns the cluster id and member id that the server at `target` should have according to the option
 /// `peers`. An unknown id is zero.
 fn expected_identity(own: &OwnState, target: &Target) -> (ClusterId, MemberId) {
     let (cluster, _) = own.profile.configured.unwrap_or_default();
@@ -82,7 +82,7 @@ pub(super) fn interpret(
 
 /// Builds a [`Profile`] (a description of a member's state and data) for a member whose data belongs to
 /// another cluster, and which sends none because it is older than version 0.4. `configured` is the cluster id
-/// derived from its setting `peers`, and `index` is the change counter of its tree.
+/// derived from its option `peers`, and `index` is the change counter of its tree.
 pub(super) fn outsider_profile(configured: ClusterId, index: Index) -> Profile {
     Profile {
         configured: Some((configured, MemberId::default())),

@@ -203,7 +203,7 @@ impl Driver {
 
     /// Proposes the first command of a new cluster. Call this only on the leader.
     ///
-    /// Initial members derive the cluster id from their settings, so a cluster that is wiped gets the same id
+    /// Initial members derive the cluster id from their options, so a cluster that is wiped gets the same id
     /// again. To tell the two apart, the command carries a random stamp, provided that all members understand
     /// it.
     fn begin_cluster(&mut self) {

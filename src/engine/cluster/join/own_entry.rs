@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offered_urls_get_a_host_and_do_not_replace_those_of_the_settings() {
+    fn offered_urls_get_a_host_and_do_not_replace_those_of_the_options() {
         let offered = ["http://0.0.0.0:1", "https://[::]:2", "http://10.0.0.0:3"].map(str::to_owned);
         let published = |client_addresses| {
             let peer_addresses = vec!["web-1:2380".to_owned()];

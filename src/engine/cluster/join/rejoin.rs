@@ -1,4 +1,4 @@
-//! With the setting `voters`, a member that its cluster has removed after a long absence joins it again.
+//! With the option `voters`, a member that its cluster has removed after a long absence joins it again.
 //!
 //! ```text
 //!   "you were removed" ──► `discovery` finds a member with the same history ── Join ──► new id ──► `Replica::rejoin`

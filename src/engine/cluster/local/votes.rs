@@ -1,8 +1,8 @@
 //! Connects [`Voters`], the policy that chooses voters automatically, to the clock and the network.
 //!
-//! A member with the setting `voters` sends a [`Report`] on each new connection, when its intent changes, and
-//! before it announces a removal. A member without the setting only replies to reports, so that both sides
-//! can warn that their settings differ.
+//! A member with the option `voters` sends a [`Report`] on each new connection, when its intent changes, and
+//! before it announces a removal. A member without the option only replies to reports, so that both sides
+//! can warn that their options differ.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +24,7 @@ const TICK_TIME_MAX: Duration = Duration::from_millis(250);
 /// Passes ticks and connection events to the policy that chooses voters, and exchanges its reports with the
 /// peers.
 pub(crate) struct Votes {
-    /// The policy that chooses voters automatically. `None` unless the setting `voters` is used.
+    /// The policy that chooses voters automatically. `None` unless the option `voters` is used.
     voters: Option<Voters>,
     /// Whether this member wants to vote in normal operation, when it is neither shutting down nor leaving.
     usual_intent: Intent,
@@ -49,7 +49,7 @@ impl Votes {
         }
     }
 
-    /// Returns true if this member is configured to choose voters automatically (the setting `voters`).
+    /// Returns true if this member is configured to choose voters automatically (the option `voters`).
     pub(crate) fn is_automatic(&self) -> bool {
         self.voters.is_some()
     }

@@ -96,7 +96,7 @@ pub(super) fn check_name(replica: &Replica, name: &str) -> Result<(), Error> {
     Err(Error::invalid_option(DIR, reason))
 }
 
-/// Returns the settings with which the member on `disk` finds its cluster.
+/// Returns the options with which the member on `disk` finds its cluster.
 pub(super) fn join_config(disk: &dyn Disk, cluster: &ClusterConfig) -> JoinConfig {
     let peers = match initial_members(cluster, &MemberAddresses::default()) {
         (identity, StartMode::Bootstrap(members)) => Some((identity, members)),
@@ -111,7 +111,7 @@ pub(super) fn join_config(disk: &dyn Disk, cluster: &ClusterConfig) -> JoinConfi
     }
 }
 
-/// Derives this member's identity and the initial membership from the setting `peers`. Initial members with
+/// Derives this member's identity and the initial membership from the option `peers`. Initial members with
 /// the same config derive the same cluster id and member ids, without talking to each other.
 pub(super) fn initial_members(cluster: &ClusterConfig, addresses: &MemberAddresses) -> (Identity, StartMode) {
     let mut names: Vec<&str> = cluster.peers.iter().map(|(name, _)| name.as_str()).collect();

@@ -17,7 +17,7 @@ const BIND_RETRIES_MAX: u32 = 50;
 /// The pause between attempts to listen at an address that is in use.
 const BIND_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Listens at all configured addresses. The listener of the setting `listen` comes first.
+/// Listens at all configured addresses. The listener of the option `listen` comes first.
 pub(super) fn listen(cluster: &ClusterConfig) -> Result<Vec<TcpListener>, Error> {
     let listen = |address: &String| {
         let address = without_scheme(address);
@@ -71,7 +71,7 @@ fn bind(address: &str) -> io::Result<TcpListener> {
 }
 
 /// Returns the name and addresses that this member publishes to the cluster. The peer addresses come from the
-/// setting `advertise`, or else from this member's entries in `peers`, or else from `listener`.
+/// option `advertise`, or else from this member's entries in `peers`, or else from `listener`.
 pub(super) fn own_addresses(
     cluster: &ClusterConfig,
     listener: &TcpListener,
@@ -98,7 +98,7 @@ pub(super) fn own_addresses(
     })
 }
 
-/// Returns the addresses that the setting `peers` lists for the member `name`.
+/// Returns the addresses that the option `peers` lists for the member `name`.
 pub(super) fn configured_addresses(cluster: &ClusterConfig, name: &str) -> Vec<String> {
     let of_member = cluster.peers.iter().filter(|(member, _)| member == name);
     of_member.map(|(_, address)| without_scheme(address).to_owned()).collect()

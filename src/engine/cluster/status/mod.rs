@@ -351,7 +351,7 @@ impl ClusterStatus {
 /// The state of the automatic choice of voters, as published for other threads.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VoteStatus {
-    /// The number of voters that this member is configured to keep. `None` without the setting `voters`.
+    /// The number of voters that this member is configured to keep. `None` without the option `voters`.
     pub(crate) count: Option<usize>,
     pub(crate) intent: Intent,
     /// True while this non-voting member expects to be promoted, because the cluster has fewer voters than
