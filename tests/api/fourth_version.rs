@@ -23,8 +23,6 @@ impl<T: Debug + Send + Sync + Unpin> Shared for T {}
 trait SharedAndUnwindSafe: Shared + UnwindSafe + RefUnwindSafe {}
 impl<T: Shared + UnwindSafe + RefUnwindSafe> SharedAndUnwindSafe for T {}
 
-implements!(Timestamp: Display);
-
 mod store {
     use spinney::backup::BackupInfo;
     use spinney::locks::{Job, Registration, Schedule};
@@ -102,6 +100,15 @@ mod waiter {
 
     fn blocking<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> Waiter<T> {
         Waiter::<T>::blocking(call)
+    }
+}
+
+mod watch {
+    use spinney::error::RecvError;
+    use spinney::{Event, Watch};
+
+    fn recv_async(this: &Watch) -> impl Future<Output = Result<Event, RecvError>> + Send {
+        this.recv_async()
     }
 }
 
@@ -373,7 +380,9 @@ mod http {
 
     use super::*;
 
-    fields!(Limits { streams: u32 });
+    fields!(Limits { streams: u32, v3_txn_ops: usize, v3_write_bytes: Option<usize> });
+    fields!(Limits { v3_progress_interval: Duration, v3_token_lifetime: Duration });
+    fields!(Limits { v3_extends_tokens: bool, v3_allows_json: bool });
 
     fn stop_async(this: Running) -> Waiter<()> {
         this.stop_async()
