@@ -171,7 +171,7 @@ fn print_notes(notes: &[String]) {
     }
 }
 
-/// Runs a server with the settings in `file`. As in etcd, environment variables and the flags in `given` are
+/// Runs a server with the options in `file`. As in etcd, environment variables and the flags in `given` are
 /// ignored. The server does not start if that would drop a restriction.
 fn serve_with_config_file(file: &Path, given: &[OsString]) -> Result<(), CommandFailure> {
     let mut program = program();
@@ -188,14 +188,14 @@ fn serve_with_config_file(file: &Path, given: &[OsString]) -> Result<(), Command
 
     notes.insert(
         0,
-        format!("all settings come from {}; other flags and variables are ignored", file.display()),
+        format!("all options come from {}; other flags and variables are ignored", file.display()),
     );
     notes.extend(variables::beside_config_file(
         serve.into_iter().flat_map(clap::Command::get_arguments),
         &flags,
     ));
 
-    // Parse the file's settings as if they were the command line, with environment variables disabled.
+    // Parse the file's options as if they were the command line, with environment variables disabled.
     let without_variables = |serve: clap::Command| serve.mut_args(|arg| arg.env(Resettable::Reset));
     let program = self::program().mut_subcommand("serve", without_variables);
     run_command(program, false, std::iter::once("serve".into()).chain(flags), notes)
@@ -238,7 +238,7 @@ fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), CommandFailure
     let context = CommandContext::new(arguments.global);
     check_output_format(&command, &context.format)?;
     match command {
-        Command::Serve(settings) => serve::run(&settings, notes),
+        Command::Serve(flags) => serve::run(&flags, notes),
         Command::Proxy(proxy) => {
             print_notes(notes);
             serve::proxy::run(&context, &proxy)
@@ -354,8 +354,13 @@ fn help(program: &mut clap::Command, path: &[String]) -> Result<(), CommandFailu
 
 /// Returns the help of the subcommand that `path` names, with ANSI colour codes.
 fn help_text(program: &mut clap::Command, path: &[String]) -> String {
+    let text = match path {
+        [] => args::groups::main_help(program),
+        _ => find(program, path).render_help().ansi().to_string(),
+    };
+
     // Remove clap's pointer to a longer help, because here `--help` prints this same text.
-    let text = find(program, path).render_help().ansi().to_string().replace(" (see more with '--help')", "");
+    let text = text.replace(" (see more with '--help')", "");
     match path.first() {
         Some(command) if is_client(command) => {
             text + "\n`spinney help` shows the flags of all commands, such as --endpoints and --ca-file.\n"

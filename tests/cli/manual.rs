@@ -479,10 +479,8 @@ fn the_manual_names_all_commands_and_all_flags_of_the_server() {
         fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs").join(name)).unwrap()
     };
     let help = |words: &[&str]| String::from_utf8(spinney().arg("help").args(words).run().stdout).unwrap();
-    let commands = help(&[]);
-    let commands = commands.split("\nCommands:\n").nth(1).unwrap().split("\n\n").next().unwrap();
-    let commands = commands.lines().filter(|line| !line.starts_with("   "));
-    let commands: Vec<_> = commands.filter_map(|line| line.split_whitespace().next()).collect();
+    let main_help = help(&[]);
+    let commands = crate::own::listed_commands(&main_help);
     assert!(commands.len() > 20, "{commands:?}");
     for command in commands {
         assert!(

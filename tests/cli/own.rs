@@ -85,13 +85,18 @@ fn data_directories_of_etcd_are_rejected() {
     assert!(!scratch.path().join("copy").exists());
 }
 
+/// Returns the commands that the program's main help lists, under all its headings.
+pub(crate) fn listed_commands(help: &str) -> Vec<&str> {
+    let (commands, _flags) = help.split_once("\nOptions:\n").unwrap();
+    let names = commands.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    names.filter(|name| !name.is_empty()).collect()
+}
+
 #[test]
 fn every_command_has_help_with_an_example() {
     let (code, help, _) = run(spinney(), &["help"], "");
     assert_eq!(code, 0);
-    let commands = help.split("Commands:\n").nth(1).unwrap().split("\n\n").next().unwrap();
-    let names = commands.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
-    let names: Vec<_> = names.filter(|name| !name.is_empty()).collect();
+    let names = listed_commands(&help);
     assert!(names.len() >= 24, "{names:?}");
     for name in names {
         for words in [&[name, "--help"], &["help", name]] {

@@ -1,13 +1,14 @@
 //! Defines the command line for clap. The doc comments on flags and commands are the text of `--help`.
 //!
 //! Start reading at [`Arguments`]. [`commands`] and [`serve`] declare the flags of each command, and
-//! [`values`] parses their values. A boolean flag is called a *switch*.
+//! [`values`] parses their values. A boolean flag is called a *switch*. [`groups`] sorts the commands for the help.
 //!
 //! As in etcdctl, a flag may start with one dash or two, and a global flag may follow the command.
 //! [`go_flags`] runs first, and rewrites such a command line to the form that clap expects.
 
 mod commands;
 pub(crate) mod go_flags;
+pub(crate) mod groups;
 mod serve;
 pub(crate) mod values;
 
@@ -30,6 +31,9 @@ pub(crate) use values::non_empty;
 #[cfg(feature = "cli")]
 pub(crate) use values::switch;
 
+/// Longer lines of help are hard to read, even in a wide terminal.
+const HELP_COLUMNS_MAX: usize = 110;
+
 /// Returns true if the command with this name connects to a server, and therefore uses the flags in
 /// [`Global`].
 pub(crate) fn is_client(command: &str) -> bool {
@@ -49,7 +53,7 @@ pub(crate) fn is_client(command: &str) -> bool {
     disable_help_subcommand = true,
     disable_version_flag = true,
     args_override_self = true,
-    max_term_width = 110
+    max_term_width = HELP_COLUMNS_MAX
 )]
 pub(crate) struct Arguments {
     #[command(flatten)]

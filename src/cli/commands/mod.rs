@@ -20,6 +20,8 @@
 //!
 //! 1. Declare a struct with its flags in `src/cli/args/commands/`, and add a variant to `Command` there. The
 //!    doc comments become the help. A test requires a section `Examples:` in the struct's `after_help`.
+//!    List the subcommand under a heading in `src/cli/args/groups.rs`, and update `tests/surface/commands.txt` as
+//!    its failing test says.
 //! 2. Implement it in a new file in this folder. Its HTTP requests belong in `src/cli/client/`. The server
 //!    may be etcd or an older Spinney, which answer an unknown route with status 404.
 //! 3. In `src/cli/mod.rs`, call it from `dispatch`. Unless it imitates etcdctl, also list it in
