@@ -151,27 +151,8 @@
 //!
 //! # Calls
 //!
-//! | call | does |
-//! | --- | --- |
-//! | [`Store::get`], [`Store::list`] | read from memory, without waiting |
-//! | [`Store::settings`] | follows a directory as a Rust type: a [`Live`] value |
-//! | [`Store::edits`], [`Store::get_at`], [`Store::revert`] | list edits with their authors, read earlier content, and restore it |
-//! | [`Store::guard`] | refuses edits that would make a directory invalid |
-//! | [`Store::view`] | shows all keys at one index; [`View::diff`] compares two views |
-//! | [`Store::get_latest`], [`Store::latest`] | read, and see all acknowledged writes (linearizable) |
-//! | [`Store::set`], [`Store::delete`], [`Store::mkdir`], [`Store::create_in_order`] | write without options |
-//! | [`Store::put`], [`Store::remove`] | write with conditions and TTLs; directories |
-//! | [`Store::txn`] | changes several keys together, under conditions |
-//! | [`Store::watch`] | delivers changes, from now on or from a past index: a [`Watch`] |
-//! | [`Store::job`] | run work once per period, on one of the replicas |
-//! | [`Store::lock`], [`Store::semaphore`], [`Store::election`] | acquire a [`Lock`]; elect a leader |
-//! | [`Store::announce`], [`Store::lease`] | keep keys alive as long as the process |
-//! | [`Store::backup`], [`Store::restore`], [`Store::verify`] | copy a store, and check copies |
-//! | [`Store::builder`] | opens a store with options |
-//! | [`Store::shutdown`] | releases locks and registrations, hands over leadership, and closes the store |
-//! | [`Store::close`] | closes the store for all handles, and wakes the threads that wait on it |
-//!
-//! Calls that can fail return an [`Error`]. The module [`error`] shows how to handle it.
+//! The page of [`Store`] lists [its calls by topic](Store#calls-by-topic). Those that can fail return an [`Error`], and
+//! the module [`error`] shows how to handle it.
 //!
 //! # Features
 //!
@@ -183,16 +164,16 @@
 //! | `cluster` (default) | clusters: `Builder::listen`, `Store::cluster` |
 //! | `connect` (default) | mirrors, in processes that are not members: `Store::connect` |
 //! | `connect-tls` | TLS for mirrors, without an async runtime |
-//! | `http` | the `http` module: etcd's v2 API over a store, on axum and tokio |
-//! | `v3` | etcd's v3 API in that module, by gRPC and JSON: `Store::enable_v3` |
-//! | `tls` | TLS for that API, and between members |
+//! | `http` | the `http` module: a server on axum and tokio, for mirrors, monitoring, Spinney's own routes and etcd's v2 API |
+//! | `v3` | etcd's v3 API on that server, by gRPC and JSON, once [`Store::enable_v3`] was called |
+//! | `tls` | TLS for that server, and between members |
 //! | `ui` | a web page for keys, history, locks and the cluster: `http::Server::ui` |
 //! | `settings-file` | a file as a layer of settings: `SettingsBuilder::file` |
 //! | `stream` | `Watch`, `Updates`, `Problems` and `Leaders` as streams of `futures_core` |
 //! | `testing` | the `testing` module: a cluster in one process, with faults, for the tests of your program |
 //! | `tracing` | events for the crate `tracing` when a problem starts and ends, with the target `spinney::health`; problems of settings, with `spinney::settings` |
-//! | `cli` | the program `spinney`: a server, and etcdctl's v2 commands |
-//! | `client` | that program without the server |
+//! | `cli` | the program `spinney`: a server of both APIs, a proxy, etcdctl's v2 commands, and commands of its own |
+//! | `client` | that program without the server and the proxy |
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // The core has small accessors that only the server or the program calls. They carry no feature gates, because
@@ -209,21 +190,17 @@ pub mod cli;
 #[cfg(any(feature = "client", feature = "http"))]
 mod compat;
 mod consensus;
-mod deprecated;
 #[cfg(any(feature = "client", feature = "ui"))]
 mod dial;
 mod engine;
 pub mod error;
+mod former_names;
 #[cfg(feature = "http")]
 pub mod http;
 mod lineage;
-pub mod locks;
 #[cfg(feature = "cli")]
 mod parsers;
-pub mod settings;
 mod state;
-mod store;
-mod store_url;
 #[cfg(feature = "stream")]
 mod stream;
 #[cfg(test)]
@@ -236,6 +213,21 @@ mod test_surface;
 pub mod testing;
 #[cfg(any(feature = "client", feature = "connect-tls", feature = "tls"))]
 mod tls;
+
+// The modules below add public methods to `Store`, which rustdoc lists in this order: from the first calls that a
+// program needs to the rarest. The blank lines keep rustfmt from sorting them.
+mod open;
+
+mod keys;
+
+pub mod settings;
+
+pub mod locks;
+
+mod store;
+mod store_url;
+
+mod awaitable;
 
 pub use base::model::edit::{Author, Edit, NOTE_BYTES_MAX};
 pub use base::model::event::{Action, Change, Event, Resync};
@@ -276,11 +268,9 @@ pub use self::{
 pub use cluster::PeerTls;
 #[cfg(feature = "cluster")]
 #[doc(hidden)]
-#[allow(deprecated, reason = "programs use them")]
-pub use deprecated::TurnedAway;
+pub use former_names::TurnedAway;
 #[doc(hidden)]
-#[allow(deprecated, reason = "programs use them")]
-pub use deprecated::{Denied, Survivor};
+pub use former_names::{Denied, Survivor};
 
 /// Clusters: several stores that replicate one tree by Raft.
 ///
@@ -326,7 +316,7 @@ pub mod cluster {
     pub use crate::store::{Cluster, MemberInfo};
 }
 
-/// Replication statistics of a cluster member, from [`Cluster::traffic`].
+/// Replication statistics of a cluster member, from [`Cluster::traffic`](cluster::Cluster::traffic).
 #[cfg(feature = "cluster")]
 pub mod traffic {
     pub use crate::engine::{Flow, Follower, Latency, Traffic};

@@ -76,6 +76,7 @@ impl Election {
     /// If the store is a mirror that does not follow the election's key, because returning `None` would
     /// wrongly claim that there is no leader. Code that may run on a mirror should call
     /// [`Election::try_leader`].
+    #[doc(hidden)]
     #[deprecated(since = "0.4.0", note = "it can panic on a mirror: use `try_leader`")]
     #[must_use]
     #[track_caller]
@@ -93,6 +94,7 @@ impl Election {
     ///
     /// [`Error::InvalidKey`], or [`Error::NotMirrored`] if the store is a mirror that does not follow the
     /// key.
+    #[doc(alias = "leader")]
     pub fn try_leader(&self) -> Result<Option<Leader>, Error> {
         self.store.engine().check_mirrored(&super::parse(&self.key)?)?;
         Ok(leader(&self.store, &self.key))

@@ -88,40 +88,22 @@ use crate::store::{IntoValue, Store, Waiter, parse};
 /// TTL of locks and elections, unless the caller sets one.
 const TTL_DEFAULT: Duration = Duration::from_secs(10);
 
+/// # Locks, jobs and registrations
+///
+/// These calls write keys that last as long as their process. The module [`locks`](crate::locks) compares them.
 impl Store {
-    /// Starts a lease: keys that expire together after `ttl`, unless this process renews them. See [`Lease`].
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidLock`] if `ttl` is shorter than three election timeouts
-    /// (1.8 s by default), because such a lease would not survive a leader change. On a mirror, the minimum
-    /// is 3 s longer, to leave time for reconnecting to another member.
-    pub fn lease(&self, ttl: Duration) -> Waiter<Lease> {
-        let store = self.clone();
-        Waiter::new(async move { Lease::start(&store, ttl, ledger::LeaseKind::Keys, None) })
-    }
-
     /// Returns the lock at `key`, exclusive by default. Contenders queue in the directory `key`. See
     /// [`Lock`].
+    ///
+    /// ```
+    /// let store = spinney::Store::in_memory();
+    /// let lock = store.lock("/jobs/reindex").acquire().wait()?;
+    /// assert!(store.lock("/jobs/reindex").try_acquire().wait()?.is_none());
+    /// lock.release().wait()?;
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
     pub fn lock(&self, key: impl AsRef<str>) -> LockBuilder {
         LockBuilder::new(self, key.as_ref(), None)
-    }
-
-    /// Returns the semaphore at `key`: a lock with up to `permits` holders. All contenders must give the same
-    /// number.
-    ///
-    /// ```
-    /// use spinney::Error;
-    ///
-    /// let store = spinney::Store::in_memory();
-    /// let first = store.semaphore("/imports", 2).acquire().wait()?;
-    /// let second = store.semaphore("/imports", 2).acquire().wait()?;
-    /// assert!(store.semaphore("/imports", 2).try_acquire().wait()?.is_none());
-    /// assert!(matches!(store.semaphore("/imports", 3).acquire().wait(), Err(Error::InvalidLock { .. })));
-    /// # Ok::<(), Error>(())
-    /// ```
-    pub fn semaphore(&self, key: impl AsRef<str>, permits: u32) -> LockBuilder {
-        LockBuilder::new(self, key.as_ref(), Some(permits))
     }
 
     /// Returns the periodic job at `key`, which one replica completes in each period of `schedule`. See [`Job`].
@@ -137,17 +119,14 @@ impl Store {
         Job::new(self, key.as_ref(), schedule)
     }
 
-    /// Returns the election at `key`: a lock whose holder is visible to others. See [`Election`].
-    pub fn election(&self, key: impl AsRef<str>) -> Election {
-        Election::new(self, key.as_ref())
-    }
-
     /// Writes `key` in the background, and keeps it alive until the [`Registration`] is dropped. It replaces
     /// what an earlier process has left there.
     ///
     /// This call returns at once, so a service can start while the cluster is down. The key then appears when
     /// the cluster returns. If the cluster refuses the key, the reason is printed to stderr, and
     /// [`Registration::problem`] returns it.
+    ///
+    /// If your program must not continue without the key, wait for [`Registration::set`] with the same value.
     ///
     /// If this process crashes, the key expires after `ttl`. The minimum is the same as for [`Store::lease`].
     ///
@@ -168,6 +147,7 @@ impl Store {
     /// - [`Error::InvalidLock`] if `ttl` is too short.
     /// - [`Error::NotMirrored`] if the store is a mirror that does not follow `key`.
     /// - [`Error::Closed`] if the store accepts no more writes.
+    #[doc(alias = "register")]
     pub fn announce(
         &self,
         key: impl AsRef<str>,
@@ -177,13 +157,48 @@ impl Store {
         Registration::announce(self, key.as_ref(), value.into_value(), ttl)
     }
 
+    /// Returns the election at `key`: a lock whose holder is visible to others. See [`Election`].
+    pub fn election(&self, key: impl AsRef<str>) -> Election {
+        Election::new(self, key.as_ref())
+    }
+
+    /// Returns the semaphore at `key`: a lock with up to `permits` holders. All contenders must give the same
+    /// number.
+    ///
+    /// ```
+    /// use spinney::Error;
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// let first = store.semaphore("/imports", 2).acquire().wait()?;
+    /// let second = store.semaphore("/imports", 2).acquire().wait()?;
+    /// assert!(store.semaphore("/imports", 2).try_acquire().wait()?.is_none());
+    /// assert!(matches!(store.semaphore("/imports", 3).acquire().wait(), Err(Error::InvalidLock { .. })));
+    /// # Ok::<(), Error>(())
+    /// ```
+    pub fn semaphore(&self, key: impl AsRef<str>, permits: u32) -> LockBuilder {
+        LockBuilder::new(self, key.as_ref(), Some(permits))
+    }
+
+    /// Starts a lease: keys that expire together after `ttl`, unless this process renews them. See [`Lease`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidLock`] if `ttl` is shorter than three election timeouts
+    /// (1.8 s by default), because such a lease would not survive a leader change. On a mirror, the minimum
+    /// is 3 s longer, to leave time for reconnecting to another member.
+    pub fn lease(&self, ttl: Duration) -> Waiter<Lease> {
+        let store = self.clone();
+        Waiter::new(async move { Lease::start(&store, ttl, ledger::LeaseKind::Keys, None) })
+    }
+
     /// Like [`Store::announce`], but waits until the key is written, and fails if that is not possible now.
-    /// Use it only if your program must not continue without the key, because it fails during an outage.
+    /// Superseded by `announce`, with which a service can start during an outage.
     ///
     /// # Errors
     ///
     /// [`Error::InvalidLock`] if `ttl` is too short, and any error of
     /// [`Lease::put`].
+    #[doc(hidden)]
     pub fn register(
         &self,
         key: impl AsRef<str>,

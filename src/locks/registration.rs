@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::store::{IntoValue, Store, Waiter};
 
 /// Key that exists as long as this process keeps it alive, such as the address of a service. From
-/// [`Store::announce`] or [`Store::register`].
+/// [`Store::announce`].
 ///
 /// While a registration lives, its key is there, or [`problem`](Registration::problem) says why not. The key is
 /// written again after it has expired, was deleted, or was rolled back by a restore. If another client writes
@@ -21,7 +21,8 @@ use crate::store::{IntoValue, Store, Waiter};
 /// use std::time::Duration;
 ///
 /// let store = spinney::Store::in_memory();
-/// let here = store.register("/services/web/1", "10.0.0.1:80", Duration::from_secs(10)).wait()?;
+/// let here = store.announce("/services/web/1", "10.0.0.1:80", Duration::from_secs(10))?;
+/// here.set("10.0.0.1:8080").wait()?; // Unlike `announce`, this waits until the key is written.
 /// assert_eq!(store.list("/services/web")?.len(), 1);
 ///
 /// drop(here);

@@ -75,11 +75,13 @@
 // - `guard` rejects bad edits before they are stored.
 // - `reports` lets replicas tell each other which edits they have applied and which keys they read.
 
+// This module comes first, so that rustdoc lists `Store::settings` and its heading before `Store::guard`.
+mod live;
+
 mod convert;
 mod edit;
 mod guard;
 mod layers;
-mod live;
 mod reports;
 mod secret;
 #[cfg(test)]

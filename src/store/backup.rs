@@ -65,6 +65,9 @@ impl From<engine::BackupSummary> for BackupInfo {
     }
 }
 
+/// # Back up and recover
+///
+/// The module [`backup`](crate::backup) has an example, and says which call suits which situation.
 impl Store {
     /// Writes a backup of the whole store at one index to `writer`. Reads and writes continue meanwhile.
     ///
@@ -139,5 +142,29 @@ impl Store {
     /// ```
     pub fn verify(path: impl AsRef<Path>) -> Result<BackupInfo, Error> {
         Ok(engine::verify_directory(path.as_ref())?.into())
+    }
+
+    /// Takes a snapshot, which replaces the log written so far, and waits until it is on disk. Reads and
+    /// writes continue meanwhile.
+    ///
+    /// The store does this itself when the log reaches [`Builder::log_bytes`](super::Builder::log_bytes). For an in-memory store, it
+    /// does nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotSaved`] if the snapshot could not be written. The log is not changed then.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir().unwrap();
+    /// # let path = directory.path().join("data");
+    /// let store = spinney::Store::open(&path)?;
+    /// store.set("/a", "1")?;
+    /// store.snapshot()?;
+    /// let log = store.status().log.expect("the store has a directory");
+    /// assert_eq!(log.saved, log.applied);
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn snapshot(&self) -> Result<(), Error> {
+        self.engine().take_snapshot()
     }
 }

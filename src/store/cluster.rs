@@ -44,7 +44,7 @@ impl Store {
 /// ```
 #[derive(Clone)]
 pub struct Cluster {
-    pub(super) engine: Arc<ClusterEngine>,
+    pub(crate) engine: Arc<ClusterEngine>,
     /// Whether membership changes give up after about a second without a leader, or of refusals. This is for
     /// callers with a short timeout of their own, which would otherwise expire before they see the error.
     pub(super) fails_fast: bool,
@@ -207,6 +207,7 @@ impl Cluster {
     /// }
     /// # Ok::<(), spinney::Error>(())
     /// ```
+    #[doc(alias("is_removed", "has_lost_data", "must_rejoin", "has_found_other_cluster"))]
     #[must_use]
     pub fn stop_reason(&self) -> Option<StopReason> {
         self.engine_status().stop_reason()
@@ -214,6 +215,9 @@ impl Cluster {
 
     /// Whether this member has learned that it was removed. It no longer takes part. To use it again, empty
     /// its directory and let it join as a new member.
+    ///
+    /// Superseded by [`Cluster::stop_reason`].
+    #[doc(hidden)]
     #[must_use]
     pub fn is_removed(&self) -> bool {
         self.engine_status().has_stopped_as(StopKind::Removed)
@@ -221,6 +225,9 @@ impl Cluster {
 
     /// Whether this member has learned that its disk lost acknowledged data. It no longer takes part. To use
     /// it again, empty its directory and let it join as a new member.
+    ///
+    /// Superseded by [`Cluster::stop_reason`].
+    #[doc(hidden)]
     #[must_use]
     pub fn has_lost_data(&self) -> bool {
         self.engine_status().has_stopped_as(StopKind::LostData)
@@ -230,6 +237,9 @@ impl Cluster {
     /// with an empty directory to form a new cluster, but a peer reports that it was a member before, or that
     /// the membership has changed since. If that report arrives while the store is opening,
     /// [`Builder::open`](super::Builder::open) returns [`Error::Forgotten`] instead.
+    ///
+    /// Superseded by [`Cluster::stop_reason`].
+    #[doc(hidden)]
     #[must_use]
     pub fn must_rejoin(&self) -> bool {
         self.engine_status().has_stopped_as(StopKind::MustRejoin)
@@ -241,6 +251,9 @@ impl Cluster {
     /// what to do.
     ///
     /// Inspect the data directory before you empty it, because it may contain the only copy of the data.
+    ///
+    /// Superseded by [`Cluster::stop_reason`].
+    #[doc(hidden)]
     #[must_use]
     pub fn has_found_other_cluster(&self) -> bool {
         let status = self.engine_status();
@@ -289,7 +302,7 @@ impl Cluster {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     ///
-    /// [`Rejection`]: crate::Rejection
+    /// [`Rejection`]: crate::cluster::Rejection
     #[must_use]
     pub fn rejected_connections(&self) -> Vec<RejectedConnections> {
         self.engine.rejected_connections()
@@ -311,7 +324,7 @@ impl Cluster {
         self.engine.peer_url_scheme()
     }
 
-    /// TLS settings of the connections between members.
+    /// TLS options of the connections between members.
     #[cfg(feature = "tls")]
     pub(crate) fn peer_tls(&self) -> Option<&PeerTls> {
         self.engine.peer_tls()

@@ -1,5 +1,4 @@
-//! Reading and restoring earlier content: [`Store::edits`], [`Store::history`], [`Store::get_at`] and
-//! [`Store::revert`].
+//! Reading and restoring earlier content: [`Store::edits`], [`Store::get_at`] and [`Store::revert`].
 //!
 //! Earlier content is computed by undoing changes, which come from two sources. The *watch history* contains
 //! all recent changes. The *edit log* contains only the changes of keys without a TTL, but reaches much
@@ -8,9 +7,10 @@
 
 mod revert;
 
+use std::pin::pin;
 use std::sync::Arc;
 
-use super::{Store, View, Waiter, parse, parts};
+use super::{Store, View, Waiter, block_on, parse, parts};
 use crate::base::model::codec;
 use crate::base::model::edit::Edit;
 use crate::base::model::event::Change;
@@ -37,10 +37,16 @@ struct EarlierNode {
     includes_ttl_files: bool,
 }
 
+/// # See and undo edits
+///
+/// The store remembers its recent edits, with their authors and notes. Pass the [`previous`](Edit::previous) of an
+/// edit to [`Store::get_at`] to read what it has replaced, or to [`Store::revert`] to undo it.
 impl Store {
     /// Returns the edits at and below `key`, oldest first. An edit is a write or transaction that changes
-    /// keys without a TTL. [`Builder::edits`](crate::Builder::edits) sets how many the store remembers. The
-    /// same keys are included as in [`Store::history`].
+    /// keys without a TTL. [`Builder::edits`](crate::Builder::edits) sets how many the store remembers. As in a
+    /// recursive watch, deletions of directories above `key` are included, while hidden keys are not.
+    ///
+    /// For the recent changes of keys with a TTL, start a watch [at an earlier index](crate::WatchBuilder::since).
     ///
     /// # Errors
     ///
@@ -54,6 +60,7 @@ impl Store {
     /// assert_eq!((edits[0].note.as_deref(), edits[0].changes.len()), (Some("first release"), 2));
     /// # Ok::<(), spinney::Error>(())
     /// ```
+    #[doc(alias = "history")]
     pub fn edits(&self, key: impl AsRef<str>) -> Waiter<Vec<Edit>> {
         let store = self.clone();
         let key = parse(key.as_ref());
@@ -77,6 +84,8 @@ impl Store {
         (log.oldest(), log.edits(until, |change| filter.matches_key(change)).take(limit).collect())
     }
 
+    /// Superseded by [`Store::edits`].
+    ///
     /// Returns the changes at and below `key` that the store still remembers, oldest first. As in a recursive
     /// watch, deletions of directories above `key` are included, while renewals of TTLs and hidden keys are
     /// not.
@@ -98,11 +107,13 @@ impl Store {
     /// assert_eq!(ports, [80, 8080]);
     /// # Ok::<(), spinney::Error>(())
     /// ```
+    #[doc(hidden)]
     pub fn history(&self, key: impl AsRef<str>) -> Result<Vec<Arc<Change>>, Error> {
         self.history_async(key).wait()
     }
 
     /// Like [`Store::history`], but can be awaited.
+    #[doc(hidden)]
     pub fn history_async(&self, key: impl AsRef<str>) -> Waiter<Vec<Arc<Change>>> {
         let store = self.clone();
         let key = parse(key.as_ref());
@@ -163,15 +174,9 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn get_at(&self, key: impl AsRef<str>, index: impl Into<Index>) -> Result<Option<Node>, Error> {
-        self.get_at_async(key, index).wait()
-    }
-
-    /// Like [`Store::get_at`], but can be awaited.
-    pub fn get_at_async(&self, key: impl AsRef<str>, index: impl Into<Index>) -> Waiter<Option<Node>> {
-        let store = self.clone();
-        let key = parse(key.as_ref());
-        let index = index.into();
-        Waiter::new(async move { store.node_at(&key?, index).await })
+        let key = parse(key.as_ref())?;
+        let mut read = pin!(self.node_at(&key, index.into()));
+        block_on(|context| read.as_mut().poll(context))
     }
 
     /// Implements [`Store::get_at`] for a key that is already parsed.

@@ -1,4 +1,4 @@
-//! [`Store::shutdown`], and the HTTP server that a store can own.
+//! [`Store::shutdown`] and [`Store::close`], and the HTTP server that a store can own.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,6 +37,10 @@ pub(super) struct ShutdownDuties {
     once: OnceLock<()>,
 }
 
+/// # Shut down
+///
+/// Dropping the last handle closes the store. A thread that waits on the store usually holds a handle, though, so a
+/// service ends with [`Store::shutdown`], which makes such calls return.
 impl Store {
     /// Shuts the store down cleanly, for all its handles. Call this last, when your program has finished the work
     /// that its locks protect. It takes these steps:
@@ -60,14 +64,13 @@ impl Store {
     /// - [`Error::TimedOut`] after 25 seconds, for example because the disk hangs. It is safe to exit then.
     ///
     /// ```
-    /// use std::time::Duration;
-    ///
     /// let store = spinney::Store::in_memory();
-    /// let _here = store.register("/services/web-1", "10.0.0.1:80", Duration::from_secs(10)).wait()?;
+    /// let lock = store.lock("/jobs/reindex").acquire().wait()?;
     /// store.shutdown().wait()?;
-    /// assert!(store.get("/services/web-1").is_err());
+    /// assert!(!lock.is_held() && store.get(lock.key()).is_err());
     /// # Ok::<(), spinney::Error>(())
     /// ```
+    #[doc(alias = "close_async")]
     pub fn shutdown(&self) -> Waiter<()> {
         let store = self.clone();
         Waiter::on_thread("spinney-stop", move || {
@@ -79,6 +82,36 @@ impl Store {
             })?;
             outcome.unwrap_or_else(|panic| resume_unwind(panic))
         })
+    }
+
+    /// Closes the store from one of its own callbacks or blocking jobs, which [`Store::shutdown`] would wait for.
+    /// Anywhere else, prefer `shutdown`.
+    ///
+    /// This closes the store for all its handles, as dropping the last one does: it releases locks, leases and
+    /// registrations, completes submitted writes, ends all watches, and closes the directory. A running
+    /// [job](Store::job) gets up to three seconds to stop if it blocks another thread. Async work and the caller's
+    /// own work may need this thread, so `close` does not wait for them, which can leave their locks to expire.
+    ///
+    /// Afterwards, waiting calls return, and further writes fail with [`Error::Closed`]. If a lock was just being
+    /// acquired, its key can remain until its TTL ends.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use spinney::locks::Schedule;
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// let job = store.job("/jobs/import", Schedule::every(Duration::from_secs(60)))?;
+    /// job.run_blocking(|_| {
+    ///     store.close();
+    ///     Ok(())
+    /// })?;
+    /// assert!(store.set("/late", 1).is_err());
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn close(&self) {
+        self.0.services.close_with(Service::close);
+        self.0.stop_server();
+        self.engine().close();
     }
 
     fn take_shutdown_steps(&self) -> Result<(), Error> {

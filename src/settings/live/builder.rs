@@ -36,6 +36,9 @@ pub struct SettingsBuilder<T> {
     file: Option<FileOptions>,
 }
 
+/// # Typed settings
+///
+/// A program reads a directory as a Rust type, and follows its edits. See the module [`settings`](crate::settings).
 impl Store {
     /// Returns a builder for settings that read the directory `dir` as a `T` and follow its changes. Starting
     /// it returns a [`Live`](crate::settings::Live) value.

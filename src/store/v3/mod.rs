@@ -28,6 +28,7 @@ pub(crate) struct V3View {
     pub(crate) revision: v3::Revision,
 }
 
+/// # Enable etcd's v3 API
 impl Store {
     /// Enables etcd's v3 API on all members of this store's cluster. An HTTP server with the feature `v3`
     /// then answers today's `etcdctl` and client libraries, which see the same keys as this library. Further

@@ -1,19 +1,22 @@
-//! The `_async` forms of calls that a program makes rarely, such as opening a store or changing its members.
+//! The `_async` forms of the blocking calls that open or use a store. A new call returns a [`Waiter`] instead, and
+//! needs no second form.
 //!
-//! Each of them runs its blocking form on a short-lived thread, so that there is only one implementation. A call
-//! that a program may make for each request must not start a thread. Its `_async` form awaits the engine's own
-//! future instead, and stands beside its blocking form.
+//! A call that a program makes rarely runs its blocking form on a short-lived thread, so that there is only one
+//! implementation. A call that a program may make for each request must not start a thread, so it awaits the engine's
+//! own future.
 
 use std::io::Write;
 
+use crate::base::model::ids::Index;
+use crate::base::node::Node;
 #[cfg(feature = "connect")]
-use super::Connector;
-use super::{BackupInfo, Builder, Store, Waiter};
+use crate::store::Connector;
+use crate::store::{BackupInfo, Builder, Store, Waiter, parse};
 #[cfg(feature = "cluster")]
 use {
-    super::Cluster,
     crate::base::model::ids::MemberId,
     crate::error::Error,
+    crate::store::Cluster,
     std::{sync::Arc, time::Duration},
 };
 
@@ -39,14 +42,35 @@ impl Connector {
     }
 }
 
+/// # Forms that can be awaited
+///
+/// Each of these does the same as the blocking call without `_async`, and works on any runtime. Calls that return a
+/// [`Waiter`] or a write's builder can be awaited as they are.
 impl Store {
-    /// Like [`Store::close`], but can be awaited.
-    pub fn close_async(&self) -> Waiter<()> {
+    /// Like [`Store::get_latest`], but can be awaited.
+    pub fn get_latest_async(&self, key: impl AsRef<str>) -> Waiter<Node> {
         let store = self.clone();
-        Waiter::on_thread("spinney-close", move || {
-            store.close();
-            Ok(())
+        let key = parse(key.as_ref());
+        Waiter::new(async move {
+            let key = key?;
+            #[cfg(feature = "connect")]
+            if let Some(mirror) = store.engine().mirror() {
+                return mirror.node(key).await;
+            }
+
+            if let Some(read) = store.engine().start_linearizable_read::<()>() {
+                read.await?;
+            }
+            store.get(key)
         })
+    }
+
+    /// Like [`Store::get_at`], but can be awaited.
+    pub fn get_at_async(&self, key: impl AsRef<str>, index: impl Into<Index>) -> Waiter<Option<Node>> {
+        let store = self.clone();
+        let key = parse(key.as_ref());
+        let index = index.into();
+        Waiter::new(async move { store.node_at(&key?, index).await })
     }
 
     /// Like [`Store::snapshot`], but can be awaited.
@@ -70,9 +94,21 @@ impl Store {
         let store = self.clone();
         Waiter::on_thread("spinney-call", move || store.enable_v3())
     }
+
+    /// Like [`Store::close`], but can be awaited. Superseded by [`Store::shutdown`].
+    #[doc(hidden)]
+    pub fn close_async(&self) -> Waiter<()> {
+        let store = self.clone();
+        Waiter::on_thread("spinney-close", move || {
+            store.close();
+            Ok(())
+        })
+    }
 }
 
-/// Forms that can be awaited. A change of the members that has begun continues if you stop waiting for it.
+/// # Forms that can be awaited
+///
+/// A change of the members that has begun continues if you stop waiting for it.
 #[cfg(feature = "cluster")]
 impl Cluster {
     /// Like [`Cluster::wait_for_leader`], but can be awaited.

@@ -1,4 +1,7 @@
-//! Deprecated names, kept so that programs written for earlier versions still compile.
+//! Former names, kept so that programs written for earlier versions still compile.
+//!
+//! They are hidden from the documentation, but not deprecated: they are safe to use, and a warning would break builds
+//! that deny warnings.
 
 #![allow(clippy::missing_errors_doc, reason = "each function has the errors of the one that it calls")]
 
@@ -8,23 +11,19 @@ use crate::error::Error;
 use crate::store::{ClusterRecovery, Store};
 
 // Former name of `LeaderError`. It must be a re-export, because programs import its variants, as in
-// `use spinney::Denied::NoLeader`, and a type alias does not allow that. Rust cannot deprecate a re-export,
-// so this name causes no warning.
+// `use spinney::Denied::NoLeader`, and a type alias does not allow that.
 pub use crate::consensus::raft::LeaderError as Denied;
 
 /// Former name of [`ClusterRecovery`].
-#[deprecated(since = "0.1.0", note = "renamed to `ClusterRecovery`")]
 pub type Survivor = ClusterRecovery;
 
-/// Former name of [`RejectedConnections`](crate::RejectedConnections).
+/// Former name of [`RejectedConnections`](crate::cluster::RejectedConnections).
 #[cfg(feature = "cluster")]
-#[deprecated(since = "0.1.0", note = "renamed to `RejectedConnections`")]
 pub type TurnedAway = crate::consensus::net::RejectedConnections;
 
 impl Store {
     /// Former name of [`Store::recover_cluster`].
     #[doc(hidden)]
-    #[deprecated(since = "0.1.0", note = "renamed to `recover_cluster`")]
     pub fn survivor(path: impl AsRef<Path>) -> Result<ClusterRecovery, Error> {
         Self::recover_cluster(path)
     }
@@ -40,7 +39,6 @@ mod cluster {
     impl Builder {
         /// Former name of [`Builder::leader_leases`].
         #[doc(hidden)]
-        #[deprecated(since = "0.3.0", note = "renamed to `leader_leases`")]
         pub fn leases(self) -> Self {
             self.leader_leases()
         }
@@ -50,13 +48,11 @@ mod cluster {
     impl Cluster {
         /// Former name of [`Cluster::member_id`].
         #[must_use]
-        #[deprecated(since = "0.1.0", note = "renamed to `member_id`")]
         pub fn this(&self) -> MemberId {
             self.member_id()
         }
 
         /// Former name of [`Cluster::set_addresses`].
-        #[deprecated(since = "0.1.0", note = "renamed to `set_addresses`")]
         pub fn readdress(
             &self,
             member: MemberId,
@@ -67,21 +63,18 @@ mod cluster {
 
         /// Former name of [`Cluster::bootstrap_waiting_for`].
         #[must_use]
-        #[deprecated(since = "0.1.0", note = "renamed to `bootstrap_waiting_for`")]
         pub fn waits_for(&self) -> Vec<String> {
             self.bootstrap_waiting_for()
         }
 
         /// Former name of [`Cluster::must_rejoin`].
         #[must_use]
-        #[deprecated(since = "0.1.0", note = "renamed to `must_rejoin`")]
         pub fn is_forgotten(&self) -> bool {
             self.must_rejoin()
         }
 
         /// Former name of [`Cluster::rejected_connections`].
         #[must_use]
-        #[deprecated(since = "0.1.0", note = "renamed to `rejected_connections`")]
         pub fn turned_away(&self) -> Vec<RejectedConnections> {
             self.rejected_connections()
         }
