@@ -34,9 +34,9 @@ mod interrupt;
 mod output;
 mod secrets;
 mod signals;
-#[cfg(all(test, feature = "cli"))]
-mod surface;
 mod terminal;
+#[cfg(all(test, feature = "cli"))]
+mod tests;
 mod transfer;
 mod variables;
 mod verdict;

@@ -6,7 +6,7 @@ use super::args::go_flags::HELP_COMMANDS;
 use super::wrap::supervisor;
 
 #[test]
-fn commands_and_flags_are_as_listed() {
+fn the_surface_of_commands_and_flags_is_as_listed() {
     // The program handles these words before clap sees them.
     let mut lines = Vec::from(HELP_COMMANDS.map(|name| format!("spinney {name}")));
     lines.push(format!("spinney {}; hidden", supervisor::FLAG));
