@@ -9,7 +9,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Read, write and watch keys",
         &["get", "set", "watch", "ls", "tree", "rm", "mk", "update", "mkdir", "setdir", "updatedir", "rmdir"],
     ),
-    ("Edit settings and files", &["edit", "settings", "import", "export"]),
+    ("Edit settings and whole directories", &["edit", "settings", "import", "export"]),
     ("See and undo edits", &["history", "diff", "revert"]),
     ("Serve other programs", &["run", "lock", "locks", "register", "render", "exec-watch"]),
     ("Operate a cluster", &["cluster-health", "member"]),
