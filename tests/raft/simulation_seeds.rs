@@ -39,6 +39,10 @@ const FOUND: &[(u64, &str)] = &[
     (718_413_611, "later terms inherit the time of a truncated entry: tests/raft/log_time.rs"),
     (61_000_257, "simulator: a leader starts from its wall clock, and dies before the checker sees that"),
     (62_010_250, "simulator: the former id of a member that has joined anew counts as a running peer"),
+    (
+        62_022_395,
+        "a removed voter asks only voters that are gone, and never learns of that: scripts e31 and e32",
+    ),
 ];
 
 fn sweep(first: u64, seeds: u64, twice: bool) -> Report {

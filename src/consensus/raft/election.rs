@@ -161,13 +161,21 @@ impl Raft {
 
         if self.election.tick() {
             self.election.restart(&self.config, &mut self.random);
-            if self.is_promotable() {
-                if !self.defers_campaign() {
-                    self.start_pre_vote(outputs);
-                }
-            } else if !self.counts_as_voter() {
-                self.probe_removal(outputs);
-            }
+            self.handle_election_timeout(outputs);
+        }
+    }
+
+    fn handle_election_timeout(&mut self, outputs: &mut Vec<Output>) {
+        if self.is_bootstrapping() {
+            return;
+        }
+
+        let campaigns = self.is_promotable() && !self.defers_campaign();
+        self.probe_removal(campaigns, outputs);
+        if campaigns {
+            self.start_pre_vote(outputs);
+        } else if !self.counts_as_voter() {
+            self.become_follower(self.hard_state.term, None);
         }
     }
 
@@ -263,14 +271,18 @@ impl Raft {
         self.decide_pre_vote(outputs);
     }
 
-    /// A learner that hears from no leader may have been removed without being told. To find out, it sends
-    /// the voters a pre-vote for term 0. Nobody grants that, but a voter that knows of the removal reports
-    /// it.
-    fn probe_removal(&mut self, outputs: &mut Vec<Output>) {
-        self.become_follower(self.hard_state.term, None);
-        for peer in self.other_voters() {
-            let question = Message::PreVote { term: Term::default(), last: EntryId::default() };
-            self.message_sender().send(peer, question, outputs);
+    /// A member that hears from no leader may have been removed without being told. To find out, it sends
+    /// its peers a pre-vote for term 0. Nobody grants that, but a peer that knows of the removal reports it.
+    ///
+    /// Learners are asked too, because they may have replaced all the voters. If this member `campaigns`,
+    /// the voters get a real pre-vote instead.
+    fn probe_removal(&self, campaigns: bool, outputs: &mut Vec<Output>) {
+        let membership = self.memberships.current();
+        for peer in membership.members().filter(|&member| member != self.id) {
+            if !(campaigns && membership.is_voter(peer)) {
+                let question = Message::PreVote { term: Term::default(), last: EntryId::default() };
+                self.message_sender().send(peer, question, outputs);
+            }
         }
     }
 

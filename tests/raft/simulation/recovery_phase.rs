@@ -69,7 +69,7 @@ impl World {
     /// Stops removed members that no member can tell of their removal, because all members that they know are
     /// removed, too. In a real cluster, an administrator stops them. A learner that has just been added looks
     /// the same for a moment.
-    fn stop_forgotten_members(&mut self) {
+    pub(super) fn stop_forgotten_members(&mut self) {
         let Some((_, membership)) = self.settled() else { return };
         // A machine that has joined anew no longer answers under its former id.
         let is_up = |member: &MemberId| self.machines.iter().any(|it| it.member() == *member && it.is_up());
