@@ -54,11 +54,16 @@ impl Image {
     ///
     /// If a process would refuse the disk.
     pub fn read(disk: &SimulatedDisk) -> Result<Self, String> {
+        Self::read_from(disk, LogIndex::default())
+    }
+
+    /// Checks all of `disk`, but leaves out the entries before `first`, which take most of the time to collect.
+    fn read_from(disk: &SimulatedDisk, first: LogIndex) -> Result<Self, String> {
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
         let recovery = Recovery::scan(disk).map_err(|error| error.to_string())?;
         let covered = recovery.snapshot_mark().unwrap_or_default();
         let (mut entries, mut memberships) = (BTreeMap::new(), Vec::new());
-        let replayed = recovery.replay(recovery.first_index(), |entry: Entry| {
+        let replayed = recovery.replay(recovery.first_index().max(first), |entry: Entry| {
             entries.insert(entry.id.index, (entry.id, crc32fast::hash(&codec::encode(&entry))));
             if let Payload::Membership(membership) = entry.payload {
                 memberships.push((entry.id.index, *membership));
@@ -251,21 +256,17 @@ impl World {
     fn check_quorum(&mut self, place: Place, committed: LogIndex) {
         let Some(replica) = &self.machines[place.0].replica else { return };
         let membership = &self.machines[place.0].leads_with;
-        let Ok(own) = Image::read(&self.machines[place.0].disk) else { return };
+        let Ok(own) = Image::read_from(&self.machines[place.0].disk, committed) else { return };
         let Some(&(id, _)) = own.entries.get(&committed) else { return };
-        let images: BTreeMap<MemberId, Image> = self
-            .machines
-            .iter()
-            .filter(|machine| membership.is_voter(machine.member()) && machine.condition != Condition::Lost)
-            .filter_map(|machine| Some((machine.member(), Image::read(&machine.disk.durable()).ok()?)))
-            .collect();
-        let has = |member: &MemberId| {
-            images.get(member).is_some_and(|image| image.has(id))
+        let has = |member: &&MemberId| {
+            self.machines.iter().filter(|machine| machine.member() == **member).any(|machine| {
                 // Lost disks count, because they had the entry when it was committed.
-                || self.machines.iter().any(|machine| machine.member() == *member && is_out(machine))
+                is_out(machine)
+                    || Image::read_from(&machine.disk.durable(), committed).is_ok_and(|image| image.has(id))
+            })
         };
         let majority = |members: &std::collections::BTreeSet<MemberId>| {
-            members.is_empty() || members.iter().filter(|member| has(member)).count() * 2 > members.len()
+            members.is_empty() || members.iter().filter(has).nth(members.len() / 2).is_some()
         };
         let held = majority(&membership.voters) && majority(&membership.outgoing);
         let term = replica.raft().hard_state().term;
