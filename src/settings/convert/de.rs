@@ -15,7 +15,7 @@ use super::forward::{forward_scalars, forward_similar_types};
 use super::hints::{Choice, Hints, content};
 use super::names;
 use super::probe::{self, Probe};
-use super::read_error::{MISSING, Name, Names, ReadError, Result};
+use super::read_error::{Name, Names, ReadError, Result};
 use super::refusal::Needed;
 use super::scalar::Scalar;
 use super::source::{Layer, Layers, Source};
@@ -78,8 +78,7 @@ impl Node {
 }
 
 pub(crate) fn read<'de, T: Deserialize<'de>>(node: &'de Node) -> Result<T, Error> {
-    read_layers(Layers { content: node, stored: None, variables: None, defaults: None })
-        .map(|reading| reading.value)
+    Ok(read_layers(Layers { content: node, stored: None, variables: None, defaults: None })?.value)
 }
 
 /// A deserialized settings value, along with the keys that its type ignored, read as ordinary values, or read
@@ -101,17 +100,14 @@ pub(crate) struct Reading<T> {
 
 /// Merges the values from the store, the settings file and the environment, and deserializes them as `T`. The
 /// names of environment variables match fields regardless of case, and `_` matches `-`.
-pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Result<Reading<T>, Error> {
+pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Result<Reading<T>> {
     let hints = Hints::new(layers);
     let top = NodeDeserializer { source: Source::new(layers), hints: &hints, depth: 0 };
     let result = hints.search(false, || {
         hints.secrets.take();
         top.pass()
     });
-    let value = result.map_err(|error| {
-        let ReadError { reason, key, .. } = error.at(layers.content.key());
-        Error::Unreadable { key: key.unwrap_or_else(Key::root), reason }
-    })?;
+    let value = result.map_err(|error| error.at(layers.content.key()))?;
 
     // `plain` lists the keys whose values are certainly not secret, so that a member may copy them into the
     // status record that it publishes. If a `Secret` was deserialized and we do not know from which key,
@@ -175,7 +171,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     /// not UTF-8.
     fn file(self) -> Result<Scalar<'de>> {
         if directory::is_missing(self.node()) {
-            return Err(ReadError::custom(MISSING));
+            return Err(ReadError::missing_value());
         }
         if self.node().is_dir() {
             return Err(ReadError::custom("expected a value, but found a directory"));

@@ -382,7 +382,8 @@ impl<'de> Hints<'de> {
                 let mut nodes = addresses.filter_map(|address| self.node(*address));
                 nodes.find(|node| node.text().is_some_and(|text| text.trim() == number))
             }
-            Some(ErrorClue::Field(_)) | None => None,
+            Some(ErrorClue::MissingField(_) | ErrorClue::DuplicateField(_) | ErrorClue::MissingValue)
+            | None => None,
         };
         match node {
             Some(node) => ReadError { key: Some(node.key().clone()), clue: None, ..error },

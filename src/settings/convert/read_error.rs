@@ -8,15 +8,10 @@ use super::hints::address;
 use super::probe::Probe;
 use super::refusal::{Needed, Refusal};
 use crate::base::model::key::Key;
+use crate::error::Error;
 
 /// The error message for a required key that does not exist.
 pub(crate) const MISSING: &str = "the key is missing, and has no default";
-
-/// Whether `reason` says that a required key does not exist. Only the text can tell, because the error may have
-/// passed through the program's own `Deserialize` code, and may have been extended by the name of a variable.
-pub(crate) fn is_about_missing_key(reason: &str) -> bool {
-    reason.starts_with(MISSING)
-}
 
 /// The error message for a field that is stored under two names, such as its current name and an alias.
 const DUPLICATE: &str = "the field is set twice: delete the key with its former name";
@@ -49,8 +44,12 @@ pub(crate) enum ErrorClue {
     /// The integer that the target type rejected, in decimal. serde does not say which key it came from, so
     /// we later look for a node whose value is this text.
     Number(String),
-    /// The name of a field that is missing or duplicated.
-    Field(&'static str),
+    /// The name of a field that is missing.
+    MissingField(&'static str),
+    /// The name of a field that is set twice.
+    DuplicateField(&'static str),
+    /// The settings are a single value, whose key does not exist.
+    MissingValue,
 }
 
 impl ReadError {
@@ -59,6 +58,15 @@ impl ReadError {
         let error = Self { reason, key: None, clue };
         Refusal::Error(error.clone()).report();
         error
+    }
+
+    pub(crate) fn missing_value() -> Self {
+        Self::reported(MISSING.to_owned(), Some(ErrorClue::MissingValue))
+    }
+
+    /// Whether the cause is that a required key does not exist.
+    pub(crate) fn is_missing_key(&self) -> bool {
+        matches!(self.clue, Some(ErrorClue::MissingField(_) | ErrorClue::MissingValue))
     }
 
     /// Returns the reason for a value of the wrong type. The message omits the value, because it may be a
@@ -80,8 +88,12 @@ impl ReadError {
     /// missing or duplicate field, the field's name is appended to `key`.
     pub(crate) fn at(mut self, key: &Key) -> Self {
         if self.key.is_none() {
-            let field =
-                if let Some(ErrorClue::Field(field)) = self.clue { key.join(field).ok() } else { None };
+            let field = match self.clue {
+                Some(ErrorClue::MissingField(field) | ErrorClue::DuplicateField(field)) => {
+                    key.join(field).ok()
+                }
+                _ => None,
+            };
             self.key = field.or_else(|| Some(key.clone()));
         }
         self
@@ -131,11 +143,17 @@ impl serde::de::Error for ReadError {
     }
 
     fn missing_field(field: &'static str) -> Self {
-        Self { reason: MISSING.to_owned(), key: None, clue: Some(ErrorClue::Field(field)) }
+        Self { reason: MISSING.to_owned(), key: None, clue: Some(ErrorClue::MissingField(field)) }
     }
 
     fn duplicate_field(field: &'static str) -> Self {
-        Self { clue: Some(ErrorClue::Field(field)), ..Self::custom(DUPLICATE) }
+        Self { clue: Some(ErrorClue::DuplicateField(field)), ..Self::custom(DUPLICATE) }
+    }
+}
+
+impl From<ReadError> for Error {
+    fn from(ReadError { reason, key, .. }: ReadError) -> Self {
+        Self::Unreadable { key: key.unwrap_or_else(Key::root), reason }
     }
 }
 

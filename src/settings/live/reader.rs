@@ -9,9 +9,9 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::engine::Refusal;
-use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::convert::de::Reading;
+use crate::settings::convert::read_error::ReadError;
 use crate::settings::convert::shape::Shape;
 use crate::settings::convert::source::{Layer, Layers, Source, is_variable_for};
 use crate::settings::layers::environment::Environment;
@@ -61,7 +61,7 @@ pub(crate) struct SettingsReader<T> {
 }
 
 /// A function that deserializes a `T` from the store's values and the other sources.
-type Read<T> = fn(Layers<'_>) -> Result<Reading<T>, Error>;
+type Read<T> = fn(Layers<'_>) -> Result<Reading<T>, ReadError>;
 
 /// A validation function of the program. Its error is the reason for rejecting the value.
 type Check<T> = dyn Fn(&T) -> Result<(), String> + Send + Sync;
@@ -142,7 +142,8 @@ impl<T> SettingsReader<T> {
         let read = || (self.read)(self.layers(node, content));
         let (key, reason) = match catch_unwind(AssertUnwindSafe(read)) {
             Ok(Ok(reading)) => return Ok(reading),
-            Ok(Err(Error::Unreadable { key, reason })) => {
+            Ok(Err(ReadError { key, reason, .. })) => {
+                let key = key.unwrap_or_else(|| node.key().clone());
                 // If an environment variable or the settings file caused the deserialization error, name it
                 // in the message, so that the user knows what to correct.
                 let source =
@@ -153,10 +154,16 @@ impl<T> SettingsReader<T> {
                     };
                 (key, reason + &source)
             }
-            Ok(Err(error)) => (node.key().clone(), error.to_string()),
             Err(panic) => (node.key().clone(), format!("its type panicked: {}", panic_message(&*panic))),
         };
         Err(Refusal { key, reason })
+    }
+
+    /// If the directory `node` cannot be deserialized because a required key does not exist, returns that key.
+    pub(crate) fn missing_key(&self, node: &Node) -> Option<Key> {
+        let content = self.with_file(node);
+        let result = catch_unwind(AssertUnwindSafe(|| (self.read)(self.layers(node, &content))));
+        result.ok()?.err().filter(ReadError::is_missing_key)?.key
     }
 
     /// Bundles all sources of values for the deserializer. `node` is the directory in the store, and

@@ -4,11 +4,10 @@ use std::any::type_name;
 
 use super::record::FieldRecord;
 use super::{FirstValues, WHOLE, is_within};
-use crate::base::model::key;
+use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::engine::Refusal;
 use crate::settings::convert::content::{Children, Content};
-use crate::settings::convert::read_error::is_about_missing_key;
 use crate::settings::convert::source::{Layers, Source, is_variable_for};
 use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
@@ -151,9 +150,7 @@ impl<T> FirstValuesPlanner<'_, T> {
     fn add_required(&self, content: &mut Content) -> Vec<String> {
         // serde reports one missing field at a time. The loop ends because each round adds another first value.
         let mut added = Vec::new();
-        while let Err(Refusal { key, reason }) = self.read(content)
-            && is_about_missing_key(&reason)
-        {
+        while let Some(key) = self.missing_key(content) {
             let path = format!("/{}", key::below(&key, self.stored.key()).unwrap_or_default());
             let has_first_value = self.first.fields.contains(&path) && self.first.content.contains(&path);
             if !has_first_value || self.record.was_set(&path) || content.contains(&path) {
@@ -185,10 +182,8 @@ impl<T> FirstValuesPlanner<'_, T> {
             };
 
             // A new struct that lacks its secret does fit. It stays in the plan, so that the start asks for the secret.
-            let lacks_key = |path: &String| {
-                self.read(&self.with_first_values(content, [path]))
-                    .is_err_and(|bad| is_about_missing_key(&bad.reason))
-            };
+            let lacks_key =
+                |path: &String| self.missing_key(&self.with_first_values(content, [path])).is_some();
 
             // Some fields are valid only together, so try them one by one only if necessary.
             if try_out(&paths).is_none() {
@@ -263,6 +258,10 @@ impl<T> FirstValuesPlanner<'_, T> {
             _ => spoiled.put(path, Content::untyped("?")),
         }
         self.read(&spoiled).is_err()
+    }
+
+    fn missing_key(&self, content: &Content) -> Option<Key> {
+        self.reader.missing_key(&content.to_node(self.stored.key()))
     }
 
     fn read(&self, content: &Content) -> Result<T, Refusal> {

@@ -7,7 +7,6 @@ use crate::base::node::Node;
 use crate::engine::Refusal;
 use crate::error::Error;
 use crate::settings::convert::content::{self, Content};
-use crate::settings::convert::read_error::is_about_missing_key;
 use crate::settings::edit::first_values::plan::{FirstValuesPlan, FirstValuesPlanner};
 use crate::settings::edit::first_values::record::{FieldRecord, RECORD_NAME, RecordedField};
 use crate::settings::edit::first_values::{FirstValues, WHOLE, is_within, without_a_server};
@@ -70,7 +69,8 @@ impl<T> StartSearch<'_, T> {
             let only_reads =
                 matches!(cause.root_cause(), Error::Unauthorized { .. } | Error::ReadOnly { .. });
             if only_reads || (is_outage(&cause) && (!may_write || has_settings || found.is_err())) {
-                return found.map_err(|error| without_first_values(error, &cause));
+                return found
+                    .map_err(|error| without_first_values(error, &cause, self.reader.missing_key(&stored)));
             }
             return Err(cause);
         }
@@ -161,7 +161,7 @@ impl<T> StartSearch<'_, T> {
         match self.reader.read_and_check(completed.clone(), view.index()).err() {
             Some(_) if plan.added.is_empty() => return Ok(false),
             Some(problem) => {
-                if may_write && is_about_missing_key(&problem.reason) {
+                if may_write && self.reader.missing_key(&completed).is_some() {
                     // The missing key is the error to report, even if this write fails too.
                     let _ = self.keep_fields_new(&plan, view).await;
                 }
@@ -261,11 +261,12 @@ fn is_outage(error: &Error) -> bool {
     matches!(error.root_cause(), Error::NoLeader | Error::TimedOut | Error::NotConnected { .. })
 }
 
-/// Explains in the `error` of a start that its first values could not be written because of `cause`.
-fn without_first_values(error: Error, cause: &Error) -> Error {
+/// Explains in the `error` of a start that its first values could not be written because of `cause`. `missing` is
+/// a required key that the directory lacks.
+fn without_first_values(error: Error, cause: &Error, missing: Option<Key>) -> Error {
     let Error::Unreadable { key, reason } = error else { return error };
     let not_written = format!("this process cannot write first values: {:#}", cause.root_cause());
-    if !is_about_missing_key(&reason) {
+    if missing.as_ref() != Some(&key) {
         return Error::Unreadable { key, reason: format!("{reason}; {not_written}") };
     }
 
