@@ -234,6 +234,7 @@ pub use base::model::event::{Action, Change, Event, Resync};
 pub use base::model::ids::{Index, Timestamp};
 pub use base::model::key::{KEY_PARTS_MAX, Key};
 pub use base::node::Node;
+pub use base::problem::notices::set_notice_handler;
 pub use engine::{Durability, Outcome, Pending};
 #[doc(inline)]
 pub use error::Error;

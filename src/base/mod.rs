@@ -5,7 +5,7 @@
 //! - `node` defines the files and directories that make up the tree of keys.
 //! - `options` defines the options with which a store is opened, and how messages spell them.
 //! - `os` wraps system calls and starts threads. It contains all `unsafe` code of the crate.
-//! - `problem` describes the health problems that a store reports to its operator.
+//! - `problem` describes the problems that a store reports, and prints its notices.
 
 pub(crate) mod model;
 pub(crate) mod node;

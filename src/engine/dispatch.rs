@@ -31,7 +31,7 @@ use crate::base::model::ids::{LogIndex, Term};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::os::calls::Process;
-use crate::base::problem::HealthProblem;
+use crate::base::problem::{HealthProblem, ProblemKind, ProblemSlot, notices};
 use crate::consensus::wal::{Disk, Identity};
 #[cfg(feature = "connect")]
 use crate::engine::mirror::protocol::Ask;
@@ -54,9 +54,6 @@ pub(crate) struct Engine {
     /// The process that opened the store. A forked child must not write, because it has neither the store's
     /// threads nor its file lock.
     process: Process,
-    /// A warning for the operator that arose when the store was opened: see
-    /// [`Status::warnings`](crate::Status::warnings).
-    warning: Option<String>,
     /// The disk of the data directory, if there is one. The reference is weak, so it does not keep the disk
     /// open.
     disk: Option<Weak<dyn Disk>>,
@@ -127,15 +124,18 @@ impl Engine {
             shared,
             kind,
             process: Process::current(),
-            warning: None,
             disk: None,
             guards: Arc::default(),
             settings_records: Arc::default(),
         }
     }
 
+    /// Adds a warning that arose when the store was opened to its problems.
     pub(crate) fn with_warning(self, warning: Option<String>) -> Self {
-        Self { warning, ..self }
+        if let Some(text) = warning {
+            self.shared.posted_problems.post_permanently(ProblemKind::FoundAtOpening, text);
+        }
+        self
     }
 
     pub(crate) fn on_disk(self, disk: Weak<dyn Disk>) -> Self {
@@ -149,10 +149,6 @@ impl Engine {
 
     pub(crate) fn settings_records(&self) -> &Arc<Mutex<BTreeSet<String>>> {
         &self.settings_records
-    }
-
-    pub(crate) fn warning(&self) -> Option<&str> {
-        self.warning.as_deref()
     }
 
     /// Returns the deadline of a request that begins now.
@@ -518,9 +514,22 @@ impl Engine {
         dispatch!(self, engine => engine.pending_requests())
     }
 
-    /// State of the log, if there is one, and the problems of this member.
+    /// State of the log, if there is one, and the [problems](Engine::problems) of the store.
     pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<HealthProblem>) {
-        dispatch!(self, engine => engine.log_status())
+        let (stats, mut problems) = dispatch!(self, engine => engine.log_status());
+        problems.extend(self.shared.posted_problems.list());
+        (stats, problems)
+    }
+
+    /// Returns all problems that the store has now. The warnings come last.
+    #[cfg(any(feature = "client", feature = "http"))]
+    pub(crate) fn problems(&self) -> Vec<HealthProblem> {
+        self.log_status().1
+    }
+
+    /// Returns a slot through which a higher layer adds a problem to those of the store.
+    pub(crate) fn problem_slot(&self, kind: ProblemKind) -> ProblemSlot {
+        self.shared.posted_problems.slot(kind)
     }
 
     /// Returns the reason why the store currently refuses writes that need space, or `None` if it accepts
@@ -567,5 +576,6 @@ impl Engine {
             EngineKind::Mirror(_) => GUARDED_WRITE_CLOSE_TIMEOUT,
         };
         self.guards.close(patience, || dispatch!(self, engine => engine.close()));
+        notices::flush();
     }
 }

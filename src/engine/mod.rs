@@ -63,7 +63,7 @@ pub use offline::restored_index::RESTORE_INDEX_JUMP;
 pub(crate) use result::oneshot::Oneshot;
 pub(crate) use result::pending::sealed::FromWriteResult;
 pub use result::pending::{Outcome, Pending};
-pub(crate) use result::sleep::sleep;
+pub(crate) use result::sleep::{Alarm, sleep};
 pub(crate) use shared::Deadline;
 pub(crate) use standalone::StandaloneEngine;
 pub(crate) use stats::{LogStats, SyncTimes};
@@ -71,3 +71,11 @@ pub(crate) use stats::{LogStats, SyncTimes};
 /// The approximate memory that a queued write uses in addition to its payload. This is more than the overhead
 /// of a log entry, so a batch whose size is estimated with it is sure to fit into a log record.
 const QUEUED_WRITE_BYTES: usize = 300;
+
+/// Logs that `disk` had no store yet. If the program expected its data there, the path is probably misspelt.
+#[cfg(feature = "tracing")]
+fn trace_new_store(disk: &dyn crate::consensus::wal::Disk) {
+    let path = disk.path("");
+    let path = std::path::absolute(&path).unwrap_or(path);
+    tracing::info!(target: "spinney::store", directory = %path.display(), "a new store was created");
+}

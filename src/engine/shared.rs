@@ -13,7 +13,7 @@ use super::clock::Clock;
 use super::config::StoreConfig;
 use super::result::callbacks::Callbacks;
 use crate::base::options::{TREE_BYTES, hint};
-use crate::base::problem::{HealthProblem, ProblemKind};
+use crate::base::problem::{HealthProblem, PostedProblems, ProblemKind};
 use crate::consensus::wal::Identity;
 use crate::state::replica::StateMachine;
 
@@ -50,6 +50,7 @@ pub(super) struct Shared {
     pub(super) admission: Arc<Admission>,
     /// Runs the completion callbacks of writes. The engine closes it after it has sent its last result.
     pub(super) callbacks: Arc<Callbacks>,
+    pub(super) posted_problems: Arc<PostedProblems>,
 }
 
 impl Shared {
@@ -67,6 +68,7 @@ impl Shared {
             state: Arc::clone(state),
             admission,
             callbacks: Arc::default(),
+            posted_problems: Arc::default(),
         })
     }
 

@@ -1,17 +1,20 @@
 //! [`Leases`] starts and stops the background thread that renews the leases of a store.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Waker;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use super::ledger::{Now, Time};
-use super::notices::NoticePrinter;
+use parking_lot::Mutex;
+
+use super::ledger::{LeaseId, Now, Time};
 use super::renewer::{Backend, Renewer};
 use crate::base::model::event::Change;
 use crate::base::model::key::Key;
 use crate::base::os::calls::Process;
 use crate::base::os::threads::spawn;
+use crate::base::problem::{ProblemKind, ProblemSlot, notices};
 use crate::engine::{Clock, Moment, Pending};
 use crate::error::Error;
 use crate::state::tree::{Command, Transaction};
@@ -49,7 +52,8 @@ pub(super) struct StoreBackend {
     pub(super) process: Process,
     /// The moment from which readings of the monotonic clock are measured.
     origin: Moment,
-    notices: NoticePrinter,
+    /// The problems of the registrations that have one.
+    problems: Mutex<BTreeMap<LeaseId, ProblemSlot>>,
 }
 
 /// Checks that `ttl` is long enough for a lease to survive a leader change. `key` is used only in the error.
@@ -85,8 +89,7 @@ impl Leases {
         let store = store.downgrade().upgrade_in_background().ok_or(Error::Closed)?;
         let origin = store.engine().moment();
         let transaction_bytes = store.engine().config().transaction_bytes;
-        let backend =
-            StoreBackend { store, process: Process::current(), origin, notices: NoticePrinter::default() };
+        let backend = StoreBackend { store, process: Process::current(), origin, problems: Mutex::default() };
         let renewer = Renewer::new(backend, transaction_bytes);
 
         let running = Arc::clone(&renewer);
@@ -125,10 +128,6 @@ impl Service for Leases {
 
     fn is_writing(&self) -> bool {
         self.renewer().is_some_and(|renewer| renewer.is_writing())
-    }
-
-    fn warnings(&self) -> Vec<String> {
-        self.renewer().map(|renewer| renewer.warnings()).unwrap_or_default()
     }
 }
 
@@ -175,6 +174,13 @@ impl Backend for StoreBackend {
     }
 
     fn print_notice(&self, message: String) {
-        self.notices.print(message);
+        notices::print(message);
+    }
+
+    fn set_warning(&self, lease: LeaseId, warning: Option<String>) {
+        let mut problems = self.problems.lock();
+        let Some(text) = warning else { return drop(problems.remove(&lease)) };
+        let new_slot = || self.store.engine().problem_slot(ProblemKind::NotRegistered);
+        problems.entry(lease).or_insert_with(new_slot).post(text);
     }
 }

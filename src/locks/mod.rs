@@ -66,7 +66,6 @@ pub(crate) mod ledger;
 #[cfg(any(feature = "client", feature = "ui"))]
 pub(crate) mod listing;
 mod lock;
-mod notices;
 mod queue;
 mod registration;
 mod renewer;

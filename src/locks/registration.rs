@@ -61,8 +61,8 @@ impl Registration {
     /// not confirmed a write or renewal yet, or the store is closed. The registration keeps trying until the
     /// store closes, so the key appears once the cause is gone.
     ///
-    /// The first two causes are also printed to stderr once, are listed in
-    /// [`Status::warnings`](crate::Status::warnings), and are logged if the feature `tracing` is enabled.
+    /// The first two causes are also listed in [`Status::warnings`](crate::Status::warnings), and
+    /// [printed](crate::set_notice_handler) when they begin and end.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
         self.lease.problem(&self.key)

@@ -38,6 +38,9 @@ pub(super) trait Backend {
 
     /// Shows `message` to the operator, without waiting until it is printed.
     fn print_notice(&self, _message: String) {}
+
+    /// Adds the warning about a registration to the store's problems, or removes it.
+    fn set_warning(&self, _lease: LeaseId, _warning: Option<String>) {}
 }
 
 /// Keeps the leases of one store alive, and wakes the callers that wait for a result or a loss.
@@ -140,10 +143,6 @@ impl<B: Backend> Renewer<B> {
         })
     }
 
-    pub(super) fn warnings(&self) -> Vec<String> {
-        self.with_state(|state| state.ledger.warnings().map(str::to_owned).collect())
-    }
-
     pub(super) fn is_working(&self) -> bool {
         self.with_state(|state| state.ledger.is_working())
     }
@@ -242,6 +241,7 @@ impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
                 }
             }
             Output::Notice(message) => backend.print_notice(message),
+            Output::Warning(lease, warning) => backend.set_warning(lease, warning),
             Output::Changed(lease) => {
                 let listeners = self.listeners.range((lease, 0)..=(lease, u64::MAX));
                 let listeners: Vec<_> = listeners.map(|(listener, _)| *listener).collect();

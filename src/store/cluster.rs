@@ -24,7 +24,7 @@ impl Store {
     #[must_use]
     pub fn cluster(&self) -> Option<Cluster> {
         let engine = Arc::clone(self.engine().cluster()?);
-        Some(Cluster { engine, fails_fast: false, warning: self.engine().warning().map(str::to_owned) })
+        Some(Cluster { engine, fails_fast: false })
     }
 }
 
@@ -48,8 +48,6 @@ pub struct Cluster {
     /// Whether membership changes give up after about a second without a leader, or of refusals. This is for
     /// callers with a short timeout of their own, which would otherwise expire before they see the error.
     pub(super) fails_fast: bool,
-    /// The warning from opening the store, if any, which [`Cluster::status`] reports in [`Status::warnings`].
-    warning: Option<String>,
 }
 
 /// Member of a cluster, as this member sees it.
@@ -134,7 +132,7 @@ impl Cluster {
     /// ```
     #[must_use]
     pub fn status(&self) -> Status {
-        Status::of(&Engine::from(Arc::clone(&self.engine)).with_warning(self.warning.clone()))
+        Status::of(&Engine::from(Arc::clone(&self.engine)))
     }
 
     /// Returns the members, sorted by id.

@@ -25,11 +25,6 @@ pub(crate) trait Service: Any + Send + Sync {
     fn is_writing(&self) -> bool {
         false
     }
-
-    /// Returns the messages that this service adds to [`Status::warnings`](super::Status::warnings).
-    fn warnings(&self) -> Vec<String> {
-        Vec::new()
-    }
 }
 
 /// Services of one store, at most one of each type.
@@ -43,12 +38,6 @@ struct ServiceRegistry {
 }
 
 impl Services {
-    /// Returns the warnings of all running services.
-    pub(super) fn warnings(&self) -> Vec<String> {
-        let running = self.0.lock().running.clone();
-        running.iter().flat_map(|service| service.warnings()).collect()
-    }
-
     /// Closes all running services with `close`. A service that starts after this call is closed at once.
     pub(super) fn close_with(&self, close: fn(&dyn Service)) {
         let mut state = self.0.lock();

@@ -13,9 +13,7 @@ impl Store {
     /// Returns statistics and problems of the store.
     #[must_use]
     pub fn status(&self) -> Status {
-        let mut status = Status::of(self.engine());
-        status.warnings.extend(self.0.services.warnings());
-        status
+        Status::of(self.engine())
     }
 
     /// Returns the name of this replica, for example to register it under `/services`.
@@ -70,8 +68,8 @@ pub struct Status {
     /// leader, members that are unreachable or far behind, a slow or full disk, and a clock that differs from
     /// the leader's by a second or more.
     pub problems: Vec<String>,
-    /// Messages about things that an administrator should fix although the store works: for example, that
-    /// other users can read the data directory, or that a registration of this process is refused.
+    /// Current problems despite which the store works. For example, other users can read the data directory, a
+    /// registration or an edit of settings is refused, or a job fails or takes longer than its period.
     pub warnings: Vec<String>,
 }
 
@@ -102,6 +100,10 @@ impl Status {
     pub(super) fn of(engine: &Engine) -> Self {
         let Identity { cluster, member } = engine.identity();
         let (log, problems) = engine.log_status();
+        let texts = |of_warnings: bool| {
+            let selected = problems.iter().filter(|problem| problem.kind.is_warning() == of_warnings);
+            selected.map(|problem| problem.text.clone()).collect()
+        };
 
         let tree = engine.tree();
         let index = tree.index();
@@ -112,7 +114,6 @@ impl Status {
 
         let watches = engine.state().watch_stats();
         let waiting = engine.pending_requests();
-        let warnings = engine.warning().map(str::to_owned).into_iter().collect();
         let log = log.map(|status| LogStatus {
             bytes: status.bytes,
             applied: status.applied.index,
@@ -131,8 +132,8 @@ impl Status {
             log,
             #[cfg(feature = "connect")]
             mirror: engine.mirror().map(|mirror| super::MirrorStatus::of(mirror)),
-            problems: problems.into_iter().map(|problem| problem.text).collect(),
-            warnings,
+            problems: texts(false),
+            warnings: texts(true),
         }
     }
 }

@@ -1,6 +1,5 @@
 //! Opens the member of a cluster that a store URL describes.
 
-use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -11,6 +10,7 @@ use super::files;
 use super::url::StoreUrl;
 use crate::base::model::ids::Index;
 use crate::base::options;
+use crate::base::problem::notices;
 #[cfg(feature = "tls")]
 use crate::consensus::net::PeerTls;
 use crate::engine::Clock;
@@ -42,7 +42,7 @@ pub(super) fn open(url: &StoreUrl, is_cancelled: &Arc<AtomicBool>) -> Result<Sto
     Ok(store)
 }
 
-/// Returns a function that prints to stderr why the member waits. Otherwise the program would seem to hang, and it
+/// Returns a function that prints why the member waits. Otherwise the program would seem to hang, and it
 /// has no store yet that it could ask. The line names the directory, because a typo in its path also leads here.
 fn wait_printer(url: &StoreUrl) -> impl Fn(&WaitReason) + use<> {
     let directory = url.target.clone();
@@ -51,8 +51,7 @@ fn wait_printer(url: &StoreUrl) -> impl Fn(&WaitReason) + use<> {
         let mut next_notice = next_notice.lock();
         if Clock::until(*next_notice).is_zero() {
             *next_notice = Clock::deadline(NOTICE_INTERVAL);
-            // `eprintln!` would panic if stderr is closed.
-            let _ = writeln!(io::stderr(), "spinney: new member in {directory}: {reason}");
+            notices::print(format!("new member in {directory}: {reason}"));
         }
     }
 }

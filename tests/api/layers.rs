@@ -17,8 +17,8 @@ const LAYERS: &[&[&str]] = &[
     &["state::revisions"],
     &["state::tree", "state::watch", "consensus::raft", "consensus::wal", "consensus::net"],
     &["tls", "state::wheel", "base::node"],
-    &["base::options"],
-    &["base::model", "base::os", "base::problem"],
+    &["base::options", "base::problem"],
+    &["base::model", "base::os"],
 ];
 
 /// Files that only declare and export the modules below them.
@@ -42,7 +42,7 @@ fn layer(path: &[&str]) -> Option<(String, usize)> {
 }
 
 /// Returns each source file with its path below `src/`, without comments and unit tests.
-fn sources() -> Vec<(String, String)> {
+pub(crate) fn sources() -> Vec<(String, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let (mut open, mut sources): (Vec<PathBuf>, _) = (vec![root.clone()], Vec::new());
     while let Some(path) = open.pop() {

@@ -25,6 +25,7 @@ mod model;
 #[cfg(all(feature = "connect", feature = "http"))]
 mod on_mirror;
 mod paths;
+mod problems;
 mod settings;
 mod store;
 #[path = "../support/mod.rs"]

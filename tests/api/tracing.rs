@@ -3,7 +3,8 @@
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 
-use crate::support::is_alone;
+use crate::support::jobs::{JobThread, LONG_TTL, YEARLY};
+use crate::support::{directory, is_alone, wait_until};
 use spinney::Store;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -13,9 +14,22 @@ use tracing::{Event, Metadata, Subscriber};
 #[derive(Clone, Default)]
 struct Events(Arc<Mutex<Vec<String>>>);
 
+impl Events {
+    /// Returns the events that contain `text`.
+    fn with(&self, text: &str) -> Vec<String> {
+        self.0.lock().unwrap().iter().filter(|event| event.contains(text)).cloned().collect()
+    }
+
+    /// Returns the warnings, but not those that a busy machine causes.
+    #[cfg(all(feature = "testing", feature = "connect", feature = "http"))]
+    fn cluster_warnings(&self) -> Vec<String> {
+        self.with("WARN").into_iter().filter(|event| !event.contains("disk")).collect()
+    }
+}
+
 impl Subscriber for Events {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        ["spinney::health", "spinney::settings"].contains(&metadata.target())
+        ["spinney::health", "spinney::settings", "spinney::store"].contains(&metadata.target())
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
@@ -76,7 +90,7 @@ fn keys_that_settings_do_not_use_are_reported() {
     let store = Store::in_memory();
     store.set("/app/typo", "1").unwrap();
     let App {} = &*store.settings::<App>("/app").start().wait().unwrap().load();
-    let events = events.0.lock().unwrap();
+    let events = events.with("WARN");
     assert!(events.len() == 1 && events[0].contains("key=\"/app/typo\""), "{events:?}");
 }
 
@@ -88,16 +102,143 @@ fn a_typo_in_the_file_is_reported_once_with_its_source_and_a_hint() {
         workers: Option<u32>,
     }
     let Some(events) = subscribe_alone() else { return };
-    let scratch = crate::support::directory();
+    let scratch = directory();
     let path = scratch.path().join("app.json");
     std::fs::write(&path, r#"{"wrokers": 4}"#).unwrap();
     let store = Store::in_memory();
     let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text);
     let app = store.settings::<App>("/app").file(path, parse).start().wait().unwrap();
     store.set("/app/workers", 2).unwrap();
-    crate::support::wait_until("the edit is active", || app.load().workers == Some(2));
+    wait_until("the edit is active", || app.load().workers == Some(2));
 
-    let events = events.0.lock().unwrap();
+    let events = events.with("WARN");
     let fields = r#"key="/app/wrokers" source="file" nearest="/app/workers""#;
     assert!(events.len() == 1 && events[0].ends_with(fields), "{events:?}");
+}
+
+#[test]
+fn a_new_store_is_reported_with_its_directory() {
+    let Some(events) = subscribe_alone() else { return };
+    let scratch = directory();
+    let builders = [
+        Store::builder,
+        #[cfg(feature = "cluster")]
+        || Store::builder().member("n1").listen("127.0.0.1:0"),
+    ];
+    for (number, builder) in builders.into_iter().enumerate() {
+        let path = scratch.path().join(format!("data-{number}"));
+        for _ in 0..2 {
+            builder().dir(&path).open().unwrap().set("/a", "1").unwrap();
+        }
+
+        let created = events.with("a new store was created");
+        assert_eq!(created.len(), number + 1, "{created:?}");
+        assert!(created[number].starts_with("INFO") && created[number].contains(path.to_str().unwrap()));
+    }
+}
+
+#[test]
+fn first_values_and_each_edit_of_settings_are_reported_without_values() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct App {
+        workers: u32,
+    }
+    let Some(events) = subscribe_alone() else { return };
+    let store = Store::in_memory();
+    let start = || store.settings("/app").first_values(App { workers: 1234 }).start().wait().unwrap();
+    drop(start());
+    let app = start();
+    let written = r#"INFO message=first values were written directory="/app" fields="/workers""#;
+    assert_eq!(events.with("first values"), [written]);
+    assert_eq!(events.with("settings were applied").len(), 2);
+
+    store.set("/app/workers", "many").unwrap();
+    wait_until("the edit is refused", || app.problem().is_some());
+    assert_eq!((events.with("WARN").len(), events.with("settings were applied").len()), (1, 2));
+
+    let index = store.set("/app/workers", 5678).unwrap().index();
+    wait_until("the edit is applied", || app.problem().is_none());
+    let applied = events.with("settings were applied");
+    let reported: u64 = applied[2]
+        .strip_prefix(r#"INFO message=settings were applied directory="/app" index="#)
+        .unwrap()
+        .parse()
+        .unwrap();
+    assert!(reported >= index.get());
+    assert!(events.with("1234").is_empty() && events.with("5678").is_empty());
+}
+
+#[test]
+fn a_job_that_keeps_failing_is_reported_once() {
+    let Some(events) = subscribe_alone() else { return };
+    let store = Store::in_memory();
+    let mut runs = 0;
+    let job = JobThread::start(&store, YEARLY, LONG_TTL, move |_| {
+        runs += 1;
+        if runs <= 2 { Err(format!("attempt {runs}").into()) } else { Ok(()) }
+    });
+    wait_until("the job works", || !events.with("a problem is over").is_empty());
+    assert_eq!(
+        events.with("job /job"),
+        [
+            r#"WARN message=a problem has begun problem="job /job has failed: attempt 1""#,
+            r#"INFO message=a problem is over problem="job /job has failed: attempt 2""#
+        ]
+    );
+    store.close();
+    job.join().unwrap();
+}
+
+#[cfg(all(feature = "testing", feature = "connect", feature = "http"))]
+mod cluster {
+    use spinney::testing::Cluster;
+
+    use super::*;
+
+    #[test]
+    fn a_rolling_restart_gives_no_warning() {
+        let Some(events) = subscribe_alone() else { return };
+        let cluster = Cluster::start(3).unwrap();
+        let mirror = cluster.mirror().unwrap();
+        for member in 0..3 {
+            cluster.stop(member);
+            let other = cluster.store((member + 1) % 3);
+            let is_missed = |problem: &String| problem.ends_with("is unreachable");
+            wait_until("the member is missed", || other.status().problems.iter().any(is_missed));
+            cluster.restart(member, false).unwrap();
+            wait_until("the mirror works", || mirror.store().set("/a", "1").is_ok());
+        }
+        assert_eq!(events.cluster_warnings(), [""; 0]);
+    }
+
+    #[test]
+    fn a_member_reports_a_full_tree() {
+        let Some(events) = subscribe_alone() else { return };
+        let scratch = directory();
+        let builder =
+            Store::builder().dir(scratch.path()).member("n1").listen("127.0.0.1:0").tree_bytes(10_000);
+        let store = builder.open().unwrap();
+        wait_until("the tree is full", || store.put("/jobs").value([0; 1000]).in_order().send().is_err());
+        wait_until("that is reported", || events.with("the tree is full").len() == 1);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_lasting_outage_is_reported_by_members_and_mirrors() {
+        let Some(events) = subscribe_alone() else { return };
+        let cluster = Cluster::start(3).unwrap();
+        let _mirror = cluster.mirror().unwrap();
+        cluster.kill(1);
+        cluster.kill(2);
+        let are_both = |phase: &str| {
+            let events = events.with(phase);
+            ["no leader is known", "this mirror may be old"]
+                .map(|text| events.iter().any(|event| event.contains(text)))
+                == [true; 2]
+        };
+        wait_until("both warn", || are_both("a problem has begun"));
+
+        cluster.restart(1, false).unwrap();
+        wait_until("both have recovered", || are_both("a problem is over"));
+    }
 }

@@ -233,7 +233,7 @@ fn leave_cluster(cluster: &Cluster, name: &str) {
 fn shut_down(store: Store, config: &ServeConfig, leave_on_stop: bool) -> Result<(), CommandFailure> {
     let index = store.index();
     let exit_reason = store.cluster().and_then(|cluster| exit_reason(&cluster));
-    let (_, problems) = store.engine().log_status();
+    let problems = store.engine().problems();
     if leave_on_stop
         && exit_reason.is_none()
         && let Some(cluster) = store.cluster()

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use super::descriptors::Descriptors;
 use super::log;
 use crate::base::model::ids::Timestamp;
-use crate::base::problem::{HealthProblem, ProblemKind};
+use crate::base::problem::ProblemKind;
+use crate::base::problem::tracker::{ProblemEvent, ProblemTracker};
 use crate::cli::commands::auth::OPEN_TO_GUESTS;
 use crate::http::{Tls, is_open_to_guests};
 use crate::store::Store;
@@ -19,10 +20,6 @@ const START_TIME: Duration = Duration::from_secs(10);
 
 /// Interval at which the server looks for problems to log.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A problem is logged after this many consecutive checks have found it, and is resolved after as many have
-/// not. This keeps short disturbances, such as an election, out of the log.
-const CHECKS_MIN: u32 = 2;
 
 /// Smallest jump of the machine's clock that is logged. Smaller jumps matter little, because most TTLs are
 /// longer.
@@ -36,7 +33,7 @@ pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors)
     let started = Instant::now();
     let read_clocks = || Clocks { wall: since_1970(), running: started.elapsed() };
     let mut last_check = read_clocks();
-    let mut problem_log = ProblemLog::default();
+    let mut tracker = ProblemTracker::default();
     let mut was_open = false;
     let mut could_go_back = !store.engine().tree().is_grace_enabled();
     loop {
@@ -54,19 +51,21 @@ pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors)
         }
         was_open = is_open;
 
-        let (_, mut problems) = store.engine().log_status();
+        // The warnings of a server are known when it opens, and were logged then.
+        let mut problems = store.engine().problems();
+        problems.retain(|problem| !problem.kind.is_warning());
         problems.extend(tls.iter().filter_map(Tls::certificate_problem));
         problems.extend(descriptors.problem());
         let now = read_clocks();
         if store.cluster().is_some() && now.running < START_TIME {
-            problems.retain(is_urgent);
+            problems.retain(|problem| is_urgent(problem.kind));
         }
 
         if let Some(line) = last_check.update(now) {
             log(&line);
         }
-        for line in problem_log.update(problems, now) {
-            log(&line);
+        for event in tracker.update(problems, now.running, delay) {
+            log(&describe(&event, now));
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
@@ -81,8 +80,31 @@ fn has_ended_way_back(store: &Store) -> bool {
 /// Whether a problem is logged without the usual delay. This applies to a peer with conflicting data,
 /// which means that writes may be lost. That is never transient, and the problem disappears as soon as the
 /// operator replaces the peer, so a delayed check could miss it.
-fn is_urgent(problem: &HealthProblem) -> bool {
-    matches!(problem.kind, ProblemKind::PeerForked | ProblemKind::SecondCluster)
+fn is_urgent(kind: ProblemKind) -> bool {
+    matches!(kind, ProblemKind::PeerForked | ProblemKind::SecondCluster)
+}
+
+/// Most problems are logged when a second check finds them. This keeps short disturbances, such as an election,
+/// out of the log.
+fn delay(kind: ProblemKind) -> Duration {
+    if is_urgent(kind) { Duration::ZERO } else { CHECK_INTERVAL }
+}
+
+/// Returns the line for `event`. That of a beginning has the time at which the problem was first found.
+fn describe(event: &ProblemEvent, now: Clocks) -> String {
+    match event {
+        ProblemEvent::Begun { problem, age } => {
+            format!("{} problem: {}", timestamp(now.wall.saturating_sub(*age)), problem.text)
+        }
+        ProblemEvent::Ended { problem, age } => {
+            format!("{} resolved after {} s: {}", timestamp(now.wall), age.as_secs(), problem.text)
+        }
+    }
+}
+
+/// Formats a time since 1970 for the beginning of a line.
+fn timestamp(wall: Duration) -> Timestamp {
+    Timestamp::new(wall.as_secs() * 1000)
 }
 
 /// Readings of the wall clock and the monotonic clock, taken together so that a jump of the wall clock can be
@@ -108,79 +130,16 @@ impl Clocks {
         let what = if now.wall > expected { "ahead, or the machine was suspended" } else { "back" };
         Some(format!(
             "{} the machine's clock was set {} s {what}; TTLs and the times of changes do not follow it",
-            now.time(),
+            timestamp(now.wall),
             change.as_secs()
         ))
-    }
-
-    /// Formats the wall clock as the timestamp of a log line.
-    fn time(self) -> String {
-        Timestamp::new(self.wall.as_secs() * 1000).to_string()
-    }
-}
-
-/// Problems that are not resolved yet.
-#[derive(Default)]
-struct ProblemLog(Vec<TrackedProblem>);
-
-struct TrackedProblem {
-    /// The problem as it was first reported. Its text may change later, but the log uses this one.
-    first: HealthProblem,
-    /// When the problem was first found.
-    began: Clocks,
-    /// Number of consecutive checks with the current value of `is_present`.
-    checks: u32,
-    /// Whether the last check found the problem.
-    is_present: bool,
-    is_logged: bool,
-}
-
-impl ProblemLog {
-    /// Compares the problems `found` by the current check with those of earlier checks. Returns a line to log
-    /// for each problem that has begun or is resolved.
-    fn update(&mut self, found: Vec<HealthProblem>, now: Clocks) -> Vec<String> {
-        let mut lines = Vec::new();
-        for problem in &mut self.0 {
-            let is_present = found.iter().any(|found| found.is_same(&problem.first));
-            problem.checks =
-                if is_present == problem.is_present { problem.checks.saturating_add(1) } else { 1 };
-            problem.is_present = is_present;
-        }
-        for first in found {
-            if !self.0.iter().any(|problem| first.is_same(&problem.first)) {
-                self.0.push(TrackedProblem {
-                    first,
-                    began: now,
-                    checks: 1,
-                    is_present: true,
-                    is_logged: false,
-                });
-            }
-        }
-
-        for problem in self.0.iter_mut().filter(|problem| problem.is_present && !problem.is_logged) {
-            if problem.checks >= CHECKS_MIN || is_urgent(&problem.first) {
-                problem.is_logged = true;
-                lines.push(format!("{} problem: {}", problem.began.time(), problem.first.text));
-            }
-        }
-
-        // Forget resolved problems. A problem that disappears before it was logged is dropped silently.
-        self.0.retain(|problem| {
-            let is_resolved = !problem.is_present && (problem.checks >= CHECKS_MIN || !problem.is_logged);
-            if is_resolved && problem.is_logged {
-                let seconds = now.running.saturating_sub(problem.began.running).as_secs();
-                lines.push(format!("{} resolved after {seconds} s: {}", now.time(), problem.first.text));
-            }
-            !is_resolved
-        });
-        lines
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::problem::HealthProblem;
 
     fn clocks(wall: u64, running: u64) -> Clocks {
         Clocks { wall: Duration::from_secs(wall), running: Duration::from_secs(running) }
@@ -209,14 +168,16 @@ mod tests {
         let away = |member| {
             HealthProblem::new(ProblemKind::PeerUnreachable, format!("member {member} is away")).about(member)
         };
-        let mut problem_log = ProblemLog::default();
+        let mut tracker = ProblemTracker::default();
         let mut check = |second, problems: &[HealthProblem]| {
             // The machine's clock is set ahead by an hour after the first seconds.
             let wall = if second < 3 { second } else { 3600 + second };
-            problem_log.update(problems.to_vec(), clocks(wall, second))
+            let now = clocks(wall, second);
+            let events = tracker.update(problems.to_vec(), now.running, delay);
+            Vec::from_iter(events.iter().map(|event| describe(event, now)))
         };
         assert!(check(0, &[stall("the disk stalls for 1.0 s")]).is_empty(), "one check is not enough");
-        let begins = "1970-01-01T00:00:00Z problem: the disk stalls for 1.0 s";
+        let begins = "1970-01-01T00:00:00Z problem: the disk stalls for 2.0 s";
         assert_eq!(check(1, &[stall("the disk stalls for 2.0 s"), away(2)]), [begins]);
         assert!(check(2, &[stall("it still stalls")]).is_empty());
         assert!(check(3, &[away(3)]).is_empty());
@@ -224,8 +185,8 @@ mod tests {
         assert_eq!(
             lines,
             [
-                "1970-01-01T01:00:03Z problem: member 3 is away",
-                "1970-01-01T01:00:04Z resolved after 4 s: the disk stalls for 1.0 s"
+                "1970-01-01T01:00:04Z resolved after 4 s: the disk stalls for 2.0 s",
+                "1970-01-01T01:00:03Z problem: member 3 is away"
             ]
         );
         assert!(check(5, &[away(3)]).is_empty());

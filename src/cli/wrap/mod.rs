@@ -121,18 +121,20 @@ impl<'a> Wrapper<'a> {
     /// recovered. Call this about once per second.
     pub(super) fn report(&mut self, store: &Store) {
         // A problem with the connection comes first in the list, and matters most.
-        let (_, problems) = store.engine().log_status();
-        let problem = problems.into_iter().next().map(|problem| (problem.kind, problem.text));
+        let mut problems = store.engine().problems().into_iter();
+        let mut problem =
+            problems.find(|problem| !problem.kind.is_warning()).map(|problem| (problem.kind, problem.text));
+        if let Some((ProblemKind::NotCaughtUp, text)) = &mut problem {
+            // The library's text is meant for those who read from a mirror, which a wrapper's user does not.
+            let Some(cause) = store.engine().mirror().and_then(|mirror| mirror.why_behind()) else { return };
+            *text = format!("waiting for the cluster: {cause}");
+        }
         if problem == self.problem {
             return;
         }
 
         match (&problem, &self.problem) {
-            (Some((_, text)), _) => {
-                // The library's text is meant for those who read from a mirror, which a wrapper's user does not.
-                let text = text.replace("the content of this mirror may be old", "waiting for the cluster");
-                note(with_flags(&text));
-            }
+            (Some((_, text)), _) => note(with_flags(text)),
             (None, Some((ProblemKind::CacheFailed, _))) => note("the cache is up to date again"),
             (None, _) => note("connected again"),
         }

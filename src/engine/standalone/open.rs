@@ -87,6 +87,8 @@ impl StandaloneEngine {
                 stop_file::clear(&*disk)?;
                 let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
                 let wal = Wal::create(Arc::clone(&disk), wal_config(&config), identity, None)?;
+                #[cfg(feature = "tracing")]
+                crate::engine::trace_new_store(&*disk);
                 (identity, empty(&config), wal)
             }
             Some(identity) => {

@@ -18,6 +18,8 @@ use super::disk_threads::DiskThreads;
 use crate::base::model::codec;
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::Timestamp;
+#[cfg(feature = "tracing")]
+use crate::base::problem::tracker::ProblemTracker;
 use crate::consensus::raft::{ProposalError, Role};
 use crate::engine::admission::WriteReservations;
 use crate::engine::clock::Clock;
@@ -60,10 +62,8 @@ pub(super) struct Writer {
     pub(super) syncs: SyncTimes,
     /// The result of the most recent snapshot, for the caller of `take_snapshot` that is waiting for it.
     pub(super) snapshot_result: Option<Result<(), String>>,
-    /// The store's problems, such as a full disk, that have already been logged, so that each is logged only
-    /// when it appears or ends.
     #[cfg(feature = "tracing")]
-    reported: crate::base::problem::ReportedProblems,
+    traced: ProblemTracker,
 }
 
 /// The outcome of a write that the caller has run on its own thread.
@@ -232,7 +232,7 @@ impl Writer {
             syncs: SyncTimes::default(),
             snapshot_result: None,
             #[cfg(feature = "tracing")]
-            reported: crate::base::problem::ReportedProblems::default(),
+            traced: ProblemTracker::default(),
         }
     }
 
@@ -310,7 +310,7 @@ impl StandaloneEngine {
         #[cfg(feature = "tracing")]
         {
             let (_, problems) = self.log_status_of(writer);
-            writer.reported.update(problems);
+            writer.traced.trace(problems, writer.now.running);
         }
         if let Some(began) = began {
             self.is_quick.store(Clock::since(began) <= QUICK_BATCH_MAX, Ordering::Relaxed);

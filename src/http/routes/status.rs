@@ -107,7 +107,7 @@ async fn why_unhealthy(context: &ApiContext, uri: &Uri) -> Option<String> {
 
 /// Returns why the data on disk can no longer be trusted, if writing the log has failed.
 pub(super) fn log_failure(store: &Store) -> Option<String> {
-    let (_, problems) = store.engine().log_status();
+    let problems = store.engine().problems();
     let failure = problems.into_iter().find(|problem| problem.kind == ProblemKind::LogFailed)?;
     Some(failure.text)
 }

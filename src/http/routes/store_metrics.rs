@@ -101,6 +101,11 @@ fn write_store(text: &mut MetricsText, context: &ApiContext, status: &Status) {
 
     text.gauge("spinney_writes_waiting", "Writes in the queue.", status.waiting);
     text.gauge("spinney_problems", "Number of current problems; the log names them.", status.problems.len());
+    text.gauge(
+        "spinney_warnings",
+        "Problems despite which the store works, such as a failing job.",
+        status.warnings.len(),
+    );
     text.gauge("spinney_applied_index", "Log position up to which entries are applied.", applied);
     text.gauge("spinney_term", "Raft term of the entry that was applied last.", term);
 }

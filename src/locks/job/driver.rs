@@ -1,6 +1,7 @@
 //! [`JobDriver`] carries out the decisions of the [`Planner`] on a store. It leaves only the user's work to
 //! its caller, so threads, async tasks and the command line all share this code.
 
+use std::fmt;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
@@ -12,6 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::planner::{JobAction, JobEvent, JobReading, JobSpan, Planner};
+use super::problems::JobProblems;
 use super::{Job, JobRun, WorkResult};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::rfc3339;
@@ -52,6 +54,7 @@ pub(crate) struct JobDriver {
     may_have_committed: bool,
     /// The kind of the store's error that was last reported, so that an outage is reported only once.
     reported: Option<ErrorKind>,
+    problems: JobProblems,
 }
 
 impl JobDriver {
@@ -78,6 +81,7 @@ impl JobDriver {
             commit_error: None,
             may_have_committed: false,
             reported: None,
+            problems: JobProblems::new(&job),
             job,
         })
     }
@@ -128,11 +132,14 @@ impl JobDriver {
 
     /// Takes the outcome of the work. After a failure, this releases the lock.
     pub(crate) fn end_run(&mut self, outcome: WorkResult) {
+        self.problems.end_run();
         let Err(error) = outcome else { return self.advance(JobEvent::Succeeded) };
         match error.downcast_ref::<Loss>() {
             Some(Loss::Closed) => {}
-            Some(loss) => self.job.report(format_args!("was cancelled, because its lock is lost: {loss}")),
-            None => self.job.report(format_args!("has failed: {}", explain(&*error))),
+            Some(loss) => {
+                self.report_failure(format_args!("was cancelled, because its lock is lost: {loss}"))
+            }
+            None => self.report_failure(format_args!("has failed: {}", explain(&*error))),
         }
         self.advance(JobEvent::Failed);
     }
@@ -144,8 +151,9 @@ impl JobDriver {
         }
 
         // The job is working normally again, so the next error is news.
-        if let (JobEvent::Read(_), JobAction::Sleep(_) | JobAction::Work(_)) = (event, self.action) {
+        if let (JobEvent::Read(reading), JobAction::Sleep(_) | JobAction::Work(_)) = (event, self.action) {
             self.reported = None;
+            self.problems.note_progress(reading.done, matches!(self.action, JobAction::Sleep(_)));
         }
     }
 
@@ -178,8 +186,12 @@ impl JobDriver {
     fn report_once(&mut self, error: &Error) {
         if self.reported != Some(error.kind()) && !matches!(error.root_cause(), Error::Closed) {
             self.reported = Some(error.kind());
-            self.job.report(format_args!("is waiting: {error:#}"));
+            self.problems.note_blocked(self.job.report(format_args!("is waiting: {error:#}")));
         }
+    }
+
+    fn report_failure(&self, what: fmt::Arguments<'_>) {
+        self.problems.note_failure(self.job.report(what));
     }
 }
 
@@ -254,6 +266,10 @@ impl JobDriver {
     fn start_run(&mut self, period: Timestamp) -> JobRun {
         self.writes = Arc::default();
         self.may_have_committed = false;
+        // A command that runs once has no later period to miss.
+        if self.span == JobSpan::Forever {
+            self.problems.begin_run(&self.job, period);
+        }
         JobRun { period, lock: self.held_lock(), writes: Arc::clone(&self.writes) }
     }
 
@@ -288,7 +304,7 @@ impl JobDriver {
         } else {
             "has failed to commit, and will run again"
         };
-        self.job.report(format_args!("{outcome}: {error:#}"));
+        self.report_failure(format_args!("{outcome}: {error:#}"));
         Ok(JobEvent::Succeeded)
     }
 

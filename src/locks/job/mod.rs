@@ -1,15 +1,16 @@
 //! [`Job`]: work that one replica of a service completes in each period.
 //!
 //! A job is a lock, plus a hidden key in the lock's directory that records the last completed period.
-//! `planner.rs` makes all decisions, and `driver.rs` carries them out. This file contains the public API.
+//! `planner.rs` makes all decisions, and `driver.rs` carries them out. `problems.rs` tells the store what goes wrong.
+//! This file contains the public API.
 
 pub(crate) mod driver;
 pub(crate) mod planner;
+mod problems;
 mod schedule;
 
 use std::fmt;
 use std::future::poll_fn;
-use std::io::{self, Write as _};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +21,7 @@ pub use schedule::Schedule;
 use super::{Lock, TTL_DEFAULT, queue};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
+use crate::base::problem::notices;
 use crate::error::Error;
 use crate::state::tree::Signed;
 use crate::store::{IntoValue, Store, Transaction};
@@ -79,8 +81,7 @@ impl Job {
         let record_key = key.join(queue::JOB_RECORD_NAME)?;
         store.txn().put(&key, |put| put.in_order()).into_command()?;
 
-        // `eprintln!` would panic if stderr is closed, which would end the job.
-        let on_error = Box::new(|message: &str| drop(writeln!(io::stderr(), "spinney: {message}")));
+        let on_error = Box::new(|message: &str| notices::print(message.to_owned()));
         let store = store.clone();
         Ok(Self { store, key, record_key, schedule, ttl: TTL_DEFAULT, holder: Vec::new(), on_error })
     }
@@ -99,7 +100,9 @@ impl Job {
     }
 
     /// Passes a message to `report` whenever a run fails, or the store keeps the job from running. By default,
-    /// these messages are printed to stderr, so that a job never fails unnoticed.
+    /// these messages are [printed](crate::set_notice_handler), so that a job never fails unnoticed.
+    ///
+    /// Either way, [`Status::warnings`](crate::Status::warnings) lists the failure until the job works again.
     pub fn on_error(mut self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
         self.on_error = Box::new(report);
         self
@@ -149,9 +152,12 @@ impl Job {
         Ok(())
     }
 
-    /// Tells the user what has happened. `what` continues a sentence that begins with the job's name.
-    fn report(&self, what: fmt::Arguments<'_>) {
-        (self.on_error)(&format!("job {} {what}", self.key));
+    /// Tells the user what has happened, and returns that message. `what` continues a sentence that begins with the
+    /// job's name.
+    fn report(&self, what: fmt::Arguments<'_>) -> String {
+        let message = format!("job {} {what}", self.key);
+        (self.on_error)(&message);
+        message
     }
 }
 

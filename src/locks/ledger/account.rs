@@ -62,6 +62,8 @@ pub(super) struct Account {
     warning: Option<String>,
     /// A change of `warning` that still has to be reported with [`Output::Notice`].
     pub(super) notice: Option<String>,
+    /// The content of the last [`Output::Warning`].
+    pub(super) posted_warning: Option<String>,
     /// If the lease belongs to a lock, its key in the lock's queue. This is kept even after the key is lost,
     /// because the release still has to delete the directories above it.
     pub(super) contender: Option<Node>,
@@ -107,6 +109,7 @@ impl Account {
             announced: None,
             warning: None,
             notice: None,
+            posted_warning: None,
             contender: None,
             is_working: false,
             renewed: Time::default(),
@@ -281,20 +284,12 @@ impl Account {
             return;
         }
 
-        #[cfg(feature = "tracing")]
-        if self.warning.is_none() {
-            tracing::warn!(target: "spinney::health", problem = message.as_str(), "a problem has begun");
-        }
         self.notice = Some(message.clone());
         self.warning = Some(message);
     }
 
     /// Forgets an earlier warning, because the store has accepted a write.
     fn clear_warning(&mut self) {
-        #[cfg(feature = "tracing")]
-        if let Some(message) = &self.warning {
-            tracing::info!(target: "spinney::health", problem = message.as_str(), "a problem is over");
-        }
         if self.warning.take().is_some()
             && !self.has_ended
             && let Some(key) = self.keys.keys().next()

@@ -114,6 +114,8 @@ pub enum Output {
     Changed(LeaseId),
     /// Tell the operator that a registration cannot get its key, or that it has the key again.
     Notice(String),
+    /// A registration has a problem that may need an operator, or has none any more.
+    Warning(LeaseId, Option<String>),
 }
 
 /// State of a lease, as its holder sees it.

@@ -219,11 +219,6 @@ impl Ledger {
         self.accounts[&lease].problem(key, now)
     }
 
-    /// Returns a message for each registration that the store refuses, or whose key another client has.
-    pub fn warnings(&self) -> impl Iterator<Item = &str> {
-        self.accounts.values().filter_map(Account::warning)
-    }
-
     /// Returns true if a lock still protects running work: see [`Input::Work`].
     #[must_use]
     pub fn is_working(&self) -> bool {
@@ -452,6 +447,10 @@ impl Ledger {
         }
         if let Some(message) = account.notice.take() {
             outputs.push(Output::Notice(message));
+        }
+        if account.warning() != account.posted_warning.as_deref() {
+            account.posted_warning = account.warning().map(str::to_owned);
+            outputs.push(Output::Warning(lease, account.posted_warning.clone()));
         }
         let is_writing = account.is_writing();
         let expects_key = account.expects_key();

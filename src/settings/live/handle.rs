@@ -13,10 +13,13 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::directory;
 use super::reader::{CheckedValue, Origin, SettingsReader, ValueVersion};
+#[cfg(feature = "tracing")]
+use super::trace;
 use crate::base::model::event::{Change, Event};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
+use crate::base::problem::{ProblemKind, ProblemSlot};
 use crate::engine::Pending;
 use crate::error::Error;
 use crate::settings::Problem;
@@ -100,6 +103,8 @@ pub(crate) struct SharedSettings<T> {
     guard: Option<Guard>,
     /// The key at which these settings publish their status for other replicas.
     record_key: OwnRecordKey,
+    /// Shows a refused edit among the store's problems.
+    refusal: ProblemSlot,
     /// The thread that watches the directory. It holds only a weak reference to this struct between events,
     /// so it does not keep the settings alive.
     follower: OnceLock<Subscription>,
@@ -159,8 +164,11 @@ impl<T: Send + Sync + 'static> Live<T> {
     ) -> Result<(Self, RecordWrite), Error> {
         let StartingValue { snapshot, problem, content, index } = first;
         #[cfg(feature = "tracing")]
-        if let Some(problem) = &problem {
-            log_problem(problem);
+        {
+            if let Some(problem) = &problem {
+                trace::refused(problem);
+            }
+            trace::applied(&dir, snapshot.version.index);
         }
 
         let reader = Arc::new(reader);
@@ -182,7 +190,7 @@ impl<T: Send + Sync + 'static> Live<T> {
             has_ended: false,
         };
         #[cfg(feature = "tracing")]
-        log_unknown(&progress.keys, &[]);
+        trace::unknown_keys(&progress.keys, &[]);
 
         // Watch from just after the content that was read, so that no edit is missed.
         let watch = store.watch(&dir).recursive().since(index.next()).start()?;
@@ -198,6 +206,7 @@ impl<T: Send + Sync + 'static> Live<T> {
             file_watcher: OnceLock::new(),
             guard,
             record_key: own,
+            refusal: store.engine().problem_slot(ProblemKind::SettingsRefused),
             follower: OnceLock::new(),
         });
         let recorded = shared.publish(store, &shared.progress.lock());
@@ -261,48 +270,6 @@ impl<T: Send + Sync + 'static> Live<T> {
     }
 }
 
-/// Logs a warning that an edit was refused.
-#[cfg(feature = "tracing")]
-fn log_problem(problem: &Problem) {
-    tracing::warn!(
-        target: "spinney::settings",
-        key = problem.key.as_str(),
-        reason = problem.reason,
-        "an edit of the settings is not applied"
-    );
-}
-
-/// Logs a warning for each key that is set but that the settings type ignores. `report` and `before` are the
-/// current and the previous encoded [`KeyReport`]. Keys that `before` already listed are not logged again.
-#[cfg(feature = "tracing")]
-fn log_unknown(report: &[u8], before: &[u8]) {
-    if report == before {
-        return;
-    }
-    let report = KeyReport::decode_all(report).next().unwrap_or_default();
-    let before = KeyReport::decode_all(before).next().unwrap_or_default();
-    let warn = |key: &Key, source: &str, nearest: Option<Key>| {
-        tracing::warn!(
-            target: "spinney::settings",
-            key = key.as_str(),
-            source,
-            nearest = nearest.as_deref(),
-            "the settings do not use this key"
-        );
-    };
-
-    for (key, nearest) in report.unknown {
-        if !before.unknown.contains_key(&key) {
-            warn(&key, "store", nearest);
-        }
-    }
-    for (local, nearest) in report.unknown_local {
-        if !before.unknown_local.contains_key(&local) {
-            warn(&local.key, local.variable.as_deref().unwrap_or("file"), nearest);
-        }
-    }
-}
-
 impl<T: Send + Sync + 'static> SharedSettings<T> {
     /// Reads the directory in `view` and makes it the active value, or records the problem if it is bad. No
     /// lock is held while the program's deserialization code and checks run. The result is discarded if the
@@ -336,7 +303,7 @@ impl<T: Send + Sync + 'static> SharedSettings<T> {
             return;
         }
         #[cfg(feature = "tracing")]
-        log_unknown(&keys, &progress.keys);
+        trace::unknown_keys(&keys, &progress.keys);
         progress.seen = version;
         progress.keys = keys;
 
@@ -346,11 +313,13 @@ impl<T: Send + Sync + 'static> SharedSettings<T> {
                 progress.active_until = view.index();
                 *self.active_content.lock() = snapshot.node.clone();
                 self.current.store(Arc::new(snapshot));
+                #[cfg(feature = "tracing")]
+                trace::applied(&self.dir, version.index);
                 None
             }
             Err(problem) => {
                 #[cfg(feature = "tracing")]
-                log_problem(&problem);
+                trace::refused(&problem);
                 Some(problem)
             }
         };
@@ -361,12 +330,18 @@ impl<T: Send + Sync + 'static> SharedSettings<T> {
         self.retry_record(recorded);
     }
 
-    /// Tells the other replicas which value is active here, and whether an edit was refused. The caller holds
-    /// the lock on `progress`, so that an older report cannot overtake a newer one.
+    /// Tells the store and the other replicas which value is active here, and whether an edit was refused. The caller
+    /// holds the lock on `progress`, so that an older report cannot overtake a newer one.
     fn publish(&self, store: &Store, progress: &FollowProgress) -> RecordWrite {
         let current = self.current.load();
         let has_guard = self.guard.is_some();
         let problem = progress.any_problem();
+        match &problem {
+            Some(problem) => {
+                _ = self.refusal.post(format!("an edit of the settings is not applied: {problem}"))
+            }
+            None => self.refusal.end(),
+        }
 
         // Unlike a member, a mirror does not write its status to the store. It sends the status to the member
         // that it is connected to, and caches the values for its own next start.
@@ -450,7 +425,7 @@ impl<T: Send + Sync + 'static> SharedSettings<T> {
         // The changed settings file is unreadable or invalid. Keep running with the current values, and tell
         // the other processes about the error.
         #[cfg(feature = "tracing")]
-        log_problem(&problem);
+        trace::refused(&problem);
         let mut progress = self.progress.lock();
         // An error in the settings file is published with a store index, like any other. Use the index at
         // which the values in use were read, because a later one would tell other processes that this one

@@ -20,3 +20,5 @@ pub(super) mod handle;
 pub(super) mod reader;
 pub(super) mod receivers;
 pub(super) mod start;
+#[cfg(feature = "tracing")]
+mod trace;

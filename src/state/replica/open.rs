@@ -129,6 +129,12 @@ impl UnopenedReplica {
         self.recovery.hard_state().map(|stored| stored.boot)
     }
 
+    /// Whether the disk has a log already.
+    #[must_use]
+    pub fn has_log(&self) -> bool {
+        self.recovery.identity().is_some()
+    }
+
     /// Opens the log for writing, and creates one if there is none.
     pub fn open(self) -> Result<Replica, WalError> {
         let Self { mut replica, disk, recovery } = self;

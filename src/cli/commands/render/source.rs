@@ -158,7 +158,7 @@ impl RenderSource {
 }
 
 fn has_stopped(store: &Store) -> bool {
-    let (_, problems) = store.engine().log_status();
+    let problems = store.engine().problems();
     problems.iter().any(|problem| problem.kind == ProblemKind::Stopped)
 }
 

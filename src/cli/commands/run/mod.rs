@@ -64,7 +64,7 @@ pub(crate) fn run(context: &CommandContext, flags: &Run) -> Result<CommandExit, 
 fn save_cache_and_close(store: &Store) {
     store.close();
 
-    let (_, problems) = store.engine().log_status();
+    let problems = store.engine().problems();
     if let Some(problem) = problems.iter().find(|problem| problem.kind == ProblemKind::CacheFailed) {
         note(&problem.text);
     }

@@ -33,8 +33,6 @@ struct PublishedState {
 #[derive(Default)]
 pub(crate) struct Publisher {
     published: Option<PublishedState>,
-    #[cfg(feature = "tracing")]
-    reported: crate::base::problem::ReportedProblems,
 }
 
 impl Publisher {
@@ -118,8 +116,6 @@ impl Publisher {
             status.snapshot_error = local.replica.snapshot_error().map(str::to_owned);
             status.leader_changes += u64::from(has_new_leader);
         });
-        #[cfg(feature = "tracing")]
-        self.reported.update(local.status.get().problems(local.replica.identity().member));
 
         // Retry the requests that were waiting for a leader.
         if has_new_leader {

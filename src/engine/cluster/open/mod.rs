@@ -37,7 +37,7 @@ use crate::engine::clock::Clock;
 use crate::engine::ids::random;
 use crate::error::Error;
 use crate::lineage::{DataSummary, Decision, FirstStart, StopKind, StopReason, WaitReason, stop_file};
-use crate::state::replica::{OpenError, StartMode, UnopenedReplica};
+use crate::state::replica::{OpenError, Replica, StartMode, UnopenedReplica};
 use first_round::FirstRound;
 use identity::{check_name, existing_member, initial_members, join_config};
 use start::{BoundListeners, persist_rejection, replica_config, start};
@@ -180,8 +180,14 @@ impl MemberOpener<'_> {
             Decision::Wait(reason) if is_bootstrapping => Ok(OpenAttempt::Waiting(reason)),
             Decision::Bootstrap(_) | Decision::Serve | Decision::Wait(_) => {
                 let net = BoundListeners::bind(self.cluster)?;
-                let engine =
-                    start(unopened.open()?, standing, first_round, net, self.config.clone(), self.cluster)?;
+                let engine = start(
+                    self.open_log(unopened)?,
+                    standing,
+                    first_round,
+                    net,
+                    self.config.clone(),
+                    self.cluster,
+                )?;
                 if is_bootstrapping && self.cluster.waits_for_peers().is_some() {
                     return Ok(self.wait_for_founders(engine));
                 }
@@ -233,8 +239,14 @@ impl MemberOpener<'_> {
         // A new member has no data that could conflict with its peers, so clients need not wait for that
         // check.
         standing.phases.finish_starting();
-        let engine =
-            start(unopened.open()?, standing, FirstRound::default(), net, self.config.clone(), self.cluster)?;
+        let engine = start(
+            self.open_log(unopened)?,
+            standing,
+            FirstRound::default(),
+            net,
+            self.config.clone(),
+            self.cluster,
+        )?;
         Ok(OpenAttempt::Started(engine))
     }
 
@@ -253,6 +265,18 @@ impl MemberOpener<'_> {
         let standing =
             Standing::new(Arc::clone(&self.disk), config, self.cluster, unopened.stored_boot(), first_start);
         Ok((unopened, standing))
+    }
+
+    /// Opens the member's log for writing, and creates one if there is none.
+    fn open_log(&self, unopened: UnopenedReplica) -> Result<Replica, Error> {
+        #[cfg(feature = "tracing")]
+        let is_new = !unopened.has_log();
+        let replica = unopened.open()?;
+        #[cfg(feature = "tracing")]
+        if is_new {
+            crate::engine::trace_new_store(&*self.disk);
+        }
+        Ok(replica)
     }
 
     /// Waits until all other initial members have replied. The member runs meanwhile, so that it can reply to them.

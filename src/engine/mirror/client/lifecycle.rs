@@ -96,7 +96,7 @@ impl MirrorEngine {
             cached: loaded.unwrap_or_default(),
             process: Process::current(),
             #[cfg(feature = "tracing")]
-            reported: Mutex::default(),
+            traced: Mutex::default(),
             threads: Mutex::default(),
         }
     }

@@ -49,6 +49,8 @@ use crate::base::model::ids::{ClusterId, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::base::os::calls::Process;
+#[cfg(feature = "tracing")]
+use crate::base::problem::tracker::ProblemTracker;
 use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::engine::admission::WriteReservations;
 use crate::engine::clock::TIMEOUT_MAX;
@@ -104,7 +106,7 @@ pub(crate) struct MirrorEngine {
     /// thread that held the lock during the fork does not exist there to release it.
     process: Process,
     #[cfg(feature = "tracing")]
-    reported: Mutex<crate::base::problem::ReportedProblems>,
+    traced: Mutex<ProblemTracker>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -347,6 +349,12 @@ impl MirrorEngine {
         !inner.session.is_closed() && inner.session.age(self.running()).is_none()
     }
 
+    /// Returns why the content of this mirror may be old, if it may.
+    #[cfg(feature = "client")]
+    pub(crate) fn why_behind(&self) -> Option<Error> {
+        self.inner.lock().session.problem()
+    }
+
     /// Returns the log statistics, which are always `None` because a mirror has no log, and the current
     /// problems.
     pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<HealthProblem>) {
@@ -365,10 +373,19 @@ impl MirrorEngine {
         (None, [old, cache, self.shared.tree_problem()].into_iter().flatten().collect())
     }
 
-    /// Emits a `tracing` event for each problem that has appeared or disappeared since the last call.
+    /// Emits a `tracing` event for each problem that has begun or ended. There is no timer for this, because each
+    /// heartbeat and each failed attempt to connect leads here.
     fn trace_problems(&self) {
         #[cfg(feature = "tracing")]
-        self.reported.lock().update(self.log_status().1);
+        {
+            let mut traced = self.traced.lock();
+            let (_, problems) = self.log_status();
+            // The program knows that it has closed the mirror.
+            let is_closed = self.inner.lock().session.is_closed();
+            if !is_closed {
+                traced.trace(problems, self.running());
+            }
+        }
     }
 
     pub(crate) fn watch(self: &Arc<Self>, request: WatchRequest) -> Watch {

@@ -181,9 +181,7 @@ impl MirrorEngine {
         }
 
         self.step(|inner, now| inner.session.handle_status(now, &frame));
-        if frame.position.is_some() {
-            self.trace_problems();
-        }
+        self.trace_problems();
         Ok(())
     }
 

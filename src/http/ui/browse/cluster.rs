@@ -3,19 +3,19 @@
 use serde_json::{Value, json};
 
 use crate::base::model::ids::MemberId;
-use crate::base::problem::{HealthProblem, ProblemKind};
+use crate::base::problem::HealthProblem;
 use crate::http::context::ApiContext;
 use crate::http::v2::members::{MemberEntry, MembersAndLeader};
 use crate::store::Store;
 
 /// Describes the cluster as JSON. A standalone store is presented as a cluster with a single member.
 pub(super) async fn describe(context: &ApiContext) -> Value {
-    let (counters, problems) =
-        context.read_state(|store| (counters(store), store.engine().log_status().1)).await;
-    let problems = problems.into_iter();
+    let (counters, problems) = context.read_state(|store| (counters(store), store.engine().problems())).await;
+    // A warning can name keys that this user may not read.
+    let problems = problems.into_iter().filter(|problem| !problem.kind.is_warning());
     #[cfg(feature = "tls")]
     let problems = problems.chain(context.info().tls.iter().find_map(crate::http::Tls::certificate_problem));
-    let problem = |HealthProblem { kind, text, .. }| json!({"text": text, "remedy": remedy(kind)});
+    let problem = |HealthProblem { kind, text, .. }| json!({"text": text, "remedy": kind.remedy()});
 
     // Ask the other members for what only they know: their progress, and their number of mirrors.
     let store = context.store();
@@ -99,34 +99,4 @@ fn counters(store: &Store) -> Value {
         "disk_free_bytes": disk.map(|(free, _)| free),
         "disk_bytes": disk.map(|(_, size)| size),
     })
-}
-
-/// Returns short advice on how an operator can fix a problem of this kind. See
-/// `docs/operations/troubleshooting.md` for details.
-fn remedy(kind: ProblemKind) -> &'static str {
-    use ProblemKind::*;
-    match kind {
-        LogFailed | Stopped => "Check the member's log and disk, then restart or replace it.",
-        LogFull | DiskFull | SnapshotFailed => "Free some space on the disk, and check that it works.",
-        OnlyDeletes | TreeFull => "Delete keys, free some space, or raise the limit.",
-        SlowDisk | StalledSync | Stalled => "Give the data directory a disk of its own.",
-        NoLeader | Bootstrapping | Waiting => {
-            "Start the other members. If they are lost, see `spinney help recover`."
-        }
-        PeerUnreachable | NoSpareVoter => "Start the absent member and check the network, or replace it.",
-        PeerRefused | VotersDiffer => "Restart the members with matching settings, secrets and certificates.",
-        NotCaughtUp | Learner | PeerLags => "Wait. If it lasts, check the network and the member's disk.",
-        MembershipChange | Rejoining => "Wait. If it lasts, check that the members reach each other.",
-        SnapshotUndeliverable => "Restart that member with an address at which the others reach it.",
-        PeerForked => {
-            "Export the keys from that member's directory, write back what is missing, and replace it."
-        }
-        SecondCluster => "Stop the wrong cluster, and keep its directories.",
-        ClockDiffers => "Correct the clock of the machine.",
-        LaterBoot => "Stop this process. If no other one runs as this member, replace the member.",
-        CertificateExpires | CertificateExpired | CertificateRefused => "Replace the certificate's file.",
-        NoDescriptors => "Raise the limit of open files.",
-        #[cfg(feature = "connect")]
-        CacheFailed => "Give the process a writable directory.",
-    }
 }

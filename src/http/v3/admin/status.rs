@@ -64,7 +64,7 @@ pub(in crate::http::v3) async fn defragment(call: Call, _: Empty) -> Result<Head
 
 /// Returns a `NOSPACE` alarm if this member's disk or tree is full, or if its leader accepts only deletions.
 async fn no_space_alarm(call: &Call) -> Option<AlarmMember> {
-    let (_, problems) = call.context.read_state(|store| store.engine().log_status()).await;
+    let problems = call.context.read_state(|store| store.engine().problems()).await;
     let refuses = problems.iter().any(|problem| matches!(problem.kind, DiskFull | OnlyDeletes | TreeFull));
     let alarm = AlarmMember { member_id: call.context.member_id().get(), alarm: AlarmType::NoSpace };
     if refuses || call.store().why_full().is_some() { Some(alarm) } else { None }

@@ -197,7 +197,12 @@ impl<T> StartSearch<'_, T> {
             transaction = transaction.check(&key).at(modified).set(&key, plan.record.encode());
         }
         match transaction.submit().await {
-            Ok(_) => Ok(!changes.is_empty()),
+            Ok(_) if changes.is_empty() => Ok(false),
+            Ok(_) => {
+                #[cfg(feature = "tracing")]
+                crate::settings::live::trace::first_values(self.dir, &plan.added);
+                Ok(true)
+            }
             // The settings are complete, so a full store must not keep them from starting.
             Err(error) if plan.added.is_empty() && !matches!(error, Error::CompareFailed { .. }) => Ok(false),
             Err(error) => Err(error),

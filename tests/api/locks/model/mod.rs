@@ -199,7 +199,7 @@ impl World {
                     self.store.submit(id, transaction);
                 }
                 Output::Done(call, result) => self.check_result(call, result),
-                Output::Notice(_) => {}
+                Output::Notice(_) | Output::Warning(..) => {}
                 Output::Changed(id) => {
                     if let Some(lease) = self.leases.get_mut(&id) {
                         lease.was_woken |= self.ledger.status(id, self.clocks).loss.is_some();

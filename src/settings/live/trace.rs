@@ -1,0 +1,63 @@
+//! The events of settings for `tracing`. They name keys but no values, because a value may be a secret.
+
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::settings::Problem;
+use crate::settings::edit::first_values::WHOLE;
+use crate::settings::reports::keys::KeyReport;
+
+/// Logs that the values which `directory` had at `index` are active now.
+pub(super) fn applied(directory: &Key, index: Index) {
+    tracing::info!(target: "spinney::settings", directory = directory.as_str(), index = index.get(), "settings were applied");
+}
+
+/// Logs that this process has written first values for the fields at these `paths`.
+pub(super) fn first_values(directory: &Key, paths: &[String]) {
+    let fields: Vec<_> = paths.iter().map(String::as_str).filter(|path| *path != WHOLE).collect();
+    tracing::info!(
+        target: "spinney::settings",
+        directory = directory.as_str(),
+        fields = fields.join(", "),
+        "first values were written"
+    );
+}
+
+/// Logs a warning that an edit was refused.
+pub(super) fn refused(problem: &Problem) {
+    tracing::warn!(
+        target: "spinney::settings",
+        key = problem.key.as_str(),
+        reason = problem.reason,
+        "an edit of the settings is not applied"
+    );
+}
+
+/// Logs a warning for each key that is set but that the settings type ignores. `report` and `before` are the
+/// current and the previous encoded [`KeyReport`]. Keys that `before` already listed are not logged again.
+pub(super) fn unknown_keys(report: &[u8], before: &[u8]) {
+    if report == before {
+        return;
+    }
+    let report = KeyReport::decode_all(report).next().unwrap_or_default();
+    let before = KeyReport::decode_all(before).next().unwrap_or_default();
+    let warn = |key: &Key, source: &str, nearest: Option<Key>| {
+        tracing::warn!(
+            target: "spinney::settings",
+            key = key.as_str(),
+            source,
+            nearest = nearest.as_deref(),
+            "the settings do not use this key"
+        );
+    };
+
+    for (key, nearest) in report.unknown {
+        if !before.unknown.contains_key(&key) {
+            warn(&key, "store", nearest);
+        }
+    }
+    for (local, nearest) in report.unknown_local {
+        if !before.unknown_local.contains_key(&local) {
+            warn(&local.key, local.variable.as_deref().unwrap_or("file"), nearest);
+        }
+    }
+}
