@@ -9,6 +9,7 @@
 
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::key::{AUTH_ENABLED, Key};
+use crate::base::options::SECRET_FILE;
 use crate::consensus::net::{Credential, JoinRequest, PeerCertificate};
 use crate::engine::cluster::join_place::{JoinPlace, shares_address};
 use crate::engine::cluster::local::LocalMember;
@@ -100,7 +101,7 @@ fn how_to_add(local: &LocalMember, server: &MemberAddresses, place: JoinPlace) -
     format!(
         "the cluster authenticates its clients, so `root` has to add new members: run \
          {remove}`spinney -u root member add {name} {scheme}://{address}`, then start this member again; or set \
-         the same secret for all members"
+         the same secret for all members ({SECRET_FILE})"
     )
 }
 
