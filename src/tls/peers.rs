@@ -171,9 +171,24 @@ impl PeerTls {
 
     /// Describes the problem if other members refuse this member's certificate, or if a certificate in use expires soon.
     pub(crate) fn certificate_problem(&self) -> Option<HealthProblem> {
-        let file = shown(self.0.configs.file()?);
         // Members rarely open new connections, so check here too whether the files have been replaced.
-        let loaded = self.reloaded(REPORT_INTERVAL);
+        self.problem_of(&self.reloaded(REPORT_INTERVAL))
+    }
+
+    /// Like [`PeerTls::certificate_problem`], but never waits for the files. If there is a problem, another thread
+    /// checks whether they have been replaced, so that a later call finds it solved.
+    #[cfg(feature = "tracing")]
+    pub(crate) fn certificate_problem_without_waiting(&self) -> Option<HealthProblem> {
+        let problem = self.problem_of(&self.0.configs.current())?;
+        if self.0.configs.claim_check(REPORT_INTERVAL) {
+            let tls = self.clone();
+            let _ = crate::base::os::threads::spawn("spinney-tls", move || tls.0.configs.reload_or_report());
+        }
+        Some(problem)
+    }
+
+    fn problem_of(&self, loaded: &LoadedTls<PeerConfigs>) -> Option<HealthProblem> {
+        let file = shown(self.0.configs.file()?);
         if let Some(why) = loaded.config.why_rejected {
             let text = format!("other members refuse the certificate in {file}: {why}");
             return Some(HealthProblem::new(ProblemKind::CertificateRefused, text).about(file));

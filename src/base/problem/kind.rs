@@ -106,8 +106,8 @@ impl ProblemKind {
         )
     }
 
-    /// Returns for how long this problem is a normal part of restarting the members one by one. `tracing` hears
-    /// of it only if it lasts longer.
+    /// Returns for how long this problem is a normal part of routine work, such as restarting the members one by
+    /// one. `tracing` hears of it only if it lasts longer.
     #[cfg(feature = "tracing")]
     pub(super) fn normal_duration(self) -> Duration {
         match self {
@@ -121,6 +121,8 @@ impl ProblemKind {
             | Self::PeerLags
             | Self::PeerUnreachable
             | Self::VotersDiffer => RESTART_TIME,
+            // The files may have been renewed, and are being read again.
+            Self::CertificateExpires | Self::CertificateExpired | Self::CertificateRefused => FAILOVER_TIME,
             _ => Duration::ZERO,
         }
     }

@@ -18,7 +18,7 @@ use crate::base::os::threads::spawn;
 /// How many notices may wait. Further ones are only counted.
 const WAITING_MAX: usize = 256;
 
-/// How long a closing store waits for notices that are not printed yet. It matters only if stderr is blocked.
+/// How long [`flush`] waits. It matters only if stderr is blocked.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
 
 type Handler = Arc<dyn Fn(&str) + Send + Sync>;

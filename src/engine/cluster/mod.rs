@@ -305,7 +305,9 @@ impl ClusterEngine {
             commits: cluster.commits,
         };
 
-        let mut problems = member_problems(&cluster, &self.shared, &self.endpoint);
+        let mut problems = cluster.problems(&self.shared);
+        #[cfg(feature = "tls")]
+        problems.extend(self.peer_tls().and_then(PeerTls::certificate_problem));
         let is_open = !self.threads.lock().is_empty();
         if is_open {
             problems.extend(cluster.stall());
@@ -461,13 +463,3 @@ impl ClusterEngine {
 
 /// The `expect` message for waiting on a result without a timeout, which cannot come back empty.
 const ALWAYS_ANSWERED: &str = "a dropped responder sends a result, too";
-
-/// Returns the problems of a member whose event loop has published `status`.
-#[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "only TLS has certificates"))]
-fn member_problems(status: &ClusterStatus, shared: &Shared, endpoint: &Endpoint) -> Vec<HealthProblem> {
-    let mut problems = status.problems(shared.identity().member);
-    problems.extend(shared.tree_problem());
-    #[cfg(feature = "tls")]
-    problems.extend(endpoint.tls().and_then(PeerTls::certificate_problem));
-    problems
-}

@@ -18,6 +18,7 @@ use super::{Job, JobRun, WorkResult};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::rfc3339;
 use crate::base::node::Node;
+use crate::base::problem::notices;
 use crate::engine::{Clock, sleep};
 use crate::error::{Error, ErrorKind, Loss, explain};
 use crate::locks::{Lock, leases, queue};
@@ -62,7 +63,7 @@ impl JobDriver {
         if let Err(error) = leases::check_ttl(&job.store, job.ttl, Some(&job.key)) {
             // A service may never look at the result of a spawned task, whereas a command prints it.
             if span == JobSpan::Forever {
-                job.report(format_args!("cannot start: {error:#}"));
+                report_last(&job, format_args!("cannot start: {error:#}"));
             }
             return Err(error);
         }
@@ -116,7 +117,7 @@ impl JobDriver {
                 Err(error) if matches!(error.root_cause(), Error::Closed) => return Ok(None),
                 Err(error) => {
                     // Report the error as well, because nobody may look at the result of a spawned task.
-                    self.job.report(format_args!("has stopped: {error:#}"));
+                    report_last(&self.job, format_args!("has stopped: {error:#}"));
                     return Err(error);
                 }
             }
@@ -325,6 +326,12 @@ impl Drop for JobDriver {
     fn drop(&mut self) {
         self.release();
     }
+}
+
+/// Reports why `job` ends. The program may exit because of that, so this waits briefly until the line is printed.
+fn report_last(job: &Job, what: fmt::Arguments<'_>) {
+    job.report(what);
+    notices::flush();
 }
 
 /// Returns true if `error` is likely to pass within moments. An upgrade of the cluster takes longer than that.

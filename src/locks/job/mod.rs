@@ -31,6 +31,8 @@ use planner::JobSpan;
 /// The result of the user's work. The error is boxed, so that the work can use `?` on errors of any type.
 type WorkResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
+type ErrorCallback = Box<dyn Fn(&str) + Send + Sync>;
+
 /// Work that one replica of a service completes in each period, from [`Store::job`].
 ///
 /// Every replica calls [`run`](Job::run) or [`run_blocking`](Job::run_blocking). When a period begins, one of
@@ -63,7 +65,7 @@ pub struct Job {
     schedule: Schedule,
     ttl: Duration,
     holder: Vec<u8>,
-    on_error: Box<dyn Fn(&str) + Send + Sync>,
+    on_error: Option<ErrorCallback>,
 }
 
 impl Job {
@@ -81,9 +83,8 @@ impl Job {
         let record_key = key.join(queue::JOB_RECORD_NAME)?;
         store.txn().put(&key, |put| put.in_order()).into_command()?;
 
-        let on_error = Box::new(|message: &str| notices::print(message.to_owned()));
         let store = store.clone();
-        Ok(Self { store, key, record_key, schedule, ttl: TTL_DEFAULT, holder: Vec::new(), on_error })
+        Ok(Self { store, key, record_key, schedule, ttl: TTL_DEFAULT, holder: Vec::new(), on_error: None })
     }
 
     /// Time after which another replica takes over from one that has crashed. Default: 10 s. It does not limit
@@ -102,9 +103,10 @@ impl Job {
     /// Passes a message to `report` whenever a run fails, or the store keeps the job from running. By default,
     /// these messages are [printed](crate::set_notice_handler), so that a job never fails unnoticed.
     ///
-    /// Either way, [`Status::warnings`](crate::Status::warnings) lists the failure until the job works again.
+    /// Either way, [`Status::warnings`](crate::Status::warnings) lists the failure until the job works again. It also
+    /// lists a run that takes longer than a period. That is no failure, so `report` does not hear of it.
     pub fn on_error(mut self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        self.on_error = Box::new(report);
+        self.on_error = Some(Box::new(report));
         self
     }
 
@@ -156,7 +158,10 @@ impl Job {
     /// job's name.
     fn report(&self, what: fmt::Arguments<'_>) -> String {
         let message = format!("job {} {what}", self.key);
-        (self.on_error)(&message);
+        match &self.on_error {
+            Some(on_error) => on_error(&message),
+            None => notices::print(message.clone()),
+        }
         message
     }
 }

@@ -43,8 +43,9 @@ impl JobProblems {
             duration::format(length)
         );
         let overrun = Arc::clone(&self.overrun);
+        let may_print = job.on_error.is_none();
         let post = move || {
-            if overrun.post(text.clone()) {
+            if overrun.post(text.clone()) && may_print {
                 notices::print(text);
             }
         };

@@ -15,7 +15,7 @@ use super::forward::{forward_scalars, forward_similar_types};
 use super::hints::{Choice, Hints, content};
 use super::names;
 use super::probe::{self, Probe};
-use super::read_error::{Name, Names, ReadError, Result};
+use super::read_error::{MISSING, Name, Names, ReadError, Result};
 use super::refusal::Needed;
 use super::scalar::Scalar;
 use super::source::{Layer, Layers, Source};
@@ -171,7 +171,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     /// not UTF-8.
     fn file(self) -> Result<Scalar<'de>> {
         if directory::is_missing(self.node()) {
-            return Err(ReadError::missing_value());
+            return Err(ReadError::custom(MISSING));
         }
         if self.node().is_dir() {
             return Err(ReadError::custom("expected a value, but found a directory"));

@@ -48,7 +48,7 @@ pub(crate) enum ErrorClue {
     MissingField(&'static str),
     /// The name of a field that is set twice.
     DuplicateField(&'static str),
-    /// The settings are a single value, whose key does not exist.
+    /// A required key does not exist, and serde has not named its field.
     MissingValue,
 }
 
@@ -58,10 +58,6 @@ impl ReadError {
         let error = Self { reason, key: None, clue };
         Refusal::Error(error.clone()).report();
         error
-    }
-
-    pub(crate) fn missing_value() -> Self {
-        Self::reported(MISSING.to_owned(), Some(ErrorClue::MissingValue))
     }
 
     /// Whether the cause is that a required key does not exist.
@@ -102,7 +98,10 @@ impl ReadError {
 
 impl serde::de::Error for ReadError {
     fn custom<T: fmt::Display>(message: T) -> Self {
-        Self::reported(message.to_string(), None)
+        // A program's own `Deserialize` code may wrap one of our errors. serde then keeps nothing but its text.
+        let reason = message.to_string();
+        let clue = reason.starts_with(MISSING).then_some(ErrorClue::MissingValue);
+        Self::reported(reason, clue)
     }
 
     fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {

@@ -91,8 +91,6 @@ pub(super) struct Driver {
     pub(super) shared: Arc<Shared>,
     pub(super) discovery: Discovery,
     pub(super) publisher: Publisher,
-    #[cfg(feature = "tracing")]
-    pub(super) traced: crate::base::problem::tracker::ProblemTracker,
     /// The latch on which the callers of the next batch of writes wait for their results.
     pub(super) next_latch: Arc<NextLatch>,
     /// Whether a sync of the log has ended since the queued writes were last considered.
@@ -196,13 +194,7 @@ impl Driver {
         self.local.replica.flush(now, &mut self.local.outputs);
         self.execute_outputs();
 
-        self.publisher.publish(&mut self.local, is_tick);
-        #[cfg(feature = "tracing")]
-        if is_tick {
-            let problems =
-                super::member_problems(&self.local.status.get(), &self.shared, &self.local.endpoint);
-            self.traced.trace(problems, now.running);
-        }
+        self.publisher.publish(&mut self.local, &self.shared, is_tick);
         if self.has_ended() {
             self.tick_thread.wake();
         }

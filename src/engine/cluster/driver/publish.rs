@@ -11,6 +11,7 @@ use crate::consensus::raft::Role;
 use crate::engine::cluster::local::LocalMember;
 use crate::engine::cluster::status::PeerStatus;
 use crate::engine::cluster::status::health::LAG_ENTRIES_MAX;
+use crate::engine::shared::Shared;
 
 /// The text of the problem that is reported when peers refuse this process because they have seen a newer
 /// process of the same member.
@@ -33,6 +34,8 @@ struct PublishedState {
 #[derive(Default)]
 pub(crate) struct Publisher {
     published: Option<PublishedState>,
+    #[cfg(feature = "tracing")]
+    traced: crate::base::problem::tracker::ProblemTracker,
 }
 
 impl Publisher {
@@ -45,7 +48,11 @@ impl Publisher {
     /// Copies this member's state into the status that other threads read. Cheap counters are copied at every
     /// call. The rest is copied at each tick, and whenever the role, term, leader or membership changes, or
     /// the log fails.
-    pub(crate) fn publish(&mut self, local: &mut LocalMember, is_tick: bool) {
+    #[cfg_attr(
+        not(feature = "tracing"),
+        expect(unused_variables, reason = "only tracing needs all problems")
+    )]
+    pub(super) fn publish(&mut self, local: &mut LocalMember, shared: &Shared, is_tick: bool) {
         let raft = local.replica.raft();
         let new = PublishedState {
             role: raft.role(),
@@ -116,6 +123,14 @@ impl Publisher {
             status.snapshot_error = local.replica.snapshot_error().map(str::to_owned);
             status.leader_changes += u64::from(has_new_leader);
         });
+        #[cfg(feature = "tracing")]
+        {
+            let problems = local.status.get().problems(shared).into_iter();
+            #[cfg(feature = "tls")]
+            let problems = problems
+                .chain(local.endpoint.tls().and_then(|tls| tls.certificate_problem_without_waiting()));
+            self.traced.trace(problems.collect(), now.running);
+        }
 
         // Retry the requests that were waiting for a leader.
         if has_new_leader {

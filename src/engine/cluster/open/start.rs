@@ -166,8 +166,6 @@ pub(super) fn start(
         join: JoinState::new(addresses, cluster),
         discovery,
         publisher: Publisher::default(),
-        #[cfg(feature = "tracing")]
-        traced: Default::default(),
         next_latch: Arc::clone(&next_latch),
         snapshot_waiters: Vec::new(),
         has_sync_ended: false,

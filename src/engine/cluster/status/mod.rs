@@ -25,6 +25,7 @@ use crate::consensus::raft::Role;
 use crate::consensus::voters::Intent;
 use crate::engine::SyncTimes;
 use crate::engine::clock::Clock;
+use crate::engine::shared::Shared;
 use crate::lineage::{StopKind, StopReason, WaitReason};
 use crate::state::replica::Replica;
 use replication_stats::Traffic;
@@ -160,8 +161,8 @@ impl ClusterStatus {
         is_due && self.membership.learners.contains(&local)
     }
 
-    /// Returns all problems of the member `local` and its cluster.
-    pub(crate) fn problems(&self, local: MemberId) -> Vec<HealthProblem> {
+    /// Returns the problems of this member and its cluster, except those of certificates.
+    pub(in crate::engine) fn problems(&self, shared: &Shared) -> Vec<HealthProblem> {
         let mut problems = self.problems.clone();
         let mut add = |kind, text| problems.push(HealthProblem::new(kind, text));
 
@@ -210,12 +211,13 @@ impl ClusterStatus {
                 "a membership change is in progress",
             ));
         }
-        if self.awaits_vote(local) {
+        if self.awaits_vote(shared.identity().member) {
             problems.push(HealthProblem::new(
                 ProblemKind::Learner,
                 "this member is a learner: it has no vote yet",
             ));
         }
+        problems.extend(shared.tree_problem());
         problems
     }
 
