@@ -90,7 +90,7 @@ impl Builder {
     /// If one of the members has run alone before and contains data, use
     /// [`wait_for_peers`](Self::wait_for_peers). Otherwise the others could form an empty cluster while that
     /// member is down. A member with data that finds one of its peers in another cluster fails to open, or
-    /// stops: see [`Cluster::has_found_other_cluster`](super::Cluster::has_found_other_cluster).
+    /// stops: see [`Cluster::stop_reason`](super::Cluster::stop_reason).
     ///
     /// If a member was still waiting when it was closed, you can reopen its directory with other `peers`, or
     /// with none, to start a different cluster. This is refused if the member has heard that the first

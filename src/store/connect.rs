@@ -27,7 +27,6 @@ use crate::tls::mirror::ClientTls;
 /// | --- | --- |
 /// | `get`, `list`, `view`, `watch` | read local memory; [`Error::NotMirrored`] outside the prefixes |
 /// | `edits` | asks the member |
-/// | `history` | blocks while it fetches older changes from the member; the key must be mirrored |
 /// | `get_at` | blocks to ask the member if the local history is too short; the key must be mirrored |
 /// | writes, transactions, `revert` | go to the member, for any key that the user may write; otherwise [`Error::Unauthorized`] |
 /// | `latest` | one round trip, then a local view |
@@ -89,6 +88,7 @@ pub struct MirrorStatus {
     pub age: Option<Duration>,
 }
 
+/// # Open a mirror
 impl Store {
     /// Opens a mirror: a store that keeps a copy of a cluster's whole tree in memory, and forwards writes to
     /// a member. `urls` are the client URLs of members. [`Connector`] describes how a mirror behaves.

@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 
 /// Modules from the top down. Those on one line do not import each other.
 const LAYERS: &[&[&str]] = &[
-    &["parsers", "deprecated", "stream"],
+    &["parsers", "former_names", "stream"],
     &["cli"],
+    &["open", "awaitable"],
     &["testing", "store_url"],
     &["http"],
     &["settings", "locks", "dial", "compat", "backup", "cluster", "traffic"],
+    &["keys"],
     &["store"],
     &["engine"],
     &["engine::mirror::protocol", "lineage"],
