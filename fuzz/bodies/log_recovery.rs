@@ -27,11 +27,12 @@ pub(crate) fn run(bytes: &[u8]) {
     let Some(identity) = identity else { return };
     // A forged header may need more space than the disk has, which is an error too.
     let Ok(mut wal) = recovery.into_wal(SETTINGS) else { return };
-    assert_eq!((wal.last(), wal.identity()), (last, identity));
+    assert_eq!(wal.last(), last);
     let next = entry(last.term.get().max(1), last.index.get() + 1);
     wal.append(&LogAppend { entries: vec![next.clone()], ..LogAppend::default() }).expect("there is space");
     wal.close().expect("the disk does not fail");
     let recovery = Recovery::scan(arc(&disk)).expect("what was written on is a log");
+    assert_eq!(recovery.identity(), Some(identity));
     let again = self::entries(&recovery);
     assert!(again.ends_with(&[next]));
     assert_eq!(again[..again.len() - 1], entries);

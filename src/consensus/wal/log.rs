@@ -54,7 +54,6 @@ pub(super) struct SealedSegment {
 /// [`Wal::close`], which also syncs, and lets recovery detect later damage to the last records.
 pub struct Wal {
     files: Files,
-    identity: Identity,
     state: LogState,
     /// Sealed segments, oldest first.
     sealed: VecDeque<SealedSegment>,
@@ -144,7 +143,6 @@ impl Wal {
             parts;
         let active = ActiveSegment { end, ..ActiveSegment::new(active) };
         let files = allocator.files.clone();
-        let identity = allocator.identity;
 
         // The largest record must fit into an empty segment, between the opening record and an end marker.
         let segment_space = allocator.segment_bytes - RECORDS_START;
@@ -152,7 +150,6 @@ impl Wal {
 
         Self {
             files,
-            identity,
             state,
             sealed,
             durable: Arc::new(DurablePosition::new(active.position())),
@@ -378,11 +375,6 @@ impl Wal {
     /// The disk on which the log is stored.
     pub(crate) fn disk(&self) -> &Arc<dyn Disk> {
         &self.files.0
-    }
-
-    /// Cluster and member that the log belongs to.
-    pub fn identity(&self) -> Identity {
-        self.identity
     }
 
     /// Syncs the log and appends an end marker, a record which proves that all earlier records were durable.

@@ -92,7 +92,7 @@ fn appended_entries_are_recovered() {
     }
     assert_eq!(recovery.torn_write(), None);
     let mut wal = recovery.into_wal(CONFIG).unwrap();
-    assert_eq!((wal.last(), wal.identity()), (id(1, 100), IDENTITY));
+    assert_eq!(wal.last(), id(1, 100));
     wal.append(&append_of(101, 10)).unwrap();
 }
 
