@@ -95,16 +95,10 @@ impl CommandFailure {
     }
 }
 
-/// Adapts an error message of the library for users of the command line, by replacing names of Rust methods
-/// with the corresponding flags.
-pub(crate) fn with_flags(text: &str) -> String {
-    text.replace("`Connector::user`", "--username").replace("`ClientTls::with_client_auth`", "--cert-file")
-}
-
 impl From<Error> for CommandFailure {
     fn from(error: Error) -> Self {
         let code = if error.kind() == Unavailable { exit::BAD_CONNECTION } else { exit::SERVER_ERROR };
-        Self::with_code(with_flags(&explain(&error)), code)
+        Self::with_code(explain(&error), code)
     }
 }
 

@@ -60,6 +60,7 @@ use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory as _, FromArgMatches as _};
 
+use crate::base::options::Vocabulary;
 use crate::compat::strconv::quote;
 use args::go_flags::{self, ParsedArguments};
 use args::{Arguments, Command, SnapshotCommand, TextFormat, is_client, values};
@@ -75,6 +76,7 @@ pub(crate) use transfer::formats::plain as plain_files;
 /// SIGINT.
 #[must_use]
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+    Vocabulary::OtherCommand.use_in_messages();
     match execute(arguments.into_iter().skip(1)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

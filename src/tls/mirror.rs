@@ -15,6 +15,7 @@ use super::client::TlsClient;
 use super::pem::shown;
 use super::session::TlsSession;
 use super::verifier;
+use crate::base::options::{CLIENT_CERT, hint};
 
 /// Maximum number of bytes that are encrypted at once, so that a large frame is not copied as a whole.
 const WRITE_BYTES_MAX: usize = 64 << 10;
@@ -146,7 +147,7 @@ impl ClientFiles {
                 format!("the server's certificate cannot be used: {}", verifier::explain(cause))
             }
             (Error::AlertReceived(CertificateRequired | BadCertificate), None) => {
-                "the server requires a client certificate; use `ClientTls::with_client_auth`".to_owned()
+                format!("the server requires a client certificate{}", hint(&[CLIENT_CERT]))
             }
             (
                 Error::AlertReceived(

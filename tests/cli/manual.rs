@@ -495,6 +495,7 @@ fn the_manual_names_all_commands_and_all_flags_of_the_server() {
         "operations/security.md",
         "operations/proxy.md",
         "reference/proxy.md",
+        "reference/options.md",
         "reference/server.md",
     ]
     .map(page)

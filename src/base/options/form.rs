@@ -124,7 +124,7 @@ fn parse_timeout(text: &str) -> Option<Duration> {
 }
 
 /// Parses a number of bytes, such as `1500000`, `512K`, `5M` or `2GiB`. The units are powers of 1024.
-fn parse_size(text: &str) -> Option<u64> {
+pub(crate) fn parse_size(text: &str) -> Option<u64> {
     let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let shift = match unit.trim().to_ascii_uppercase().as_str() {
         "" | "B" => 0,

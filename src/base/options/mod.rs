@@ -26,8 +26,10 @@ mod tests;
 
 use std::time::Duration;
 
+#[cfg(feature = "client")]
+pub(crate) use form::parse_size;
 pub(crate) use form::{OptionValue, ValueForm, is_client_url, is_name, items};
-#[cfg(feature = "cli")]
+#[cfg(feature = "client")]
 pub(crate) use spelling::Vocabulary;
 pub(crate) use spelling::hint;
 pub(crate) use table::*;
@@ -53,6 +55,8 @@ pub(crate) struct StoreOption {
     pub(crate) method: Option<&'static str>,
     /// The flag of `spinney serve` that sets the option, without its dashes.
     pub(crate) flag: Option<&'static str>,
+    /// The flag that sets the option for the mirror of a command such as `spinney run`.
+    pub(crate) client_flag: Option<&'static str>,
     /// The value that applies if none is given, written as in a URL.
     pub(crate) default: Option<&'static str>,
     /// The help of a flag that is generated from this row. Other flags are declared in `src/cli/args/serve.rs`.
@@ -70,6 +74,7 @@ impl StoreOption {
             modes,
             method: Some(name),
             flag: None,
+            client_flag: None,
             default: None,
             help: None,
             default_in_help: None,
@@ -86,6 +91,10 @@ impl StoreOption {
 
     const fn flag(self, flag: &'static str) -> Self {
         Self { flag: Some(flag), ..self }
+    }
+
+    const fn client_flag(self, flag: &'static str) -> Self {
+        Self { client_flag: Some(flag), ..self }
     }
 
     const fn default(self, default: &'static str) -> Self {

@@ -20,13 +20,13 @@ pub(crate) enum Vocabulary {
     Library,
     /// By the flags of `spinney serve`.
     Serve,
-    /// Not at all: this is another command of `spinney`.
+    /// By the flags of another command of `spinney`, which has few of them.
     OtherCommand,
 }
 
 impl Vocabulary {
     /// Makes all further messages of this process use this vocabulary.
-    #[cfg(feature = "cli")]
+    #[cfg(feature = "client")]
     pub(crate) fn use_in_messages(self) {
         *VOCABULARY.write() = self;
     }
@@ -40,7 +40,7 @@ impl Vocabulary {
             }
             Self::Library => Some(format!("option `{name}`")),
             Self::Serve => option.flag.map(|flag| format!("--{flag}")),
-            Self::OtherCommand => None,
+            Self::OtherCommand => option.client_flag.map(|flag| format!("--{flag}")),
         }
     }
 }
@@ -49,7 +49,7 @@ impl Vocabulary {
 impl fmt::Display for StoreOption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let vocabulary = *VOCABULARY.read();
-        match (vocabulary, self.flag) {
+        match (vocabulary, self.flag.or(self.client_flag)) {
             (Vocabulary::Library, _) | (_, None) => write!(f, "option `{}`", self.name_in_errors()),
             (_, Some(flag)) => write!(f, "--{flag}"),
         }

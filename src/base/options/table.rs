@@ -129,12 +129,17 @@ pub(crate) const ALLOW_INSECURE_PEERS: StoreOption =
 // Mirrors.
 pub(crate) const PREFIXES: StoreOption = StoreOption::new("prefixes", Keys, MIRROR).method("mirror");
 pub(crate) const CACHE: StoreOption = StoreOption::new("cache", Path, MIRROR);
-pub(crate) const USER: StoreOption = StoreOption::new("user", User, MIRROR);
+pub(crate) const USER: StoreOption = StoreOption::new("user", User, MIRROR).client_flag("username");
 pub(crate) const PASSWORD_FILE: StoreOption = StoreOption::new("password_file", Path, MIRROR).method("user");
 pub(crate) const PASSWORD: StoreOption = StoreOption::new("password", Secret, MIRROR).without_method();
 
 /// [`JOIN`] in the advice to join a cluster. `spinney serve` has one flag for the addresses, and one for joining.
 pub(crate) const JOINING: StoreOption = JOIN.flag("initial-cluster-state existing");
+
+/// [`CERT_FILE`] in the advice to give a mirror a certificate.
+#[cfg(feature = "connect-tls")]
+pub(crate) const CLIENT_CERT: StoreOption =
+    CERT_FILE.method("ClientTls::with_client_auth").client_flag("cert-file");
 
 #[rustfmt::skip]
 pub(crate) const OPTIONS: &[StoreOption] = &[

@@ -49,6 +49,7 @@ fn advice_names_only_what_its_reader_can_set() {
         (Vocabulary::Library, SECRET_FILE, Some("option `secret`, or `secret_file` in a URL")),
         (Vocabulary::Serve, SECRET_FILE, Some("--peer-secret-file")),
         (Vocabulary::Serve, BODY_TIMEOUT, None),
+        (Vocabulary::OtherCommand, USER, Some("--username")),
         (Vocabulary::OtherCommand, TREE_BYTES, None),
     ] {
         assert_eq!(vocabulary.advice(option).as_deref(), expected);

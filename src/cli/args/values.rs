@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
+use crate::base::options::parse_size;
 use crate::compat::strconv::parse_bool;
 
 /// Why the value of a flag is invalid. It is displayed in etcdctl's wording, and the caller adds the name of
@@ -68,18 +69,9 @@ pub(super) fn number<T: FromStr<Err = ParseIntError>>(text: &str) -> Result<T, &
     })
 }
 
-/// Parses a number of bytes, such as `1500000`, `512K`, `5M` or `2GiB`. The units are powers of 1024.
-pub(super) fn size(text: &str) -> Result<u64, String> {
-    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let shift = match unit.trim().to_ascii_uppercase().as_str() {
-        "" | "B" => 0,
-        "K" | "KB" | "KIB" => 10,
-        "M" | "MB" | "MIB" => 20,
-        "G" | "GB" | "GIB" => 30,
-        _ => return Err("should be a number of bytes, such as 5242880 or 5M".to_owned()),
-    };
-    let number = digits.parse::<u64>().map_err(|_| "should be a number of bytes, such as 5242880 or 5M")?;
-    number.checked_mul(1 << shift).ok_or_else(|| "is too large".to_owned())
+/// Parses a number of bytes, such as `1500000` or `5M`, as the options of a store do.
+pub(super) fn size(text: &str) -> Result<u64, &'static str> {
+    parse_size(text).ok_or("should be a number of bytes, such as 5242880 or 5M")
 }
 
 /// Parses a duration such as `300ms` or `1m30s`. A negative one becomes zero.
@@ -167,18 +159,6 @@ mod tests {
         }
         for text in ["\"", "a\"", "'a\""] {
             assert_eq!(unquoted(text), text);
-        }
-    }
-
-    #[test]
-    fn sizes() {
-        for (text, bytes) in
-            [("5242880", 5 << 20), ("5M", 5 << 20), ("4k", 4096), ("2GiB", 2 << 30), ("0", 0)]
-        {
-            assert_eq!(size(text), Ok(bytes), "{text}");
-        }
-        for text in ["", "M", "-1", "1.5M", "5X", "99999999999G"] {
-            assert!(size(text).is_err(), "{text}");
         }
     }
 

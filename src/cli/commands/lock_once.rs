@@ -5,7 +5,7 @@ use std::task::Poll;
 
 use crate::cli::args;
 use crate::cli::context::process_name;
-use crate::cli::failure::{CommandFailure, explain, with_flags};
+use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::wrap::{CommandExit, Wrapper, note};
 use crate::locks::job::driver::JobDriver;
 use crate::locks::job::planner::JobSpan;
@@ -22,7 +22,7 @@ pub(super) fn run(
     run_command: impl FnOnce(&mut Wrapper, &JobRun) -> Result<CommandExit, CommandFailure>,
 ) -> Result<CommandExit, CommandFailure> {
     let job = store.job(&flags.key, schedule)?.ttl(flags.ttl).value(process_name());
-    let job = job.on_error(|message| note(with_flags(message)));
+    let job = job.on_error(|message| note(message));
     let mut driver = JobDriver::new(job, JobSpan::OnePeriod)?;
 
     let Some(run) = wait_for_turn(wrapper, &mut driver)? else {

@@ -10,7 +10,6 @@ use super::descriptors::Descriptors;
 use super::listen::{self, Url};
 use super::{cannot_serve, log, log_addresses, runtime, service_manager, until_signal};
 use crate::base::model::redact::without_password;
-use crate::base::options::Vocabulary;
 use crate::cli::args::{Proxy, non_empty};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
@@ -18,7 +17,6 @@ use crate::http::{HostWhitelist, Limits, ProxyConfig, parse_url, run_proxy};
 use crate::tls::member_tls::ProxyTls;
 
 pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), CommandFailure> {
-    Vocabulary::OtherCommand.use_in_messages();
     let buffer_bytes = usize::try_from(proxy.buffer_bytes).unwrap_or(usize::MAX);
     // Each client costs two file descriptors: one for its connection to the proxy, and one for the proxy's
     // connection to a member.

@@ -41,7 +41,7 @@ use signal_hook::consts::{SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGTERM, SIGTSTP};
 
 use super::args::Supervision;
 use super::context::CommandContext;
-use super::failure::{CommandFailure, exit, with_flags};
+use super::failure::{CommandFailure, exit};
 use super::signals::{self, Signal};
 use crate::base::os::calls::unix::suspend;
 use crate::base::problem::ProblemKind;
@@ -134,7 +134,7 @@ impl<'a> Wrapper<'a> {
         }
 
         match (&problem, &self.problem) {
-            (Some((_, text)), _) => note(with_flags(text)),
+            (Some((_, text)), _) => note(text),
             (None, Some((ProblemKind::CacheFailed, _))) => note("the cache is up to date again"),
             (None, _) => note("connected again"),
         }

@@ -49,7 +49,7 @@ fn a_refused_connection_names_the_cause() {
     other.sign("client");
     for (url, tls, cause) in [
         (&server.url, tls_of(&other, "client"), "ca.crt has signed the server's certificate"),
-        (&server.url, ClientTls::new(ca.path("ca.crt")).unwrap(), "use `ClientTls::with_client_auth`"),
+        (&server.url, ClientTls::new(ca.path("ca.crt")).unwrap(), "`ClientTls::with_client_auth`"),
         (&server.url, tls_of(&ca, "expired"), "expired.crt (CertificateExpired)"),
         (&server.url.replace("localhost", "127.0.0.1"), tls_of(&ca, "client"), "not valid for name"),
         (&plain.url.replace("http:", "https:"), tls_of(&ca, "client"), "use http://"),

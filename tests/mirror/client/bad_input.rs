@@ -81,7 +81,7 @@ fn invalid_options_are_refused_before_connecting() {
     let cases: [(Connector, &[&str]); 11] = [
         (Store::connector([""; 0]), &["`urls`", "at least one"]),
         (to("127.0.0.1:1,127.0.0.1:2"), &["`urls`", "http://HOST:PORT"]),
-        (to("http://web:open sesame@127.0.0.1:1"), &["Connector::user"]),
+        (to("http://web:open sesame@127.0.0.1:1"), &["option `user`"]),
         (to("https://127.0.0.1:1"), &["`tls`", "connect-tls"]),
         (valid().mirror("/app/*"), &["`mirror`", "leave out `/*`"]),
         (valid().mirror("/_spinney/auth"), &["`mirror`", "reserved"]),
@@ -106,10 +106,10 @@ fn wrong_credentials_and_missing_rights_are_named() {
     for (connector, parts) in [
         (
             member.connector().user("web", "sesame").mirror("/app"),
-            &["\"web\"", "password", "Connector::user"][..],
+            &["\"web\"", "password", "option `user`"][..],
         ),
         (web().mirror("/app").mirror("/jobs"), &["/jobs"]),
-        (member.connector().mirror("/app"), &["/app", "guest", "Connector::user"]),
+        (member.connector().mirror("/app"), &["/app", "guest", "option `user`"]),
     ] {
         let error = connector.connect().unwrap_err();
         assert!(matches!(error, Error::Unauthorized { .. }), "{error}");

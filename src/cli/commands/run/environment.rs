@@ -15,7 +15,7 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::node::leased::{is_contender, is_leased};
 use crate::cli::args::Run;
-use crate::cli::failure::{CommandFailure, explain, with_flags};
+use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::terminal;
 use crate::cli::transfer::formats::default_prefix;
 use crate::cli::wrap::variables::{self, VariableLayer, Variables};
@@ -92,7 +92,7 @@ impl<'a> Environment<'a> {
         let mut layers = Vec::new();
         let mut registrations = Vec::new();
         for (directory, prefix) in &self.directories {
-            let failed = |error| format!("--env {directory}: {}", with_flags(&explain(&error)));
+            let failed = |error| format!("--env {directory}: {}", explain(&error));
             let node = view.get(directory).map_err(failed)?;
             if !node.is_dir() {
                 return Err(format!("{directory} is a file; --env takes a directory"));

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use crate::base::model::url::{UrlParts, join_port, split_port, unix_path};
+use crate::base::options::USER;
 use crate::error::excerpt;
 
 /// Client URL of a member or a proxy.
@@ -64,7 +65,7 @@ impl FromStr for Address {
             return Ok(Self::Unix(path.into()));
         }
         if text.contains('@') {
-            return Err("has a URL with a user or password: pass them to `Connector::user`".to_owned());
+            return Err(format!("has a URL with a user or password: set them with {USER}"));
         }
         parse_tcp(UrlParts::of(text)).ok_or_else(|| {
             format!(

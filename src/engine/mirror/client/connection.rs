@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use super::{Address, Attempt, ConnectError, Greeting};
 use crate::base::model::redact::Redacted;
+use crate::base::options::USER;
 use crate::engine::Clock;
 use crate::engine::mirror::protocol::{
     self, HELLO_BYTES_MAX, PATH, PROGRESS_TIMEOUT, ToMember, ToMirror, UPGRADE, UPGRADE_1,
@@ -40,15 +41,15 @@ pub(crate) struct Credentials {
 impl Credentials {
     /// Returns a hint to append to a permission error. If no user is configured, the hint explains as which
     /// user the mirror acts. Otherwise it is empty.
-    fn hint(&self) -> &'static str {
+    fn hint(&self) -> String {
         if self.user.is_some() {
-            return "";
+            return String::new();
         }
         #[cfg(feature = "connect-tls")]
         if self.tls.as_ref().is_some_and(ClientTls::has_certificate) {
-            return "; with `--client-cert-auth`, the user of this mirror is the common name of its certificate";
+            return "; with `--client-cert-auth`, the user of this mirror is the common name of its certificate".to_owned();
         }
-        "; this mirror is a guest: set a user with `Connector::user`"
+        format!("; this mirror is a guest: set a user with {USER}")
     }
 
     pub(crate) fn has_tls(&self) -> bool {
@@ -140,7 +141,7 @@ impl Connection {
                 Some(ToMirror::Goodbye(reason)) => {
                     return Err(match reason.into() {
                         ConnectError::Unauthorized(why) => {
-                            ConnectError::Unauthorized(why + credentials.hint())
+                            ConnectError::Unauthorized(why + &credentials.hint())
                         }
                         error => error,
                     });
@@ -259,12 +260,10 @@ fn refusal(status: u16, attempt: &Attempt, credentials: &Credentials) -> Connect
     let permanent = |why: &str| ConnectError::Permanent(why.to_owned());
     match (status, &credentials.user) {
         (401, Some((user, _))) => ConnectError::Unauthorized(format!(
-            "{address} does not accept user {:?} with this password: check `Connector::user`",
+            "{address} does not accept user {:?} with this password: check {USER}",
             excerpt(user)
         )),
-        (401, None) => {
-            ConnectError::Unauthorized(format!("{address} needs a user: set one with `Connector::user`"))
-        }
+        (401, None) => ConnectError::Unauthorized(format!("{address} needs a user: set one with {USER}")),
         (404, _) => match Connection::get(attempt, credentials, PATH_OF_ALL_VERSIONS, "", |_| {}) {
             Ok((_, 404)) => permanent(
                 "it is etcd or another server, and only Spinney serves mirrors: use `spinney serve`",
