@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use spinney::{Durability, Store};
 use support::run::Run as _;
-use support::{SEGMENT, directory_on_disk, small};
+use support::{SMALL_SEGMENT_BYTES, directory_on_disk, small_builder};
 
 /// Put before the C library: writes down each call that succeeded, once it has.
 const WITNESS: &str = r#"
@@ -148,7 +148,8 @@ fn child() {
     let [path, log] = [PATH, LOG].map(|name| PathBuf::from(std::env::var(name).unwrap()));
     let mut file = OpenOptions::new().append(true).open(&log).unwrap();
     let mut say = |what: &str| file.write_all(format!("{what}  \n").as_bytes()).unwrap();
-    let store = |durability| small().dir(path.join("above/store")).durability(durability).open().unwrap();
+    let store =
+        |durability| small_builder().dir(path.join("above/store")).durability(durability).open().unwrap();
     match &*task {
         "writes" => {
             let store = store(Durability::Disk);
@@ -331,7 +332,7 @@ fn what_is_acknowledged_was_synced_first() {
         }
     }
     assert!(
-        renamed[0] > 400_000 / SEGMENT as usize && renamed[1] > 0,
+        renamed[0] > 400_000 / SMALL_SEGMENT_BYTES as usize && renamed[1] > 0,
         "too little has happened: {renamed:?}"
     );
     assert_eq!(lines.last().map(|line| &*line.call), Some("closed"));

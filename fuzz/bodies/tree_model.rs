@@ -4,5 +4,5 @@
 mod model;
 
 pub(crate) fn run(bytes: &[u8]) {
-    model::duel::play(bytes);
+    model::comparison::play(bytes);
 }

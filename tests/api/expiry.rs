@@ -6,7 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use crate::support::{
-    NEW_INDEX, Random, directory, is_alone, patiently, quick_and_long, small, threads, wait_until,
+    NEW_STORE_INDEX, Random, directory, in_own_process, quick_and_long, retry_while_locked, small_builder,
+    store_threads, wait_until,
 };
 use spinney::{Action, Change, Error, Event, Store, Timestamp, Watch};
 
@@ -46,7 +47,7 @@ fn keys_expire_in_order_of_deadline_and_age_and_never_early() {
         assert_eq!(deadline, change.time.after(ttl));
         expected.push((deadline, change.node.created(), change.key().to_string()));
     }
-    let watch = store.watch("/").recursive().buffer(1000).since(NEW_INDEX + 301).start().unwrap();
+    let watch = store.watch("/").recursive().buffer(1000).since(NEW_STORE_INDEX + 301).start().unwrap();
     expected.sort();
     for (deadline, created, key) in expected {
         let change = next_expiry(&watch);
@@ -55,7 +56,10 @@ fn keys_expire_in_order_of_deadline_and_age_and_never_early() {
         assert!(change.node.value().is_empty(), "an expired node has no value");
         assert!(store.get(&key).is_err(), "the node is removed before the event is sent");
     }
-    assert_eq!((store.status().timers, store.status().files, store.index().get()), (0, 0, NEW_INDEX + 600));
+    assert_eq!(
+        (store.status().timers, store.status().files, store.index().get()),
+        (0, 0, NEW_STORE_INDEX + 600)
+    );
 }
 
 fn readers_see_many_keys_expire_in_order(many: u64) {
@@ -146,7 +150,7 @@ fn a_lock_has_one_holder_at_a_time() {
 fn keys_that_were_due_while_closed_expire_once_after_opening() {
     let directory = directory();
     let mut random = Random(3);
-    let open = || patiently(|| small().dir(directory.path()).open()).unwrap();
+    let open = || retry_while_locked(|| small_builder().dir(directory.path()).open()).unwrap();
     let store = open();
     store.put("/later").value(1).ttl(LONG).send().unwrap();
     // In one transaction, so that a slow disk lets no key expire before the last one is written.
@@ -232,18 +236,18 @@ fn sleeps() -> BTreeMap<u32, u64> {
         let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
         line.trim().parse().ok()
     };
-    threads().into_iter().filter_map(|(id, _)| Some((id, count(id)?))).collect()
+    store_threads().into_iter().filter_map(|(id, _)| Some((id, count(id)?))).collect()
 }
 
 /// Runs in a process of its own, because the stores of other tests have busy threads.
 #[test]
 #[ignore = "long"]
 fn an_idle_store_does_not_wake_up() {
-    if !is_alone() {
+    if !in_own_process() {
         return;
     }
     let directory = directory();
-    let store = small().dir(directory.path()).open().unwrap();
+    let store = small_builder().dir(directory.path()).open().unwrap();
     let watches: Vec<_> = (0..100).map(|n| store.watch(format!("/{n}")).start().unwrap()).collect();
     for ttl in [None, Some(LONG * 24 * 30)] {
         for n in 0..200 {
@@ -251,25 +255,25 @@ fn an_idle_store_does_not_wake_up() {
             let put = if let Some(ttl) = ttl { put.ttl(ttl) } else { put };
             put.submit().wait().unwrap();
         }
-        assert!(sleeps().len() >= 2, "{:?}", threads());
+        assert!(sleeps().len() >= 2, "{:?}", store_threads());
         // First, the background work of the writes has to end.
         let is_idle = || {
             let before = sleeps();
             thread::sleep(millis(1500));
             before == sleeps()
         };
-        assert!((0..10).any(|_| is_idle()), "an idle store wakes up: {:?}", threads());
+        assert!((0..10).any(|_| is_idle()), "an idle store wakes up: {:?}", store_threads());
     }
     drop(watches);
 }
 
 #[test]
 fn threads_are_named_after_the_store() {
-    if !is_alone() {
+    if !in_own_process() {
         return;
     }
     let directory = directory();
-    let _store = small().dir(directory.path()).open().unwrap();
-    let runs = |name| threads().into_iter().any(|(_, thread)| thread == name);
+    let _store = small_builder().dir(directory.path()).open().unwrap();
+    let runs = |name| store_threads().into_iter().any(|(_, thread)| thread == name);
     wait_until("the store's threads", || runs("spinney") && runs("spinney-log"));
 }

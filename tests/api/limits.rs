@@ -149,7 +149,7 @@ fn a_panic_in_a_contended_edit_ends_only_that_update() {
 fn sizes_and_ttls_without_end_are_no_limit() {
     let directory = directory();
     let open = || {
-        let builder = crate::support::small().dir(directory.path()).log_bytes(u64::MAX);
+        let builder = crate::support::small_builder().dir(directory.path()).log_bytes(u64::MAX);
         builder
             .tree_bytes(usize::MAX)
             .queue_bytes(usize::MAX)

@@ -8,7 +8,7 @@ use spinney::locks::Schedule;
 
 use crate::any_store;
 use crate::support::jobs::{JobThread, LONG_TTL, YEARLY, completed_periods};
-use crate::support::{is_alone, wait_until};
+use crate::support::{in_own_process, wait_until};
 
 fn wait_for_warning(store: &Store, start: &str) {
     wait_until(start, || store.status().warnings.iter().any(|warning| warning.starts_with(start)));
@@ -96,7 +96,7 @@ fn a_refused_edit_of_settings_is_listed_until_it_is_corrected_or_they_are_droppe
 
 #[test]
 fn a_handler_that_blocks_or_panics_delays_nothing_and_hears_of_dropped_lines() {
-    if !is_alone() {
+    if !in_own_process() {
         return;
     }
     let lines = Arc::new(Mutex::new(Vec::new()));
@@ -128,7 +128,7 @@ fn a_handler_that_blocks_or_panics_delays_nothing_and_hears_of_dropped_lines() {
 
 #[test]
 fn a_job_prints_its_failures_unless_it_has_a_callback() {
-    if !is_alone() {
+    if !in_own_process() {
         return;
     }
     let (sender, lines) = crossbeam_channel::unbounded();

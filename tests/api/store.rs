@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::NEW_INDEX;
+use crate::support::NEW_STORE_INDEX;
 use spinney::{Action, Difference, Error, Event, KeyError, Pending, Store};
 
 use crate::any_store;
@@ -38,7 +38,7 @@ fn every_call_refuses_invalid_keys() {
             assert!(error.to_string().contains("key"), "{error}");
         }
     }
-    assert_eq!(store.index().get(), NEW_INDEX);
+    assert_eq!(store.index().get(), NEW_STORE_INDEX);
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn limit_errors_name_data_size_and_setting() {
     let (what, actual, limit, setting) = too_large(many.commit().unwrap_err());
     assert_eq!((what, limit, setting), ("transaction", 64, "transaction_bytes"));
     assert!(actual > 64);
-    assert_eq!(store.index().get(), NEW_INDEX, "a refused write changes nothing");
+    assert_eq!(store.index().get(), NEW_STORE_INDEX, "a refused write changes nothing");
     assert!(store.set("/012345678", "1234").is_ok(), "data of the maximum size is accepted");
 }
 
@@ -106,7 +106,7 @@ fn files_and_directories_are_not_interchangeable() {
     assert!(matches!(store.mkdir("/dir"), Err(Error::KeyExists { .. })));
     assert!(matches!(store.remove("/dir").dir().send(), Err(Error::DirectoryNotEmpty { .. })));
     assert!(matches!(store.set("/", "1"), Err(Error::RootReadOnly { .. })));
-    assert_eq!(store.index().get(), NEW_INDEX + 1);
+    assert_eq!(store.index().get(), NEW_STORE_INDEX + 1);
 }
 
 #[test]
@@ -243,7 +243,7 @@ fn a_timeout_does_not_cancel_the_write() {
             Err(write) => drop(write.wait().unwrap()),
         }
     }
-    assert_eq!(store.index().get(), NEW_INDEX + 100);
+    assert_eq!(store.index().get(), NEW_STORE_INDEX + 100);
 }
 
 #[test]
@@ -321,7 +321,7 @@ fn writes_beyond_the_queue_limit_are_refused() {
             .all(|error| { matches!(error, Error::Busy) && error.is_retryable() })
     );
     assert!(0 < done && done < answers.len(), "{done} done");
-    assert_eq!(store.index().get(), NEW_INDEX + done as u64);
+    assert_eq!(store.index().get(), NEW_STORE_INDEX + done as u64);
     store.put("/n").value("again").submit().wait().unwrap();
     store.set("/n", "written after the queue is empty").unwrap();
 }
@@ -439,7 +439,7 @@ fn watchers_of_another_store_can_continue() {
     let next = |watch: &spinney::Watch| watch.recv_timeout(Duration::from_secs(10)).unwrap();
     assert_eq!(next(&current).change().unwrap().index().get(), 1_001);
     let indexes = [next(&own), next(&own)].map(|event| event.change().unwrap().index().get());
-    assert_eq!(indexes, [NEW_INDEX + 1, 1_001], "a watcher of this store misses no change");
+    assert_eq!(indexes, [NEW_STORE_INDEX + 1, 1_001], "a watcher of this store misses no change");
     for watch in [behind, late] {
         let Event::Resync(resync) = next(&watch) else { panic!("expected a resync") };
         assert_eq!(resync.history_from.get(), 1_001);

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use crate::support::{Random, directory, is_alone, patiently, small};
+use crate::support::{Random, directory, in_own_process, retry_while_locked, small_builder};
 use spinney::{Change, Durability, Error, Event, Index, Store, Watch};
 
 const WRITERS: u64 = 4;
@@ -234,8 +234,8 @@ fn in_memory() {
 /// Runs all in a store with a small log, which takes many snapshots.
 fn with_snapshots(durability: Durability) {
     let directory = directory();
-    let builder = small().history(200).durability(durability).dir(directory.path());
-    let open = || patiently(|| builder.clone().open()).unwrap();
+    let builder = small_builder().history(200).durability(durability).dir(directory.path());
+    let open = || retry_while_locked(|| builder.clone().open()).unwrap();
     let store = open();
     run_all(&store);
     let before = store.view();
@@ -260,11 +260,11 @@ fn with_snapshots_but_without_syncs() {
 #[test]
 #[ignore = "long"]
 fn ended_threads_free_their_memory() {
-    if !is_alone() {
+    if !in_own_process() {
         return;
     }
     let directory = directory();
-    let store = small().dir(directory.path()).open().unwrap();
+    let store = small_builder().dir(directory.path()).open().unwrap();
     let mapped = || {
         let status = std::fs::read_to_string("/proc/self/status").unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("VmSize:")).unwrap();

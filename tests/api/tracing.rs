@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 
 use crate::support::jobs::{JobThread, LONG_TTL, YEARLY};
-use crate::support::{directory, is_alone, wait_until};
+use crate::support::{directory, in_own_process, wait_until};
 use spinney::Store;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -60,7 +60,7 @@ impl Visit for Fields<'_> {
 ///
 /// `tracing` caches for the whole process whether an event has a subscriber, so other tests could disable an event.
 fn subscribe_alone() -> Option<Events> {
-    is_alone().then(|| {
+    in_own_process().then(|| {
         let events = Events::default();
         tracing::subscriber::set_global_default(events.clone()).unwrap();
         events

@@ -26,11 +26,11 @@ use spinney::internals::tree::{
 };
 use spinney::{Index, Key, Node, Timestamp};
 
-use crate::support::scripts::play_all;
+use crate::support::scripts::run_scripts;
 
 #[test]
 fn all_scripts_play_as_written() {
-    play_all("api/scripts", Runner::new);
+    run_scripts("api/scripts", Runner::new);
 }
 
 type Outcome<T = String> = Result<T, Box<dyn Error>>;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use spinney::{Error, Store, Waiter};
 
 use crate::any_store;
-use crate::support::{directory, small, wait_until};
+use crate::support::{directory, small_builder, wait_until};
 
 const TTL: Duration = Duration::from_secs(600);
 
@@ -129,7 +129,7 @@ fn a_cancelled_receive_loses_nothing() {
 fn a_task_opens_saves_and_closes_a_store() {
     let directory = directory();
     block_on(async {
-        let store = small().dir(directory.path()).open_async().await.unwrap();
+        let store = small_builder().dir(directory.path()).open_async().await.unwrap();
         store.put("/a").value(1).await.unwrap();
         store.enable_v3_async().await.unwrap();
         assert!(store.is_v3_enabled());
@@ -151,9 +151,9 @@ fn a_task_opens_saves_and_closes_a_store() {
 #[test]
 fn calls_of_a_member_do_not_block_while_it_has_no_majority() {
     let directory = directory();
-    let peers = crate::support::addresses::founders(2);
+    let peers = crate::support::addresses::initial_members(2);
     let open = |(name, address): &(String, String)| {
-        let builder = crate::support::with_sizes_of_run(Store::builder()).dir(directory.path().join(name));
+        let builder = crate::support::with_quick_sizes(Store::builder()).dir(directory.path().join(name));
         builder.member(name).listen(address).peers(peers.clone()).request_timeout(TTL).open_async()
     };
     let first = block_on(open(&peers[0])).unwrap();

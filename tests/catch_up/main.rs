@@ -52,7 +52,7 @@ fn a_member_that_was_away_catches_up_though_the_log_is_gone_and_both_ends_crash(
     wait_until("half of the snapshot", || members.received_bytes(away) >= whole / 2);
     members.kill(leader);
     assert_eq!(members.leader(&[other]), other, "the other one does not have everything");
-    members.links.mend();
+    members.links.heal();
     members.ask(other, "write after 1000 1000");
     // By the time the returning member is open, it must have received all the writes that it missed.
     members.wait_until_open(away);

@@ -11,8 +11,8 @@ use spinney::{Error, Store};
 
 use crate::support::launcher::Process;
 use crate::support::links::Links;
-use crate::support::members::{Members, member_of_child};
-use crate::support::{patiently, wait_until};
+use crate::support::members::{Members, spawned_member};
+use crate::support::{retry_while_locked, wait_until};
 
 /// Size of the log that triggers a snapshot.
 pub(crate) const LOG_BYTES: u64 = 16 << 20;
@@ -151,12 +151,12 @@ impl Processes {
 #[test]
 #[ignore = "the member that the tests here start"]
 fn a_member() {
-    let Some((member, builder)) = member_of_child() else { return };
+    let Some((member, builder)) = spawned_member() else { return };
     let builder = builder.segment_bytes(segment_bytes(member)).log_bytes(LOG_BYTES);
     let builder = builder.value_bytes(64 << 10).transaction_bytes(128 << 10);
     // A write waits for the member that catches up, if the quorum needs that member.
     let builder = builder.request_timeout(REQUEST_TIMEOUT);
-    let store = patiently(|| builder.clone().open()).unwrap();
+    let store = retry_while_locked(|| builder.clone().open()).unwrap();
 
     eprintln!("{MARK}open");
     for line in std::io::stdin().lines().map_while(Result::ok) {

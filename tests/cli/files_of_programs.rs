@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use crate::own::{Outcome, good, run};
 use crate::servers::{Server, spinney};
 use crate::support::directory;
-use crate::support::manual::transcript;
+use crate::support::transcripts::transcript;
 
 /// A data directory, whose key `/app` the commands use.
 struct App(TempDir);

@@ -9,10 +9,10 @@ use spinney::http::{Running, Server as HttpServer};
 
 use crate::own::{good, run};
 use crate::servers::{Server, spinney};
-use crate::support::addresses::{free_address, own_host};
+use crate::support::addresses::{free_address, unique_host};
 use crate::support::launcher::{Launch as _, Process};
-use crate::support::manual::transcript;
 use crate::support::members::Members;
+use crate::support::transcripts::transcript;
 use crate::support::wait_until;
 
 /// Replaces each number, because indexes and times differ from run to run.
@@ -54,7 +54,7 @@ pub(crate) struct Proxy {
 
 impl Proxy {
     pub(crate) fn start(server: &Server, flags: &[&str]) -> Self {
-        let address = free_address(&own_host());
+        let address = free_address(&unique_host());
         let url = format!("http://{address}");
         let mut command = spinney();
         command.args(["proxy", "--listen-client-urls", &url, "--endpoints", &server.url]);

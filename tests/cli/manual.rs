@@ -9,11 +9,11 @@ use spinney::Store;
 
 use crate::history::serve;
 use crate::servers::{LONG_TIMEOUTS, Server, clients, spinney};
-use crate::support::addresses::own_host;
+use crate::support::addresses::unique_host;
 use crate::support::launcher::{Launch as _, Process, signal_process};
-use crate::support::manual::{Step, play, transcript};
-use crate::support::run::{Run as _, ended};
-use crate::support::{comes, directory, wait_until};
+use crate::support::run::{Run as _, wait_for_exit};
+use crate::support::transcripts::{Step, play, transcript};
+use crate::support::{becomes_true, directory, wait_until};
 
 /// Address of the servers in the manual. The test replaces it by one of its own, and keeps the ports.
 const HOST: &str = "127.0.0.1";
@@ -107,7 +107,7 @@ impl Serving {
     fn assert_logs(&self, printed: &str) {
         let has_started = || self.said().contains("serves clients on");
         let log = || comparable(&as_shown(&self.said(), printed));
-        let _ = comes(|| has_started() && log() == comparable(printed));
+        let _ = becomes_true(|| has_started() && log() == comparable(printed));
         assert_eq!(log(), comparable(printed));
         assert!(has_started(), "{}", self.said());
     }
@@ -115,7 +115,7 @@ impl Serving {
     /// Stops the server with SIGINT, as a terminal does.
     fn interrupt(&mut self) {
         signal_process(&self.0, "INT");
-        assert!(ended(&mut self.0).expect("it does not end").success());
+        assert!(wait_for_exit(&mut self.0).expect("it does not end").success());
     }
 
     fn said(&self) -> String {
@@ -170,7 +170,7 @@ impl<'a> Reader<'a> {
             ["spinney", ref words @ ..] => {
                 // The manual shows the output after the members have found each other.
                 let mut output = String::new();
-                let _ = comes(|| {
+                let _ = becomes_true(|| {
                     let mut command = spinney();
                     command.args(words).current_dir(self.directory).envs(self.variables.iter().cloned());
                     output = String::from_utf8(command.run().stdout).unwrap();
@@ -208,7 +208,7 @@ impl<'a> Reader<'a> {
 #[test]
 #[ignore = "long"]
 fn the_transcripts_about_the_members_of_a_cluster_are_correct() {
-    let (directory, host) = (directory(), own_host());
+    let (directory, host) = (directory(), unique_host());
     let here = |text: &str| text.replace(HOST, &host);
     let mut reader = Reader::new(directory.path(), &host);
     reader.start_cluster(here);
@@ -220,7 +220,7 @@ fn the_transcripts_about_the_members_of_a_cluster_are_correct() {
 #[test]
 #[ignore = "long"]
 fn the_transcript_of_an_upgrade_is_correct() {
-    let (directory, host) = (directory(), own_host());
+    let (directory, host) = (directory(), unique_host());
     let here = |text: &str| text.replace(HOST, &host);
     let mut reader = Reader::new(directory.path(), &host);
     reader.start_cluster(here);
@@ -238,7 +238,7 @@ fn the_user_of_the_manual_has_the_rights_of_a_mirror() {
     }
     let connector = Store::connector([&server.url])
         .user("web", "PASSWORD")
-        .request_timeout(crate::support::http_client::FOREVER);
+        .request_timeout(crate::support::http_client::HANG_TIMEOUT);
     let store = connector.clone().mirror("/app").mirror("/jobs").connect().unwrap();
     assert!(store.lock("/jobs/nightly").try_acquire().wait().unwrap().is_some());
     let here = store.announce("/app/web-1", "", std::time::Duration::from_secs(600)).unwrap();
@@ -263,7 +263,7 @@ fn the_secret_changes_as_described_if_a_variable_names_it() {
 }
 
 fn change_the_secret(flags: &[&str], variable: Option<(&str, &str)>) {
-    let (directory, host) = (directory(), own_host());
+    let (directory, host) = (directory(), unique_host());
     let serve = [&["spinney serve"], flags].concat().join(" ");
     let here = |text: &str| text.replace(HOST, &host).replace("spinney serve", &serve);
     fs::write(directory.path().join("secret"), [7; 32]).unwrap();
@@ -300,7 +300,7 @@ fn change_the_secret(flags: &[&str], variable: Option<(&str, &str)>) {
 #[test]
 #[ignore = "long"]
 fn the_transcript_of_a_backup_is_correct() {
-    let (directory, host) = (directory(), own_host());
+    let (directory, host) = (directory(), unique_host());
     let here = |text: &str| text.replace(HOST, &host);
     let mut reader = Reader::new(directory.path(), &host);
     reader.start_cluster(here);
@@ -320,7 +320,7 @@ fn the_transcript_of_a_backup_is_correct() {
 #[test]
 #[ignore = "long"]
 fn the_transcripts_of_a_cluster_and_its_recovery_are_correct() {
-    let (directory, host) = (directory(), own_host());
+    let (directory, host) = (directory(), unique_host());
     let here = |text: &str| text.replace(HOST, &host);
     let steps =
         [steps(START, here), steps(("docs/operations/maintenance.md", "Restart a member"), here)].concat();
@@ -378,9 +378,9 @@ fn recover(command: &str, directory: &Path) -> String {
 #[ignore = "long"]
 fn the_transcript_of_a_proxy_is_correct() {
     let directory = directory();
-    let mut hosts = [own_host(), own_host(), own_host()];
+    let mut hosts = [unique_host(), unique_host(), unique_host()];
     hosts.sort_unstable();
-    let own = own_host();
+    let own = unique_host();
     let here = |text: &str| {
         let text = (1..).zip(&hosts).fold(text.to_owned(), |text, (number, host)| {
             text.replace(&format!("10.0.0.{number}:"), &format!("{host}:"))

@@ -9,7 +9,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use crate::own::on;
 use crate::servers::{Server, signal_process, spinney};
 use crate::support::launcher::{Launch as _, Process};
-use crate::support::run::{Run as _, ended};
+use crate::support::run::{Run as _, wait_for_exit};
 
 /// Starts a server whose log is a pipe. Returns when it serves clients, with both ends of the pipe.
 fn serve(data: &Path) -> (Process, BufReader<PipeReader>, PipeWriter) {
@@ -34,7 +34,7 @@ fn a_server_whose_log_is_not_read_stops_cleanly() {
         writer.write_all(&[b'x'; 4096]).unwrap();
     }
     signal_process(&server, "TERM");
-    assert_eq!(ended(&mut server).unwrap().code(), Some(0));
+    assert_eq!(wait_for_exit(&mut server).unwrap().code(), Some(0));
 }
 
 #[test]

@@ -9,8 +9,8 @@ use crate::own::good;
 use crate::servers::{Server, installed, spinney};
 use crate::skipped;
 use crate::support::launcher::Launch as _;
-use crate::support::manual::{Step, transcript};
 use crate::support::run::Run as _;
+use crate::support::transcripts::{Step, transcript};
 use crate::support::{now, wait_until};
 
 const PAGE: &str = "docs/operations/migrating-from-etcd.md";

@@ -9,9 +9,9 @@ use crate::own::run;
 use crate::servers::spinney;
 use crate::skipped;
 use crate::support::http_client::Client;
-use crate::support::manual::transcript;
 use crate::support::members::Members;
 use crate::support::run::Run as _;
+use crate::support::transcripts::transcript;
 use crate::support::{directory, wait_until};
 use crate::terminal::on_terminal;
 
@@ -155,7 +155,8 @@ fn the_transcript_about_origins_is_correct() {
     }
     let members = Members::start(2);
     for (name, value) in [("url", "postgres://db"), ("timout", "5s"), ("password", "hunter2")] {
-        crate::support::patiently(|| members.store(0).set(format!("/app/db/{name}"), value)).unwrap();
+        crate::support::retry_while_locked(|| members.store(0).set(format!("/app/db/{name}"), value))
+            .unwrap();
     }
     let start =
         |n: usize| members.store(n).settings::<App>("/app").environment(&format!("WEB{}", n + 1)).start();

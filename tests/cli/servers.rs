@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use crate::support::addresses::free_addresses;
 use crate::support::launcher::{Launch as _, Process, clean_command, start_etcd};
 pub(crate) use crate::support::launcher::{PEER_URL, clear_settings, installed, signal_process, spinney};
-use crate::support::{QUICK_SEGMENT, is_long_run};
+use crate::support::{QUICK_SEGMENT_BYTES, is_long_run};
 
 /// Flags of a client that wait long enough for a busy machine, where the hash of a password takes seconds.
 pub(crate) const LONG_TIMEOUTS: [&str; 4] = ["--timeout", "30s", "--total-timeout", "30s"];
@@ -44,11 +44,11 @@ pub(crate) fn servers() -> impl Iterator<Item = Server> {
     [Some(Server::spinney(&[])), is_long_run().then(Server::etcd).flatten()].into_iter().flatten()
 }
 
-/// Gives `spinney serve` the sizes of [`QUICK_SEGMENT`] in the quick run. The long run keeps the defaults.
+/// Gives `spinney serve` the sizes of [`QUICK_SEGMENT_BYTES`] in the quick run. The long run keeps the defaults.
 pub(crate) fn set_sizes_of_run(command: &mut Command) {
     if !is_long_run() {
-        let half = (QUICK_SEGMENT / 2).to_string();
-        command.env("ETCD_SEGMENT_BYTES", QUICK_SEGMENT.to_string());
+        let half = (QUICK_SEGMENT_BYTES / 2).to_string();
+        command.env("ETCD_SEGMENT_BYTES", QUICK_SEGMENT_BYTES.to_string());
         command.env("ETCD_VALUE_BYTES", &half).env("ETCD_TRANSACTION_BYTES", &half);
     }
 }

@@ -13,7 +13,7 @@ use crate::support::certificates::Authority;
 use crate::support::http_client::Client;
 use crate::support::launcher::Launch as _;
 use crate::support::now;
-use crate::support::run::{Run as _, ended};
+use crate::support::run::{Run as _, wait_for_exit};
 
 fn serve(data: &Path, flags: &[&str]) -> Command {
     let mut command = spinney();
@@ -46,7 +46,7 @@ fn the_service_manager_is_notified_of_start_and_stop() {
     wait_for("WATCHDOG=1");
     signal_process(&server, "TERM");
     wait_for("STOPPING=1");
-    assert_eq!(ended(&mut server).unwrap().code(), Some(0));
+    assert_eq!(wait_for_exit(&mut server).unwrap().code(), Some(0));
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn a_lack_of_file_descriptors_is_logged() {
 fn an_expired_certificate_is_in_the_metrics_and_the_log() {
     let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new("ours"));
     authority.sign_expired("server", "localhost");
-    let file = authority.word("server.crt");
+    let file = authority.path_argument("server.crt");
     let mut server = serve(
         directory.path(),
         &[
@@ -91,7 +91,7 @@ fn an_expired_certificate_is_in_the_metrics_and_the_log() {
             "--cert-file",
             &file,
             "--key-file",
-            &authority.word("server.key"),
+            &authority.path_argument("server.key"),
         ],
     )
     .launch_with_log();
@@ -122,7 +122,7 @@ fn a_restarted_member_ignores_flags_for_the_first_start() {
     let url = server.wait_for_url();
     assert!(spinney().args(["--endpoints", &url, "ls"]).run().status.success());
     signal_process(&server, "TERM");
-    assert_eq!(ended(&mut server).unwrap().code(), Some(0));
+    assert_eq!(wait_for_exit(&mut server).unwrap().code(), Some(0));
     for flags in [
         &["--name", "a", "--initial-cluster", "a=http://127.0.0.1:9", "--initial-cluster-state", "existing"]
             [..],
@@ -135,7 +135,7 @@ fn a_restarted_member_ignores_flags_for_the_first_start() {
         let notes = ["already belongs to a member", "is ignored after the first start; the members are a"];
         assert!(notes.iter().any(|note| said.contains(note)), "{flags:?}: {said}");
         signal_process(&server, "TERM");
-        assert_eq!(ended(&mut server).unwrap().code(), Some(0));
+        assert_eq!(wait_for_exit(&mut server).unwrap().code(), Some(0));
     }
 }
 
@@ -218,7 +218,7 @@ fn exec_watch_stops_its_programs() {
     let mut said = BufReader::new(watch.stdout.take().unwrap());
     said.read_line(&mut process).unwrap();
     signal_process(&watch, "TERM");
-    assert_eq!(ended(&mut watch).unwrap().code(), None, "the signal ends the process");
+    assert_eq!(wait_for_exit(&mut watch).unwrap().code(), None, "the signal ends the process");
     // The program also holds the pipe, which closes when both have ended.
     said.read_to_string(&mut String::new()).unwrap();
     let is_running = || {

@@ -10,7 +10,7 @@ use std::thread;
 use crate::own::{good, on, run, with_services};
 use crate::servers::{Server, signal_process, spinney};
 use crate::support::directory;
-use crate::support::run::ended;
+use crate::support::run::wait_for_exit;
 
 /// Returns the names of the files in a directory.
 fn names(directory: &Path) -> Vec<String> {
@@ -219,7 +219,7 @@ fn an_interrupted_save_leaves_no_file() {
     let _connection = listener.accept().unwrap();
     assert_eq!(names(scratch.path()).len(), 1, "what has come is in a file of another name");
     signal_process(&child, "TERM");
-    assert!(!ended(&mut child).expect("it does not end").success());
+    assert!(!wait_for_exit(&mut child).expect("it does not end").success());
     assert!(names(scratch.path()).is_empty());
 }
 
@@ -258,7 +258,7 @@ fn a_restore_of_a_directory_leaves_locks_and_registrations_alone() {
 
 #[test]
 fn no_restore_export_or_import_makes_a_key_with_a_v3_lease_permanent() {
-    use crate::support::v3::{self, all, grant, holder, leased, put, revoke};
+    use crate::support::v3::{self, grant, put, put_with_lease, revoke, txn_of, value_and_lease};
 
     let (store, scratch) = (v3::open(spinney::Store::builder()), directory());
     let (_server, url) = crate::history::serve(&store);
@@ -269,7 +269,10 @@ fn no_restore_export_or_import_makes_a_key_with_a_v3_lease_permanent() {
     };
     let (backup, file) = (scratch.path().join("a.snap"), scratch.path().join("a.json"));
     v3::run(&store, grant(1));
-    v3::run(&store, all([put("/app/port", "80"), put("/app/taken", "old"), leased("/app/gone", "first", 1)]));
+    v3::run(
+        &store,
+        txn_of([put("/app/port", "80"), put("/app/taken", "old"), put_with_lease("/app/gone", "first", 1)]),
+    );
     command(&["snapshot", "save", text(&backup)]);
     let (exported, notes) = command(&["export", "/app", "--all", "--format", "json"]);
     assert!(notes.contains("omitted 1 key with a lease of the v3 API"), "{notes}");
@@ -282,10 +285,15 @@ fn no_restore_export_or_import_makes_a_key_with_a_v3_lease_permanent() {
     {
         v3::run(
             &store,
-            all([put("/app/port", "81"), leased("/app/taken", "new", 2), leased("/app/new", "new", 2)]),
+            txn_of([
+                put("/app/port", "81"),
+                put_with_lease("/app/taken", "new", 2),
+                put_with_lease("/app/new", "new", 2),
+            ]),
         );
         command(&[words, &["--yes", "--prune"]].concat());
-        let found = ["/app/port", "/app/gone", "/app/taken", "/app/new"].map(|key| holder(&store, key));
+        let found =
+            ["/app/port", "/app/gone", "/app/taken", "/app/new"].map(|key| value_and_lease(&store, key));
         let held = Some(("new".to_owned(), 2));
         assert_eq!(found, [Some(("80".to_owned(), 0)), None, held.clone(), held], "{words:?}");
     }
@@ -293,33 +301,37 @@ fn no_restore_export_or_import_makes_a_key_with_a_v3_lease_permanent() {
 
 #[test]
 fn a_restore_follows_a_file_that_a_leased_key_has_moved() {
-    use crate::support::v3::{self, all, delete, grant, holder, leased, put};
+    use crate::support::v3::{self, delete, grant, put, put_with_lease, txn_of, value_and_lease};
 
     let (store, scratch) = (v3::open(spinney::Store::builder()), directory());
     let (_server, url) = crate::history::serve(&store);
     let file = scratch.path().join("a.snap");
     let snapshot = |words: &[&str]| run(spinney(), &[&["--endpoints", &url, "snapshot"], words].concat(), "");
     v3::run(&store, grant(1));
-    v3::run(&store, all([put("/app/down", "old"), put("/app/up", "old"), leased("/app/up/lock", "me", 1)]));
+    v3::run(
+        &store,
+        txn_of([put("/app/down", "old"), put("/app/up", "old"), put_with_lease("/app/up/lock", "me", 1)]),
+    );
     assert_eq!(snapshot(&["save", text(&file)]).0, 0);
-    v3::run(&store, all([delete("/app/up/lock"), leased("/app/down/lock", "me", 1)]));
-    v3::run(&store, all([put("/app/down", "new"), put("/app/up", "new")]));
+    v3::run(&store, txn_of([delete("/app/up/lock"), put_with_lease("/app/down/lock", "me", 1)]));
+    v3::run(&store, txn_of([put("/app/down", "new"), put("/app/up", "new")]));
 
     let (code, out, err) = snapshot(&["restore", text(&file), "--prefix", "/app", "--yes", "--prune"]);
     assert_eq!(code, 0, "{out}{err}");
-    let found = ["/app/down", "/app/up", "/app/down/lock", "/app/up/lock"].map(|key| holder(&store, key));
+    let found =
+        ["/app/down", "/app/up", "/app/down/lock", "/app/up/lock"].map(|key| value_and_lease(&store, key));
     let old = Some(("old".to_owned(), 0));
     assert_eq!(found, [old.clone(), old, Some(("me".to_owned(), 1)), None]);
 }
 
 #[test]
 fn a_plain_export_has_all_permanent_v3_keys() {
-    use crate::support::v3::{self, all, holder, put};
+    use crate::support::v3::{self, put, txn_of, value_and_lease};
 
     const KEYS: [&str; 4] = ["/app/a", "/app/a/b", "/app/routes/", "/app//c"];
     let (source, scratch) = (v3::open(spinney::Store::builder()), directory());
     let (_server, url) = crate::history::serve(&source);
-    v3::run(&source, all(KEYS.map(|key| put(key, key))));
+    v3::run(&source, txn_of(KEYS.map(|key| put(key, key))));
     for format in ["json", "yaml", "toml"] {
         let (code, out, err) =
             run(spinney(), &["--endpoints", &url, "export", "/app", "--format", format], "");
@@ -332,7 +344,7 @@ fn a_plain_export_has_all_permanent_v3_keys() {
             run(spinney(), &["--endpoints", &url, "import", "/app", text(&file), "--yes"], "");
         assert!(code == 0 && !out.contains("hidden"), "{format}: {out}{err}");
         assert_eq!(
-            KEYS.map(|key| holder(&target, key)),
+            KEYS.map(|key| value_and_lease(&target, key)),
             KEYS.map(|key| Some((key.to_owned(), 0))),
             "{format}"
         );

@@ -13,7 +13,7 @@ use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 
 use crate::servers::{Server, clients, spinney};
 use crate::support::certificates::Authority;
-use crate::support::http_client::FOREVER;
+use crate::support::http_client::HANG_TIMEOUT;
 use crate::support::launcher::{Launch as _, Process};
 use crate::support::run::Run as _;
 
@@ -21,7 +21,11 @@ impl Authority {
     /// Starts a server that requires client certificates of this authority.
     pub(crate) fn serve(&self) -> Server {
         self.sign("server");
-        let (certificate, key, ca) = (self.word("server.crt"), self.word("server.key"), self.word("ca.crt"));
+        let (certificate, key, ca) = (
+            self.path_argument("server.crt"),
+            self.path_argument("server.key"),
+            self.path_argument("ca.crt"),
+        );
         let url = ["--listen-client-urls", "https://localhost:0"];
         let own = ["--cert-file", &certificate, "--key-file", &key];
         let server =
@@ -129,7 +133,8 @@ fn clients_show_certificates_of_version_1_to_the_server() {
 
 /// Starts a server with the certificate `NAME.crt`, and checks that clients report it as invalid.
 fn assert_distrusted(authority: &Authority, name: &str, host: &str, why: &str) {
-    let (certificate, key) = (authority.word(&format!("{name}.crt")), authority.word(&format!("{name}.key")));
+    let (certificate, key) =
+        (authority.path_argument(&format!("{name}.crt")), authority.path_argument(&format!("{name}.key")));
     let url = ["--listen-client-urls", "https://localhost:0"];
     let server = Server::spinney(&[&url[..], &["--cert-file", &certificate, "--key-file", &key]].concat());
     let url = server.url.replace("localhost", host);
@@ -215,23 +220,23 @@ fn invalid_certificate_files_are_reported() {
         ),
         (
             with("ca.crt", "client.crt", "client.crt"),
-            format!("cannot use {}: it holds no private key\n", authority.word("client.crt")),
+            format!("cannot use {}: it holds no private key\n", authority.path_argument("client.crt")),
         ),
         (
             with("ca.crt", "client.crt", "locked"),
-            format!("cannot use {}: its private key is encrypted; ", authority.word("locked")),
+            format!("cannot use {}: its private key is encrypted; ", authority.path_argument("locked")),
         ),
         (
             with("ca.crt", "empty", "client.key"),
-            format!("cannot use {}: it holds no certificate\n", authority.word("empty")),
+            format!("cannot use {}: it holds no certificate\n", authority.path_argument("empty")),
         ),
         (
             with("empty", "client.crt", "client.key"),
-            format!("cannot use {}: it holds no certificate\n", authority.word("empty")),
+            format!("cannot use {}: it holds no certificate\n", authority.path_argument("empty")),
         ),
         (
             with("none", "client.crt", "client.key"),
-            format!("open {}: no such file or directory", authority.word("none")),
+            format!("open {}: no such file or directory", authority.path_argument("none")),
         ),
     ];
     for (files, why) in cases {
@@ -270,7 +275,7 @@ impl Proxy {
     /// Skips the lines of the log until one has `text`, and returns the rest of that line.
     fn wait_for_line(&self, text: &str) -> String {
         let mut skipped = Vec::new();
-        while let Ok(line) = self.log.recv_timeout(FOREVER) {
+        while let Ok(line) = self.log.recv_timeout(HANG_TIMEOUT) {
             if let Some((_, rest)) = line.split_once(text) {
                 return rest.to_owned();
             }

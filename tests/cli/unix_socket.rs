@@ -86,7 +86,8 @@ fn a_mirror_follows_a_server_at_a_socket_across_a_crash() {
     let directory = tempfile::tempdir().unwrap();
     let url = format!("unix:{}/s", directory.path().display());
     let mut server = Server::spinney(&["--listen-client-urls", &url]);
-    let connector = spinney::Store::connector([&url]).request_timeout(crate::support::http_client::FOREVER);
+    let connector =
+        spinney::Store::connector([&url]).request_timeout(crate::support::http_client::HANG_TIMEOUT);
     let mirror = connector.connect().unwrap();
     mirror.set("/a", "1").unwrap();
     server.kill();

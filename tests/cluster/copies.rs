@@ -7,7 +7,7 @@ use spinney::{Error, Store};
 
 use crate::support::directories::{files_in, replace_by_copy};
 use crate::support::members::Members;
-use crate::support::{directory, patiently, wait_until, with_small_sizes};
+use crate::support::{directory, retry_while_locked, wait_until, with_small_sizes};
 
 fn write(store: &Store, key: &str) {
     wait_until(key, || store.set(key, 1).is_ok());
@@ -54,8 +54,9 @@ fn a_recovered_copy_with_other_addresses_does_not_stop_the_original() {
     Store::recover_cluster(copy.path()).unwrap().recover().unwrap();
     let original = members.open(0);
 
-    let for_a_test =
-        patiently(|| crate::support::small().dir(copy.path()).member("n1").listen("127.0.0.1:0").open());
+    let for_a_test = retry_while_locked(|| {
+        crate::support::small_builder().dir(copy.path()).member("n1").listen("127.0.0.1:0").open()
+    });
     write(&for_a_test.unwrap(), "/test");
     assert_eq!(original.cluster().unwrap().stop_reason(), None);
 }
@@ -97,6 +98,6 @@ fn a_waiting_member_stops_when_an_old_copy_wins_a_majority_without_its_writes() 
     write(&third, "/later");
 
     drop((first, cluster));
-    assert_eq!(why_refused(patiently(|| members.builder(0).open())), reason.to_string());
-    assert_eq!(why_refused(patiently(|| Store::open(members.path(0)))), reason.to_string());
+    assert_eq!(why_refused(retry_while_locked(|| members.builder(0).open())), reason.to_string());
+    assert_eq!(why_refused(retry_while_locked(|| Store::open(members.path(0)))), reason.to_string());
 }

@@ -7,7 +7,7 @@ use spinney::Error;
 use spinney::testing::Cluster;
 
 use crate::start_cluster;
-use crate::support::{is_alone, now, threads, transfer_to, wait_until};
+use crate::support::{in_own_process, make_leader, now, store_threads, wait_until};
 
 /// Timeout of requests, for tests in which some must fail.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -96,7 +96,7 @@ fn a_follower_that_never_stops_syncing_still_forwards_its_own_writes() {
     let cluster = start_cluster(3, |builder| builder.request_timeout(Duration::from_secs(60)));
     let leader = cluster.store(0);
     let follower = cluster.store(1);
-    transfer_to(&leader);
+    make_leader(&leader);
     cluster.slow_disk(1, Duration::from_millis(60));
 
     // The other two members commit so many entries that each sync of the follower finds new ones.
@@ -145,7 +145,7 @@ fn a_frozen_member_does_nothing_and_may_miss_the_time() {
 /// Runs in a process of its own, because it counts threads.
 #[test]
 fn a_dropped_cluster_leaves_no_thread_and_no_open_file() {
-    if !is_alone() {
+    if !in_own_process() {
         return;
     }
     let files = || Path::new("/proc/self/fd").read_dir().unwrap().count();
@@ -160,6 +160,6 @@ fn a_dropped_cluster_leaves_no_thread_and_no_open_file() {
     drop(cluster);
     assert!(matches!(store.set("/a", "3"), Err(Error::Closed)));
     drop(store);
-    wait_until("all threads have ended", || threads().is_empty());
+    wait_until("all threads have ended", || store_threads().is_empty());
     assert!(files() <= before, "{} files, {before} before", files());
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::addresses::founders;
+use crate::support::addresses::initial_members;
 use crate::support::members::Members;
 use crate::support::proxy::Proxy;
 use crate::support::{directory, wait_until, with_small_sizes};
@@ -24,7 +24,8 @@ fn prepare(count: usize) -> Members {
 /// Settings of the `n`th initial member of `peers`, with its directory at `path`.
 fn initial_member(path: &Path, peers: &Peers, n: usize) -> Builder {
     let (name, address) = peers[n].clone();
-    let builder = crate::support::small().dir(path).member(name).listen(address).peers(peers.to_vec());
+    let builder =
+        crate::support::small_builder().dir(path).member(name).listen(address).peers(peers.to_vec());
     builder.request_timeout(Duration::from_secs(1))
 }
 
@@ -48,7 +49,7 @@ fn refused(builder: Builder) -> &'static str {
 
 #[test]
 fn an_initial_member_may_start_another_cluster_before_the_first_has_started() {
-    let (directory, peers) = (directory(), founders(3));
+    let (directory, peers) = (directory(), initial_members(3));
     let first = open_alone(directory.path(), &peers, 0);
     assert_eq!(open_alone(directory.path(), &peers, 0), first, "the settings are the same");
 
@@ -63,7 +64,7 @@ fn an_initial_member_may_start_another_cluster_before_the_first_has_started() {
     // Without other initial members, the cluster gets an id of its own.
     let second = open_alone(directory.path(), &peers, 0);
     let (name, address) = peers[0].clone();
-    let alone = || crate::support::small().dir(directory.path()).member(&name).listen(&address);
+    let alone = || crate::support::small_builder().dir(directory.path()).member(&name).listen(&address);
     let store = alone().open().unwrap();
     store.set("/a", "1").unwrap();
     let third = cluster_of(&store);
@@ -79,10 +80,10 @@ fn an_initial_member_may_start_another_cluster_before_the_first_has_started() {
 
 #[test]
 fn an_address_of_another_member_needs_a_port() {
-    let (directory, mut peers) = (directory(), founders(3));
+    let (directory, mut peers) = (directory(), initial_members(3));
     peers[2].1 = "localhost".to_owned();
     assert_eq!(refused(initial_member(directory.path(), &peers, 0)), "peers");
-    let joining = crate::support::small().dir(directory.path()).member("n4").listen("127.0.0.1:0");
+    let joining = crate::support::small_builder().dir(directory.path()).member("n4").listen("127.0.0.1:0");
     assert_eq!(refused(joining.join("http://localhost/")), "join");
     peers[2].1 = "http://[::1]:2380/".to_owned();
     open_alone(directory.path(), &peers, 0);
@@ -90,18 +91,18 @@ fn an_address_of_another_member_needs_a_port() {
 
 #[test]
 fn without_a_listen_address_only_the_first_initial_member_opens_as_a_store_of_its_own() {
-    let (directories, peers) = ([directory(), directory()], founders(3));
+    let (directories, peers) = ([directory(), directory()], initial_members(3));
     let together = open_alone(directories[0].path(), &peers, 0);
     open_alone(directories[1].path(), &peers, 1);
-    let store = crate::support::small().dir(directories[0].path()).open().unwrap();
+    let store = crate::support::small_builder().dir(directories[0].path()).open().unwrap();
     store.set("/a", "1").unwrap();
     assert_ne!(store.status().cluster, together);
-    assert_eq!(refused(crate::support::small().dir(directories[1].path())), "listen");
+    assert_eq!(refused(crate::support::small_builder().dir(directories[1].path())), "listen");
 }
 
 #[test]
 fn an_interrupted_creation_of_a_store_does_not_prevent_a_bootstrap() {
-    let (directory, peers) = (directory(), founders(3));
+    let (directory, peers) = (directory(), initial_members(3));
     let identity = Identity { cluster: ClusterId::new(7), member: MemberId::new(1) };
     let begin = || {
         let disk = Arc::new(FileDisk::open(directory.path(), true).unwrap());
@@ -126,7 +127,7 @@ fn vote(path: &Path) {
 
 #[test]
 fn an_initial_member_refuses_other_settings_after_its_cluster_has_started() {
-    let (directories, peers) = ([directory(), directory()], founders(3));
+    let (directories, peers) = ([directory(), directory()], initial_members(3));
     let (first, second) = (directories[0].path(), directories[1].path());
     let cluster = open_alone(first, &peers, 0);
     open_alone(second, &peers, 1);
@@ -138,9 +139,9 @@ fn an_initial_member_refuses_other_settings_after_its_cluster_has_started() {
     drop(store);
     // With two initial members, it would be in a majority that the cluster does not know.
     assert_eq!(refused(initial_member(first, &peers[..2], 0)), "dir");
-    assert_eq!(refused(crate::support::small().dir(second)), "listen");
+    assert_eq!(refused(crate::support::small_builder().dir(second)), "listen");
     let (name, address) = peers[0].clone();
-    let listening = || crate::support::small().dir(first).member(&name).listen(&address);
+    let listening = || crate::support::small_builder().dir(first).member(&name).listen(&address);
     assert_eq!(refused(listening().join(&peers[1].1)), "dir");
     let alone = listening().open().unwrap();
     alone.set("/a", "1").unwrap();
@@ -162,10 +163,10 @@ fn an_initial_member_stays_in_the_cluster_that_it_has_learned_of() {
     drop(late);
 
     let (name, address) = members.peers[0].clone();
-    let alone = crate::support::small().dir(members.path(0)).member(name).listen(address);
+    let alone = crate::support::small_builder().dir(members.path(0)).member(name).listen(address);
     assert_eq!(refused(alone), "dir");
     assert_eq!(refused(members.builder(0).cluster_token("another")), "dir");
-    assert_eq!(refused(crate::support::small().dir(members.path(0))), "listen");
+    assert_eq!(refused(crate::support::small_builder().dir(members.path(0))), "listen");
     // With the first settings, it waits as before.
     let late = members.open(0);
     wait_until("the other members have replied again", || {
@@ -234,7 +235,7 @@ fn bootstrap_waits_a_while_for_a_member_that_was_running() {
 
 #[test]
 fn one_that_is_taken_for_another_does_not_speak_for_it() {
-    let (directories, mut peers) = ([(); 3].map(|()| directory()), founders(3));
+    let (directories, mut peers) = ([(); 3].map(|()| directory()), initial_members(3));
     let places: Vec<SocketAddr> = peers.iter().map(|(_, address)| address.parse().unwrap()).collect();
     let proxy = Proxy::start(places[2]);
     peers[2].1 = proxy.address().to_string();
@@ -263,7 +264,7 @@ fn bootstrap_asks_a_member_at_its_new_address() {
     let (first, second) = (members.open(0), members.open(1));
     wait_until("two of three start the cluster", || first.set("/a", "1").is_ok());
     drop(second);
-    let elsewhere = crate::support::addresses::founders(1).remove(0).1;
+    let elsewhere = crate::support::addresses::initial_members(1).remove(0).1;
     let second = members.builder(1).listen(&elsewhere).advertise(&elsewhere).open().unwrap();
     let knows = |store: &Store| {
         let members = store.cluster().unwrap().members();

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use spinney::{Builder, Error, Store};
 
-use crate::support::addresses::founders;
+use crate::support::addresses::initial_members;
 use crate::support::members::Members;
 use crate::support::proxy::Proxy;
-use crate::support::{patiently, small, wait_until, with_small_sizes};
+use crate::support::{retry_while_locked, small_builder, wait_until, with_small_sizes};
 
 const LONG: Duration = Duration::from_secs(60);
 
 /// Three members that are not started yet. The first has run alone, and has written `/app/a`.
 fn after_one_process() -> Members {
     let members = Members::prepare(3, with_small_sizes);
-    small().dir(members.path(0)).member("n1").open().unwrap().set("/app/a", 1).unwrap();
+    small_builder().dir(members.path(0)).member("n1").open().unwrap().set("/app/a", 1).unwrap();
     members
 }
 
@@ -86,10 +86,14 @@ fn a_cluster_of_its_peers_does_not_open_beside_a_former_single_process() {
 #[test]
 fn a_former_single_process_does_not_ignore_the_cluster_that_it_should_join() {
     let members = after_one_process();
-    let joining =
-        small().dir(members.path(0)).member("n1").listen(&members.peers[0].1).join(&members.peers[1].1);
+    let joining = small_builder()
+        .dir(members.path(0))
+        .member("n1")
+        .listen(&members.peers[0].1)
+        .join(&members.peers[1].1);
     let first = joining.clone().open().unwrap();
-    let _second = small().dir(members.path(1)).member("n2").listen(&members.peers[1].1).open().unwrap();
+    let _second =
+        small_builder().dir(members.path(1)).member("n2").listen(&members.peers[1].1).open().unwrap();
     wait_until("the first member stops", || first.cluster().unwrap().has_found_other_cluster());
     drop(first);
     assert!(matches!(joining.open(), Err(Error::InvalidSetting { setting: "join", .. })));
@@ -109,7 +113,7 @@ fn a_former_single_process_does_not_stop_a_member_that_waits_for_its_majority() 
 #[test]
 fn two_former_single_processes_do_not_both_open() {
     let members = after_one_process();
-    small().dir(members.path(1)).member("n2").open().unwrap().set("/app/a", 2).unwrap();
+    small_builder().dir(members.path(1)).member("n2").open().unwrap().set("/app/a", 2).unwrap();
     let first = members.open(0);
     assert_refused(members.builder(1));
     first.set("/app/a", 3).unwrap();
@@ -119,7 +123,7 @@ fn two_former_single_processes_do_not_both_open() {
 fn a_former_single_process_stops_when_it_reaches_a_cluster_of_its_peers() {
     let mut members = after_one_process();
     // The proxy leads nowhere at first, and the others do not know where the first member listens.
-    let nowhere = founders(3);
+    let nowhere = initial_members(3);
     let proxy = Proxy::start(nowhere[1].1.parse().unwrap());
     members.peers[0].1.clone_from(&nowhere[0].1);
     members.peers[1].1 = proxy.address().to_string();
@@ -127,7 +131,7 @@ fn a_former_single_process_stops_when_it_reaches_a_cluster_of_its_peers() {
     let first = members.open(0);
     first.set("/app/a", 2).unwrap();
     let copy = crate::support::directory();
-    small().dir(copy.path()).member("n2").open().unwrap().set("/b", 1).unwrap();
+    small_builder().dir(copy.path()).member("n2").open().unwrap().set("/b", 1).unwrap();
     let second = members.builder(1).dir(copy.path()).open().unwrap();
 
     proxy.retarget(members.listening[1]);
@@ -141,7 +145,8 @@ fn a_former_single_process_stops_when_it_reaches_a_cluster_of_its_peers() {
 #[test]
 fn no_cluster_begins_beside_a_peer_that_runs_without_the_setting() {
     let members = after_one_process();
-    let _first = small().dir(members.path(0)).member("n1").listen(&members.peers[0].1).open().unwrap();
+    let _first =
+        small_builder().dir(members.path(0)).member("n1").listen(&members.peers[0].1).open().unwrap();
     let others = [1, 2].map(|n| members.builder(n).request_timeout(Duration::from_secs(1)).open().unwrap());
     wait_until("the other new member has replied", || {
         others.iter().all(|store| store.cluster().unwrap().bootstrap_waiting_for() == ["n1"])
@@ -180,7 +185,7 @@ fn members_that_wait_for_their_peers_name_the_missing_one_and_begin_no_cluster()
         );
     }
     members.open(0).set("/app/a", 2).unwrap();
-    let alone = small().dir(members.path(0)).listen("127.0.0.1:0").wait_for_peers(LONG).open();
+    let alone = small_builder().dir(members.path(0)).listen("127.0.0.1:0").wait_for_peers(LONG).open();
     assert!(matches!(alone, Err(Error::InvalidSetting { setting: "wait_for_peers", .. })), "{alone:?}");
 }
 
@@ -209,7 +214,7 @@ fn a_new_member_joins_with_a_longer_list_unless_its_token_or_secret_or_the_names
     members.peers.extend(added);
 
     let assert_stays_out = |builder: Builder| {
-        let opened = patiently(|| builder.clone().wait_for_peers(Duration::from_millis(500)).open());
+        let opened = retry_while_locked(|| builder.clone().wait_for_peers(Duration::from_millis(500)).open());
         assert!(matches!(opened, Err(Error::NotJoined { .. })), "{opened:?}");
     };
     assert_stays_out(members.builder(3).cluster_token("staging"));
@@ -222,7 +227,7 @@ fn a_new_member_joins_with_a_longer_list_unless_its_token_or_secret_or_the_names
     members.peers = listed;
     assert_eq!(members.cluster(0).members().len(), 3);
 
-    let joined = [3, 4].map(|n| patiently(|| members.builder(n).open()).unwrap());
+    let joined = [3, 4].map(|n| retry_while_locked(|| members.builder(n).open()).unwrap());
     wait_until("both have the data", || joined.iter().all(|store| store.get("/a").is_ok()));
     wait_until("five members", || members.cluster(0).members().len() == 5);
 }
@@ -233,7 +238,7 @@ fn members_find_each_other_by_their_settings_after_all_have_moved() {
     members.start_all();
     wait_until("all members write", || members.running().all(|store| store.set("/a", 1).is_ok()));
     members.stores.fill(None);
-    members.peers = founders(3);
+    members.peers = initial_members(3);
     members.listening = members.peers.iter().map(|(_, address)| address.parse().unwrap()).collect();
     members.start_all();
     wait_until("all new addresses are published", || {

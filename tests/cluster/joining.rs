@@ -8,14 +8,16 @@ use spinney::{Builder, Error, Store};
 
 use crate::support::addresses::free_addresses;
 use crate::support::members::Members;
-use crate::support::{comes, directory, is_alone, small, threads, wait_until, with_small_sizes};
+use crate::support::{
+    becomes_true, directory, in_own_process, small_builder, store_threads, wait_until, with_small_sizes,
+};
 
 /// Timeout of requests that must succeed, also on a busy machine.
 const LONG: Duration = Duration::from_secs(60);
 
 /// Settings of a member with a directory of its own below `root`, which listens on any free port.
 fn member(root: &Path, name: &str) -> Builder {
-    small().dir(root.join(name)).member(name).listen("127.0.0.1:0").request_timeout(LONG)
+    small_builder().dir(root.join(name)).member(name).listen("127.0.0.1:0").request_timeout(LONG)
 }
 
 fn address(store: &Store) -> String {
@@ -114,7 +116,7 @@ fn a_join_that_fails_leaves_no_member() {
     let reserved = first.cluster().unwrap().add("n3", [free_addresses(1)[0].to_string()]).unwrap();
     fail_to_join(root.path(), &first);
     // The member counts 2,000 ticks, which take several times as long on a busy machine.
-    assert!((0..5).any(|_| comes(|| count(&first) == 2)), "the server is never removed");
+    assert!((0..5).any(|_| becomes_true(|| count(&first) == 2)), "the server is never removed");
     assert_eq!(
         first.cluster().unwrap().members()[1].id,
         reserved,
@@ -138,7 +140,7 @@ fn a_server_whose_join_has_failed_joins_with_a_corrected_address() {
 #[ignore = "long"]
 fn forty_members_join_one_after_the_other() {
     // The members have many threads and sockets.
-    if !is_alone() {
+    if !in_own_process() {
         return;
     }
     let root = directory();
@@ -176,13 +178,13 @@ fn resident_megabytes() -> u64 {
 #[test]
 #[ignore = "long"]
 fn learners_that_have_ended_cost_little_and_nothing_after_their_removal() {
-    if !is_alone() {
+    if !in_own_process() {
         return;
     }
     let root = directory();
     let member = |name: &str| Store::builder().dir(root.path().join(name)).member(name).request_timeout(LONG);
     let leader = member("n1").listen("127.0.0.1:0").open().unwrap();
-    let (threads_before, megabytes_before) = (threads().len(), resident_megabytes());
+    let (threads_before, megabytes_before) = (store_threads().len(), resident_megabytes());
     for (n, place) in free_addresses(60).iter().enumerate() {
         let name = format!("cron-{n}");
         let learner = member(&name).listen(place.to_string()).learner().join(address(&leader));
@@ -191,7 +193,7 @@ fn learners_that_have_ended_cost_little_and_nothing_after_their_removal() {
     }
     let grown = resident_megabytes().saturating_sub(megabytes_before);
     assert!(grown < 60, "{grown} MB more");
-    wait_until("absent learners have no threads", || threads().len() <= threads_before);
+    wait_until("absent learners have no threads", || store_threads().len() <= threads_before);
 
     let cluster = leader.cluster().unwrap();
     cluster.members()[1..].iter().for_each(|learner| cluster.remove(learner.id).unwrap());

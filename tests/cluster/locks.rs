@@ -14,8 +14,8 @@ use spinney::{Builder, Error, Key, Lock, Loss, Store};
 
 use crate::start_three;
 use crate::support::launcher::{Process, signal_process};
-use crate::support::members::{Members, member_of_child};
-use crate::support::{now, patiently, quick_and_long, transfer_to, wait_until};
+use crate::support::members::{Members, spawned_member};
+use crate::support::{make_leader, now, quick_and_long, retry_while_locked, wait_until};
 
 /// Timeout of waits that must end earlier.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -54,9 +54,9 @@ quick_and_long!(all_members_take_turns_while_the_leadership_moves, 6, 200);
 fn a_leader_whose_clock_is_ahead_ends_no_lock() {
     let (cluster, stores) = start_three();
     cluster.set_clock_ahead(1, Duration::from_secs(20));
-    transfer_to(&stores[0]);
+    make_leader(&stores[0]);
     let lock = stores[2].lock("/lock").acquire().wait().unwrap();
-    transfer_to(&stores[1]);
+    make_leader(&stores[1]);
     stores[1].set("/applied", "").unwrap();
     assert!(stores[1].lock("/lock").try_acquire().wait().unwrap().is_none());
     assert!(lock.is_held());
@@ -67,7 +67,7 @@ fn a_leader_whose_clock_is_ahead_ends_no_lock() {
 #[test]
 fn a_cancelled_acquire_at_a_follower_leaves_no_contender() {
     let (_cluster, stores) = start_three();
-    transfer_to(&stores[0]);
+    make_leader(&stores[0]);
     for polls in 0..12 {
         // So long that no key expires during the test.
         let mut call = stores[1].lock("/lock").ttl(Duration::from_secs(900)).acquire();
@@ -119,7 +119,7 @@ fn a_lease_lasts_while_its_key_is_written() {
 #[ignore = "long"]
 fn a_removed_member_learns_that_its_lock_has_ended() {
     let (_cluster, stores) = start_three();
-    transfer_to(&stores[0]);
+    make_leader(&stores[0]);
     let lock = stores[1].lock("/lock").ttl(TTL).acquire().wait().unwrap();
     stores[0].cluster().unwrap().remove(stores[1].cluster().unwrap().member_id()).unwrap();
     let loss = lock.lost().wait_timeout(TIMEOUT).unwrap();
@@ -239,7 +239,7 @@ impl Contender {
 
 /// Runs a contender until the test ends.
 fn contend(name: &str, builder: &Builder) {
-    let store = patiently(|| builder.clone().open()).unwrap();
+    let store = retry_while_locked(|| builder.clone().open()).unwrap();
     let cluster = store.cluster().unwrap();
     wait_until("all members have a vote", || cluster.bootstrap_waiting_for().is_empty());
     let _here = store.register(format!("/web/{name}"), "here", TTL).wait().unwrap();
@@ -283,7 +283,7 @@ fn hold(store: &Store, key: &str, name: &str) {
 #[test]
 #[ignore = "long"]
 fn frozen_and_killed_processes_are_replaced_and_fenced() {
-    if let Some((n, builder)) = member_of_child() {
+    if let Some((n, builder)) = spawned_member() {
         return contend(&format!("n{}", n + 1), &builder);
     }
     let mut members = Members::prepare(3, |builder| builder);

@@ -39,7 +39,7 @@ use spinney::{Builder, Store};
 
 /// Starts `members` members with the settings that `configure` adds.
 fn start_cluster(members: usize, configure: impl Fn(Builder) -> Builder + Send + Sync + 'static) -> Cluster {
-    Cluster::start_with(members, move |builder| configure(support::with_sizes_of_run(builder))).unwrap()
+    Cluster::start_with(members, move |builder| configure(support::with_quick_sizes(builder))).unwrap()
 }
 
 /// Starts three members, and returns the cluster together with their stores.

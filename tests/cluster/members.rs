@@ -10,7 +10,9 @@ use crate::support::addresses::is_free;
 use crate::support::members::Members;
 use crate::support::quick_and_long;
 use crate::support::slow_disk::{DiskControl, SlowDisk, Syncs};
-use crate::support::{directory, is_alone, is_long_run, now, threads, wait_until, with_sizes_of_run};
+use crate::support::{
+    directory, in_own_process, is_long_run, now, store_threads, wait_until, with_quick_sizes,
+};
 use crate::{start_cluster, start_three};
 use spinney::internals::net::{self, Endpoint, LocalIdentity, Priority};
 use spinney::internals::{BootId, open_on};
@@ -107,7 +109,7 @@ fn keys_that_expired_while_a_store_was_closed_are_gone_when_it_opens() {
     for is_member in [false, true] {
         let directory = directory();
         let open = || {
-            let builder = with_sizes_of_run(Store::builder()).dir(directory.path());
+            let builder = with_quick_sizes(Store::builder()).dir(directory.path());
             let builder = if is_member { builder.member("n1").listen("127.0.0.1:0") } else { builder };
             builder.open().unwrap()
         };
@@ -139,7 +141,7 @@ fn without_a_majority_writes_and_linearizable_reads_fail() {
 
 /// Settings of a new member `name`, which joins by way of the member at `address`.
 fn joiner(directory: &TempDir, name: &str, address: &str) -> Builder {
-    with_sizes_of_run(Store::builder()).dir(directory.path()).member(name).listen("127.0.0.1:0").join(address)
+    with_quick_sizes(Store::builder()).dir(directory.path()).member(name).listen("127.0.0.1:0").join(address)
 }
 
 /// Waits until there are `count` members, all of them voters, and no change is in progress.
@@ -171,7 +173,7 @@ fn a_cluster_grows_from_one_to_five_members_during_writes() {
         let store = Store::open(directories[0].path()).unwrap();
         store.set("/alone", "1").unwrap();
     }
-    let first = with_sizes_of_run(Store::builder())
+    let first = with_quick_sizes(Store::builder())
         .dir(directories[0].path())
         .member("n1")
         .listen("127.0.0.1:0")
@@ -238,7 +240,7 @@ fn a_leader_that_closes_during_a_membership_change_leaves_a_working_cluster(roun
     for round in 0..rounds {
         let directories: Vec<_> = (0..3).map(|_| directory()).collect();
         let founder =
-            with_sizes_of_run(Store::builder()).dir(directories[0].path()).member("n1").listen("127.0.0.1:0");
+            with_quick_sizes(Store::builder()).dir(directories[0].path()).member("n1").listen("127.0.0.1:0");
         let first = founder.open().unwrap();
         let address = first.cluster().unwrap().address().to_string();
         let second = joiner(&directories[1], "n2", &address).open().unwrap();
@@ -299,7 +301,7 @@ fn a_restored_backup_can_be_the_first_member_of_a_cluster() {
     let paths = directories.each_ref().map(|directory| directory.path().join("data"));
     let restored = Store::restore(&backup[..], &paths[0]).unwrap();
     let listen = |n: usize| {
-        with_sizes_of_run(Store::builder()).dir(&paths[n]).member(format!("n{n}")).listen("127.0.0.1:0")
+        with_quick_sizes(Store::builder()).dir(&paths[n]).member(format!("n{n}")).listen("127.0.0.1:0")
     };
     let first = listen(0).open().unwrap();
     let second = listen(1).join(first.cluster().unwrap().address().to_string()).open().unwrap();
@@ -347,7 +349,7 @@ fn messages_that_cannot_be_decoded_are_counted_and_ignored() {
 #[test]
 #[ignore = "long"]
 fn closed_members_leave_no_thread_and_no_open_file() {
-    if !is_alone() {
+    if !in_own_process() {
         return;
     }
     let files = || Path::new("/proc/self/fd").read_dir().unwrap().count();
@@ -363,7 +365,7 @@ fn closed_members_leave_no_thread_and_no_open_file() {
         assert!(watch.iter().count() < 100, "the watch ends");
         drop(watch);
         // A joined thread is still listed for a moment.
-        wait_until("all threads have ended", || threads().is_empty());
+        wait_until("all threads have ended", || store_threads().is_empty());
         assert!(files() < 20, "{}", files());
         trio.start_all();
     }

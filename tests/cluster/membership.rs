@@ -7,7 +7,7 @@ use crate::start_three;
 use crate::support::addresses::{free_addresses, is_free};
 use crate::support::links::Links;
 use crate::support::members::Members;
-use crate::support::{directory, wait_until, with_sizes_of_run};
+use crate::support::{directory, wait_until, with_quick_sizes};
 use spinney::{Builder, Error, LeaderError, MemberId, NetError, Store};
 use tempfile::TempDir;
 
@@ -25,7 +25,7 @@ impl Member {
 
     fn open_with(builder: Builder, name: &str, join: Option<&Member>) -> Self {
         let directory = directory();
-        let builder = with_sizes_of_run(builder).dir(directory.path()).member(name).listen("127.0.0.1:0");
+        let builder = with_quick_sizes(builder).dir(directory.path()).member(name).listen("127.0.0.1:0");
         let builder = match join {
             None => builder,
             Some(other) => builder.join(other.address()).learner(),
@@ -136,7 +136,7 @@ fn a_member_that_was_added_but_never_started_cannot_become_a_voter() {
 fn a_change_is_refused_if_it_needs_a_voter_that_has_just_fallen_silent() {
     let cluster = crate::start_cluster(3, |builder| builder.request_timeout(Duration::from_secs(2)));
     let store = cluster.store(0);
-    crate::support::transfer_to(&store);
+    crate::support::make_leader(&store);
     let members = store.cluster().unwrap();
     cluster.isolate(&[2]);
     // On a busy machine, an election can give the refusal another reason.
@@ -181,7 +181,7 @@ fn a_server_that_may_not_listen_is_not_added() {
     let directory = directory();
     let is_unused = |place: &SocketAddr| is_free(([0, 0, 0, 0], place.port()).into());
     let place = std::iter::repeat_with(|| free_addresses(1)[0]).find(is_unused).unwrap();
-    let builder = with_sizes_of_run(Store::builder())
+    let builder = with_quick_sizes(Store::builder())
         .dir(directory.path())
         .member("n2")
         .listen(format!("0.0.0.0:{}", place.port()));
@@ -212,7 +212,7 @@ fn a_cluster_with_authentication_takes_only_members_that_were_added() {
     enable_auth(&first.store);
     let (directory, address) = (directory(), free_addresses(1)[0].to_string());
     let joining = |name: &str, folder: &str, asked: &Member| {
-        let builder = with_sizes_of_run(Store::builder())
+        let builder = with_quick_sizes(Store::builder())
             .dir(directory.path().join(folder))
             .member(name)
             .listen(&address);
@@ -244,7 +244,7 @@ fn a_cluster_with_authentication_takes_only_members_that_were_added() {
 fn a_cluster_with_authentication_takes_members_that_know_the_secret() {
     let directories = [directory(), directory()];
     let builder = |n: usize| {
-        let builder = with_sizes_of_run(Store::builder()).dir(directories[n].path()).member(format!("n{n}"));
+        let builder = with_quick_sizes(Store::builder()).dir(directories[n].path()).member(format!("n{n}"));
         builder.listen("127.0.0.1:0").secret("a secret of many words")
     };
     let first = builder(0).open().unwrap();
@@ -285,7 +285,7 @@ fn a_change_without_a_response_from_the_leader_may_have_been_made() {
         let asking = scope.spawn(|| trio.cluster(asked).remove(absent));
         wait_until("the member is removed", || trio.cluster(third).members().len() == 3);
         wait_until("the leader is lost", || trio.cluster(asked).leader().is_none());
-        links.mend();
+        links.heal();
         asking.join().unwrap()
     });
     assert!(is_unknown(&outcome) || outcome.is_ok(), "{outcome:?}");
@@ -307,8 +307,8 @@ fn an_uncommitted_change_is_not_reported_as_made() {
         wait_until("another member leads", || {
             all.iter().any(|&n| n != leader && trio.cluster(n).is_leader())
         });
-        links.lines(&[leader], &all).for_each(|line| line.cut_once());
-        links.mend();
+        links.lines(&[leader], &all).for_each(|line| line.close_connections());
+        links.heal();
         trio.store(other).set("/a", "2").unwrap();
         wait_until("the change is undone", || trio.cluster(leader).members().len() == 3);
         // A later change must not count as the result of this one.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::growing::assert_refused_while_leaderless;
 use crate::support::members::Members;
-use crate::support::{directory, patiently, wait_until, with_small_sizes};
+use crate::support::{directory, retry_while_locked, wait_until, with_small_sizes};
 use spinney::internals::entry::{EntryId, HardState, LogAppend, LogPosition};
 use spinney::internals::net::Refusal;
 use spinney::internals::net::wire::{Challenge, GREETING_BYTES, Hello, Purpose};
@@ -41,7 +41,7 @@ fn open_all(members: &Members) -> Vec<Store> {
 }
 
 fn read_directory(path: &Path) -> Result<ClusterRecovery, Error> {
-    patiently(|| Store::recover_cluster(path))
+    retry_while_locked(|| Store::recover_cluster(path))
 }
 
 /// Keys and values below `/n`, as text.
@@ -152,7 +152,7 @@ fn assert_replaces_leftover(trio: &Members, recovered: &Builder) {
     let leftover = trio.open(1);
     wait_until("the recovered member opens", || recovered.clone().open().is_ok());
     assert!(leftover.cluster().unwrap().has_found_other_cluster());
-    patiently(|| recovered.clone().open()).unwrap().set("/n/a", 2).unwrap();
+    retry_while_locked(|| recovered.clone().open()).unwrap().set("/n/a", 2).unwrap();
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn a_recovered_member_opens_only_after_the_cluster_that_has_continued_is_stopped
     let [second, third] = [1, 2].map(|n| trio.open(n));
     wait_until("the cluster continues", || second.set("/n/a", 2).is_ok());
     let assert_refused = || {
-        let error = patiently(|| trio.builder(0).open()).unwrap_err().to_string();
+        let error = retry_while_locked(|| trio.builder(0).open()).unwrap_err().to_string();
         assert!(error.contains("its former cluster still runs"), "{error}");
     };
     assert_refused();
@@ -203,12 +203,12 @@ fn a_recovered_member_opens_only_after_the_cluster_that_has_continued_is_stopped
 
     // A supervisor keeps trying, also while the cluster has no leader.
     drop((second, third));
-    let second = patiently(|| trio.builder(1).open()).unwrap();
+    let second = retry_while_locked(|| trio.builder(1).open()).unwrap();
     assert_refused();
     assert_eq!(second.cluster().unwrap().stop_reason(), None);
 
     drop(second);
-    let recovered = patiently(|| trio.builder(0).open()).unwrap();
+    let recovered = retry_while_locked(|| trio.builder(0).open()).unwrap();
     assert_eq!(recovered.get("/n/a").unwrap().text(), Some("1"));
     assert!(!trio.path(0).join("start-refused").exists());
 }
@@ -407,7 +407,7 @@ fn an_interrupted_recovery_leaves_the_old_or_the_new_cluster() {
                     let known = (survivor.cluster, survivor.index, survivor.files, survivor.lost.len());
                     assert_eq!(known, (lost, index, 60, 2), "after {operations}");
                     // The directory still cannot be opened without a cluster, and can be recovered now.
-                    let alone = open_on(Arc::new(found.clone()), crate::support::small());
+                    let alone = open_on(Arc::new(found.clone()), crate::support::small_builder());
                     assert!(matches!(alone, Err(Error::InvalidSetting { setting: "listen", .. })));
                     survivor.recover().unwrap();
                     old += 1;
@@ -415,7 +415,7 @@ fn an_interrupted_recovery_leaves_the_old_or_the_new_cluster() {
                 Err(Error::NothingToRecover { .. }) => new += 1,
                 Err(error) => panic!("after {operations}: {error}"),
             }
-            let store = open_on(Arc::new(found), crate::support::small()).unwrap();
+            let store = open_on(Arc::new(found), crate::support::small_builder()).unwrap();
             assert_eq!(content(&store), wanted);
             assert!(store.index().get() >= index.get() + RESTORE_INDEX_JUMP);
             assert_ne!(store.status().cluster, lost);
@@ -443,7 +443,7 @@ fn the_directory_of_any_member_can_be_read_up_to_its_commit_index() {
     trio.stores[leader] = None;
 
     for n in 0..3 {
-        let store = patiently(|| Store::open_read_only(trio.path(n))).unwrap();
+        let store = retry_while_locked(|| Store::open_read_only(trio.path(n))).unwrap();
         assert_eq!(content(&store), [("/n/1".to_owned(), "committed".to_owned())]);
         let warnings = store.status().warnings;
         let extent = format!("n{}, one of 3 members, up to index {index}", n + 1);
@@ -452,6 +452,6 @@ fn the_directory_of_any_member_can_be_read_up_to_its_commit_index() {
         assert!(warnings[0].contains("may not be committed") || n != leader, "{warnings:?}");
         assert_eq!(store.backup(Vec::new()).unwrap().index, index);
         assert!(store.set("/n/3", "3").is_err());
-        assert_eq!(patiently(|| Store::verify(trio.path(n))).unwrap().index, index);
+        assert_eq!(retry_while_locked(|| Store::verify(trio.path(n))).unwrap().index, index);
     }
 }

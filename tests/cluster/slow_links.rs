@@ -23,7 +23,8 @@ fn heartbeats_and_reads_are_not_delayed_by_large_writes() {
     let mut members = Members::prepare(3, |builder| {
         builder.election_timeout(ELECTION.0, ELECTION.1).request_timeout(10 * TAKES)
     });
-    let links: Vec<Proxy> = members.listening.iter().map(|&address| Proxy::narrow(address, RATE)).collect();
+    let links: Vec<Proxy> =
+        members.listening.iter().map(|&address| Proxy::throttled(address, RATE)).collect();
     members.peers.iter_mut().zip(&links).for_each(|(peer, link)| peer.1 = link.address().to_string());
     members.start_all();
     let stores: Vec<&Store> = members.running().collect();

@@ -6,14 +6,14 @@ use std::time::Duration;
 use spinney::{Builder, Event, Store};
 
 use crate::support::addresses::free_addresses;
-use crate::support::{directory, now, wait_until, with_sizes_of_run};
+use crate::support::{directory, now, wait_until, with_quick_sizes};
 use crate::{start_cluster, start_three};
 
 const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Settings of a member that listens on any free port.
 fn listening(directory: &tempfile::TempDir, name: &str) -> Builder {
-    with_sizes_of_run(Store::builder()).dir(directory.path()).member(name).listen("127.0.0.1:0")
+    with_quick_sizes(Store::builder()).dir(directory.path()).member(name).listen("127.0.0.1:0")
 }
 
 #[test]

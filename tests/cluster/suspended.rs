@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use spinney::testing::Cluster;
 
-use crate::support::{now, transfer_to, wait_until};
+use crate::support::{make_leader, now, wait_until};
 use crate::{start_cluster, start_three};
 
 const TTL: Duration = Duration::from_secs(3);
@@ -21,7 +21,7 @@ fn short_pauses_of_the_leader_lead_to_no_second_holder() {
     let (min, max) = (Duration::from_millis(600), Duration::from_millis(900));
     let cluster = start_cluster(3, move |builder| builder.election_timeout(min, max));
     let (holder, other) = (cluster.store(0), cluster.store(1));
-    transfer_to(&holder);
+    make_leader(&holder);
     for _ in 0..8 {
         suspend(&cluster, 0, Duration::from_millis(250));
         sleep(Duration::from_millis(200));
@@ -37,14 +37,14 @@ fn short_pauses_of_the_leader_lead_to_no_second_holder() {
 #[ignore = "long"]
 fn a_long_pause_while_a_member_is_down_shortens_no_later_ttl() {
     let (cluster, [leader, successor, _]) = start_three();
-    transfer_to(&leader);
+    make_leader(&leader);
     cluster.stop(2);
     suspend(&cluster, 0, TTL);
     cluster.restart(2, false).unwrap();
 
     let began = now();
     leader.put("/session").ttl(TTL).send().unwrap();
-    transfer_to(&successor);
+    make_leader(&successor);
     wait_until("the key expires", || {
         successor.get_latest("/session").is_err_and(|error| error.code() == Some(100))
     });

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::support::addresses::free_addresses;
 use crate::support::certificates::Authority;
 use crate::support::members::Members;
-use crate::support::{directory, quick_and_long, wait_until, with_sizes_of_run};
+use crate::support::{directory, quick_and_long, wait_until, with_quick_sizes};
 use rcgen::CertificateParams;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use spinney::internals::BootId;
@@ -47,7 +47,7 @@ impl Place {
     }
 
     fn builder(&self, name: &str) -> Builder {
-        let builder = with_sizes_of_run(Store::builder()).dir(self.directory.path()).member(name);
+        let builder = with_quick_sizes(Store::builder()).dir(self.directory.path()).member(name);
         builder.listen(self.address.to_string()).request_timeout(TIMEOUT)
     }
 

@@ -16,10 +16,12 @@ use spinney::internals::tree::v3::{self, Action, OpResult, Txn};
 use spinney::internals::{BootId, codec, submit_v3};
 use spinney::{ClusterId, Error, MemberId, RESTORE_INDEX_JUMP, Store};
 
-use crate::support::http_client::FOREVER;
+use crate::support::http_client::HANG_TIMEOUT;
 use crate::support::members::Members;
-use crate::support::v3::{all, grant, has_value, holder, leased, put, revision, revoke, try_run};
-use crate::support::{patiently, small, wait_until, with_small_sizes};
+use crate::support::v3::{
+    grant, has_value, put, put_with_lease, revision, revoke, try_run, txn_of, value_and_lease,
+};
+use crate::support::{retry_while_locked, small_builder, wait_until, with_small_sizes};
 
 /// Version of the protocol between members before v3.
 const EARLIER: u16 = VERSION_WITH_V3 - 1;
@@ -49,7 +51,7 @@ fn connect(store: &Store, version: u16, member: Option<MemberId>) -> Result<TcpS
         nonce: [5; 32],
     };
     let mut socket = TcpStream::connect(cluster.address()).unwrap();
-    socket.set_read_timeout(Some(FOREVER)).unwrap();
+    socket.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
     socket.write_all(&hello.encode()).unwrap();
     socket.read_exact(&mut [0; GREETING_BYTES]).unwrap();
     socket.write_all(&Proof { proof: [0; 32] }.encode()).unwrap();
@@ -138,9 +140,9 @@ fn v3_works_after_a_restart_without_one_member_which_then_gets_a_snapshot() {
     members.restart_without_the_last();
     enable(members.store(0));
     insist(members.store(0), &grant(1));
-    insist(members.store(1), &all([put("/a", "1"), leased("/a/lock", "me", 1)]));
+    insist(members.store(1), &txn_of([put("/a", "1"), put_with_lease("/a/lock", "me", 1)]));
     // These writes replace the logs by snapshots.
-    (0..40).for_each(|_| insist(members.store(0), &all([put("/filler", [b'x'; 8_000])])));
+    (0..40).for_each(|_| insist(members.store(0), &txn_of([put("/filler", [b'x'; 8_000])])));
     members.running().for_each(|store| store.snapshot().unwrap());
     members.start_member(2);
 
@@ -148,7 +150,7 @@ fn v3_works_after_a_restart_without_one_member_which_then_gets_a_snapshot() {
     let root = members.store(2).view().root().clone();
     wait_until("all members agree", || members.running().all(|store| *store.view().root() == root));
     assert_eq!(members.store(2).get("/a").unwrap().text(), Some("1"), "the file has moved back");
-    assert_eq!(holder(members.store(2), "/a/lock"), None);
+    assert_eq!(value_and_lease(members.store(2), "/a/lock"), None);
 }
 
 /// A swap that ran twice would report a failure, and one whose reply went to another caller a wrong value.
@@ -158,7 +160,7 @@ fn each_member_gets_the_replies_of_its_own_writes_while_leaders_change() {
     enable(&cluster.store(0));
     let count = |member: usize| {
         let (store, key) = (cluster.store(member), format!("/count/{member}"));
-        insist(&store, &all([put(&key, "0")]));
+        insist(&store, &txn_of([put(&key, "0")]));
         for old in 0..40 {
             let (old, new) = (old.to_string(), (old + 1).to_string());
             let swap =
@@ -183,7 +185,10 @@ fn each_member_gets_the_replies_of_its_own_writes_while_leaders_change() {
         }
     });
     for member in 0..3 {
-        assert_eq!(holder(&cluster.store(member), &format!("/count/{member}")), Some(("40".to_owned(), 0)));
+        assert_eq!(
+            value_and_lease(&cluster.store(member), &format!("/count/{member}")),
+            Some(("40".to_owned(), 0))
+        );
     }
 }
 
@@ -191,11 +196,11 @@ fn each_member_gets_the_replies_of_its_own_writes_while_leaders_change() {
 fn the_recovery_of_a_cluster_raises_the_revision() {
     let mut members = Members::start(3);
     enable(members.store(0));
-    insist(members.store(0), &all([put("/a", "1")]));
+    insist(members.store(0), &txn_of([put("/a", "1")]));
     members.stores.fill(None);
-    patiently(|| Store::recover_cluster(members.path(0))).unwrap().recover().unwrap();
-    let store = patiently(|| small().dir(members.path(0)).open()).unwrap();
+    retry_while_locked(|| Store::recover_cluster(members.path(0))).unwrap().recover().unwrap();
+    let store = retry_while_locked(|| small_builder().dir(members.path(0)).open()).unwrap();
     assert!(revision(&store) > RESTORE_INDEX_JUMP as i64);
     assert_eq!(v3::compacted(store.view().root()), revision(&store));
-    assert_eq!(holder(&store, "/a"), Some(("1".to_owned(), 0)));
+    assert_eq!(value_and_lease(&store, "/a"), Some(("1".to_owned(), 0)));
 }

@@ -6,7 +6,7 @@ use std::net::{Shutdown, SocketAddr};
 use std::time::Duration;
 
 use crate::harness;
-use crate::support::NEW_INDEX;
+use crate::support::NEW_STORE_INDEX;
 use crate::support::http_client::Client;
 use spinney::Store;
 use spinney::http::{Limits, Running, Server};
@@ -279,7 +279,7 @@ fn pipelined_requests_get_responses_in_order() {
     client.send_raw(requests.as_bytes()).unwrap();
     for n in 0..200 {
         let reply = client.reply("PUT").unwrap();
-        assert_eq!(reply.head.header("X-Etcd-Index"), Some(&*(NEW_INDEX + n + 1).to_string()));
+        assert_eq!(reply.head.header("X-Etcd-Index"), Some(&*(NEW_STORE_INDEX + n + 1).to_string()));
         assert!(reply.text().contains(&format!("\"value\":\"{n}\"")), "{}", reply.text());
     }
 }

@@ -5,7 +5,7 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use crate::harness;
-use crate::support::http_client::{Client, FOREVER};
+use crate::support::http_client::{Client, HANG_TIMEOUT};
 use crate::support::{quick_and_long, wait_until};
 use spinney::Store;
 use spinney::http::{Limits, Server};
@@ -13,7 +13,7 @@ use spinney::http::{Limits, Server};
 /// Sends a request and closes the sending side.
 fn half_closed(address: SocketAddr, request: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(FOREVER)).unwrap();
+    stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
     stream
@@ -49,7 +49,7 @@ fn clients_of_all_http_versions_notice_an_aborted_watch() {
     for version in ["1.0", "1.1"] {
         let (running, address) = harness::serve(&Store::in_memory());
         let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(FOREVER)).unwrap();
+        stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
         write!(stream, "GET /v2/keys/a?wait=true&stream=true HTTP/{version}\r\nHost: test\r\n\r\n").unwrap();
         let mut answer = vec![0; 4096];
         let count = stream.read(&mut answer).unwrap();

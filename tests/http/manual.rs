@@ -3,8 +3,8 @@
 use std::process::{Command, Stdio};
 
 use crate::harness::serve;
-use crate::support::manual::{play, transcript};
 use crate::support::run::Run as _;
+use crate::support::transcripts::{play, transcript};
 use spinney::Store;
 
 /// Address of the server in the manual.

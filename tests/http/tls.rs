@@ -106,7 +106,7 @@ fn exchange(address: SocketAddr, client: Arc<ClientConfig>, head: &str) -> std::
     let name = ServerName::try_from("localhost").unwrap();
     let connection = ClientConnection::new(client, name).unwrap();
     let stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(crate::support::http_client::FOREVER))?;
+    stream.set_read_timeout(Some(crate::support::http_client::HANG_TIMEOUT))?;
     let mut stream = StreamOwned::new(connection, stream);
     write!(stream, "{head}Host: localhost\r\nConnection: close\r\n\r\n")?;
     let mut answer = String::new();

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
-use crate::support::NEW_INDEX;
+use crate::support::NEW_STORE_INDEX;
 use spinney::Store;
 use spinney::http::{Running, Server};
 
@@ -99,7 +99,7 @@ fn a_dry_run_gives_the_error_of_the_transaction_and_writes_nothing() {
     let bad = r#"{"dry_run": true, "operations": [{"set": "/a", "value": "1"}, {"remove": "/none"}]}"#;
     let (status, answer) = transact(&server, bad);
     assert!(status == 404 && answer.contains("/none"), "{answer}");
-    assert!(store.get("/a").is_err() && store.index().get() <= index.get().max(NEW_INDEX));
+    assert!(store.get("/a").is_err() && store.index().get() <= index.get().max(NEW_STORE_INDEX));
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn invalid_requests_are_refused() {
         assert!(status == 400 && answer.starts_with("{\"errorCode\":2"), "{body}: {status} {answer}");
     }
     assert_eq!(send_as(&server, "", "GET", "/spinney/v1/txn", "").0, 405);
-    assert_eq!(store.index().get(), NEW_INDEX);
+    assert_eq!(store.index().get(), NEW_STORE_INDEX);
 }
 
 #[test]

@@ -104,8 +104,9 @@ fn a_member_answers_for_an_edit_that_was_just_made_through_another() {
     let (_server, address) = serve(members.store((leader + 1) % 3));
     let mut client = Client::new(address).unwrap();
     for pool in 0..10 {
-        let index =
-            crate::support::patiently(|| members.store(leader).set("/app/pool", pool)).unwrap().index();
+        let index = crate::support::retry_while_locked(|| members.store(leader).set("/app/pool", pool))
+            .unwrap()
+            .index();
         let body = final_verdicts(&mut client, &format!("/app?index={index}"));
         assert_eq!(body["verdicts"][0]["index"], index.get(), "{body}");
     }

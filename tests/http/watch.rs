@@ -78,20 +78,20 @@ fn a_gap_in_the_history_is_an_error() {
 }
 
 fn waiting_clients_need_no_threads_and_get_only_events_of_their_key(clients_max: usize) {
-    if !crate::support::is_alone() {
+    if !crate::support::in_own_process() {
         return;
     }
     let store = Store::in_memory();
     let (_running, address) = harness::serve(&store);
     let waiting = clients_max.min(descriptors_max().saturating_sub(200) / 2);
-    let threads = crate::support::threads().len();
+    let threads = crate::support::store_threads().len();
     let mut clients: Vec<Client> =
         (0..waiting).map(|n| open(address, &format!("/v2/keys/k{}?wait=true", n % 100))).collect();
     assert_eq!(store.status().watches.watchers, waiting);
     assert!(
-        crate::support::threads().len() <= threads + 4,
+        crate::support::store_threads().len() <= threads + 4,
         "threads: {threads}, then {}",
-        crate::support::threads().len()
+        crate::support::store_threads().len()
     );
 
     let written = store.set("/k7", "now").unwrap().index().get();

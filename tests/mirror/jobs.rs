@@ -6,14 +6,14 @@ use std::time::Duration;
 use spinney::testing::Cluster;
 
 use crate::support::jobs::{JobThread, LONG_TTL, YEARLY, completed_periods, may_have_timed_out};
-use crate::support::{wait_until, with_sizes_of_run};
+use crate::support::{wait_until, with_quick_sizes};
 
 /// A TTL that is just long enough for a mirror.
 const SHORT_TTL: Duration = Duration::from_secs(5);
 
 #[test]
 fn a_mirror_follows_the_clock_of_a_cluster_that_nobody_else_writes_to() {
-    let cluster = Cluster::start_with(1, with_sizes_of_run).unwrap();
+    let cluster = Cluster::start_with(1, with_quick_sizes).unwrap();
     cluster.set_clock_ahead(0, Duration::from_secs(5 * 3600));
     let member = cluster.restart(0, false).unwrap();
     let started = member.set("/started", "").unwrap().time;
@@ -29,7 +29,7 @@ fn a_mirror_follows_the_clock_of_a_cluster_that_nobody_else_writes_to() {
 
 #[test]
 fn the_next_run_begins_only_after_the_work_of_a_replica_that_shuts_down() {
-    let cluster = Cluster::start_with(1, with_sizes_of_run).unwrap();
+    let cluster = Cluster::start_with(1, with_quick_sizes).unwrap();
     let mirror = cluster.mirror().unwrap();
     let (sender, events) = mpsc::channel();
     let reporter = sender.clone();
@@ -62,7 +62,7 @@ fn the_next_run_begins_only_after_the_work_of_a_replica_that_shuts_down() {
 #[test]
 #[ignore = "long"]
 fn a_mirror_takes_over_when_the_leader_dies_during_its_run() {
-    let cluster = Cluster::start_with(3, with_sizes_of_run).unwrap();
+    let cluster = Cluster::start_with(3, with_quick_sizes).unwrap();
     let leader = cluster.leader().unwrap_or_default();
     let mirror = cluster.mirror().unwrap();
     let (sender, runs) = mpsc::channel();
@@ -86,7 +86,7 @@ fn a_mirror_takes_over_when_the_leader_dies_during_its_run() {
 #[test]
 #[ignore = "long"]
 fn members_and_mirrors_continue_after_an_outage() {
-    let cluster = Cluster::start_with(3, with_sizes_of_run).unwrap();
+    let cluster = Cluster::start_with(3, with_quick_sizes).unwrap();
     let mirror = cluster.mirror().unwrap();
     let stores = [mirror.store(), cluster.store(0), cluster.store(1)];
     let schedule = "every 100ms".parse().unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use spinney::testing::{Cluster, Mirror};
 use spinney::{Error, Lock};
 
-use crate::support::{now, wait_until, with_sizes_of_run};
+use crate::support::{now, wait_until, with_quick_sizes};
 
 /// Minimum TTL on a mirror with default settings.
 const TTL_MIN: Duration = Duration::from_millis(4_800);
@@ -15,7 +15,7 @@ const TTL_MIN: Duration = Duration::from_millis(4_800);
 const TTL: Duration = Duration::from_secs(12);
 
 fn start() -> Cluster {
-    Cluster::start_with(3, with_sizes_of_run).unwrap()
+    Cluster::start_with(3, with_quick_sizes).unwrap()
 }
 
 fn try_lock(mirror: &Mirror, ttl: Duration) -> Option<Lock> {
@@ -75,7 +75,7 @@ fn a_lock_outlasts_the_isolation_of_its_member() {
 
 #[test]
 fn a_killed_mirror_keeps_its_lock_and_a_closed_one_does_not() {
-    let cluster = Cluster::start_with(1, with_sizes_of_run).unwrap();
+    let cluster = Cluster::start_with(1, with_quick_sizes).unwrap();
     let [closed, killed, third] = [(); 3].map(|()| cluster.mirror().unwrap());
     let ttl = Duration::from_secs(600);
     let _released = try_lock(&closed, ttl).unwrap();

@@ -7,7 +7,7 @@ use spinney::internals::tree::v3::Action;
 use spinney::testing::Cluster;
 use spinney::{Loss, Store};
 
-use crate::support::{directory, patiently, small, v3, wait_until, with_sizes_of_run};
+use crate::support::{directory, retry_while_locked, small_builder, v3, wait_until, with_quick_sizes};
 
 /// A TTL that leaves a busy machine time to renew.
 const TTL: Duration = Duration::from_secs(8);
@@ -15,11 +15,11 @@ const OUTAGE: Duration = Duration::from_secs(9);
 
 fn write_leased_key(store: &Store, ttl: Duration) {
     v3::run(store, Action::Grant { id: 1, ttl_s: ttl.as_secs() });
-    v3::write(store, v3::leased("/services/leased", "up", 1));
+    v3::write(store, v3::put_with_lease("/services/leased", "up", 1));
 }
 
 fn registrations_outlast(outage: fn(&Cluster)) {
-    let cluster = Cluster::start_with(3, with_sizes_of_run).unwrap();
+    let cluster = Cluster::start_with(3, with_quick_sizes).unwrap();
     wait_until("v3 is enabled", || cluster.store(0).enable_v3().is_ok());
     let mirror = cluster.mirror().unwrap();
     let store = mirror.store();
@@ -99,7 +99,7 @@ fn registrations_outlast_a_pause_of_all_members() {
 fn a_registration_that_is_dropped_during_an_outage_is_deleted_afterwards() {
     let timeout = Duration::from_secs(1);
     let cluster =
-        Cluster::start_with(3, move |member| with_sizes_of_run(member).request_timeout(timeout)).unwrap();
+        Cluster::start_with(3, move |member| with_quick_sizes(member).request_timeout(timeout)).unwrap();
     let store = cluster.store(0);
     let here = store.announce("/web/1", "up", TTL).unwrap();
     wait_until("the key is written", || here.problem().is_none());
@@ -124,13 +124,13 @@ fn a_registration_that_is_dropped_during_an_outage_is_deleted_afterwards() {
 #[ignore = "long"]
 fn a_lease_outlasts_the_restart_of_a_store_without_a_cluster() {
     let directory = directory();
-    let store = v3::open(small().dir(directory.path()));
+    let store = v3::open(small_builder().dir(directory.path()));
     write_leased_key(&store, TTL);
     store.put("/plain").ttl(TTL).send().unwrap();
     drop(store);
     sleep(OUTAGE);
 
-    let store = patiently(|| small().dir(directory.path()).open()).unwrap();
+    let store = retry_while_locked(|| small_builder().dir(directory.path()).open()).unwrap();
     wait_until("the plain key has expired", || store.get("/plain").is_err());
     assert_eq!(v3::run(&store, Action::Renew { id: 1 }).ttl_s, TTL.as_secs());
     assert!(store.get("/services/leased").is_ok());

@@ -14,13 +14,13 @@ use spinney::{Error, Store, Waiter};
 use crate::support::addresses::{free_addresses, is_free};
 use crate::support::http_client::Client;
 use crate::support::run::Run as _;
-use crate::support::{directory, patiently, wait_until};
+use crate::support::{directory, retry_while_locked, wait_until};
 
 /// A TTL that outlasts any test, so that a key which disappears must have been released.
 const TTL: Duration = Duration::from_secs(3600);
 
 fn open(url: &str) -> Store {
-    patiently(|| Store::open_url(url).wait()).unwrap()
+    retry_while_locked(|| Store::open_url(url).wait()).unwrap()
 }
 
 /// Starts a call without waiting for its result.
@@ -140,7 +140,7 @@ fn a_lone_store_grows_into_a_cluster_that_survives_the_shutdown_of_all() {
     wait_until("all vote", || stores.iter().all(|store| voters(store) == 3));
     all_at_once(&stores, |store| store.shutdown().wait().unwrap());
 
-    let error = patiently(|| Store::open_url(&alone).wait()).unwrap_err();
+    let error = retry_while_locked(|| Store::open_url(&alone).wait()).unwrap_err();
     assert!(error.to_string().ends_with("`member:` instead of `dir:`"), "{error}");
     assert!(!error.to_string().contains("listen"), "{error}");
 
@@ -215,7 +215,7 @@ fn a_new_member_waits_for_its_cluster_until_its_time_is_up_or_the_waiter_is_drop
 
         // The second attempt gets as far as waiting only if the first has freed the directory.
         wait_until("the port is free", || is_free(address));
-        let error = patiently(|| Store::open_url(format!("{url}&wait=1ms")).wait()).unwrap_err();
+        let error = retry_while_locked(|| Store::open_url(format!("{url}&wait=1ms")).wait()).unwrap_err();
         assert!(matches!(error, Error::NotJoined { .. }), "{folder}: {error}");
     }
 }
@@ -350,7 +350,7 @@ fn new_members_and_a_mirror_use_certificates() {
     let addresses = free_addresses(3);
     let authority = crate::support::certificates::Authority::new("ca");
     authority.sign_for("own", &addresses[0].ip().to_string());
-    let [certificate, key, ca] = ["own.crt", "own.key", "ca.crt"].map(|name| authority.word(name));
+    let [certificate, key, ca] = ["own.crt", "own.key", "ca.crt"].map(|name| authority.path_argument(name));
     let files =
         |prefix| format!("{prefix}cert_file={certificate}&{prefix}key_file={key}&{prefix}ca_file={ca}");
 

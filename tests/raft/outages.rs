@@ -32,7 +32,7 @@ fn start(members: usize) -> Replicas {
 
 fn write_keys(replicas: &mut Replicas) {
     let grant = Action::Grant { id: 1, ttl_s: TTL_MS / 1_000 };
-    for action in [Action::Enable, grant, v3::all([v3::leased("/leased", "", 1)])] {
+    for action in [Action::Enable, grant, v3::txn_of([v3::put_with_lease("/leased", "", 1)])] {
         run(replicas, &Command::V3(Box::new(action.into())));
     }
     for put in [set("/plain"), refresh("/plain"), set("/registered"), keep_alive("/registered")] {

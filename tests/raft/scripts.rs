@@ -48,11 +48,11 @@ use spinney::internals::raft::{Change, Input, Lease, LogSpace, Message, Proposal
 use spinney::{LogIndex, MemberId, Timestamp};
 
 use crate::cores::{Cluster, Event, contact};
-use crate::support::scripts::play_all;
+use crate::support::scripts::run_scripts;
 
 #[test]
 fn all_scripts_play_as_written() {
-    play_all("raft/scripts", Runner::new);
+    run_scripts("raft/scripts", Runner::new);
 }
 
 type Outcome<T = String> = Result<T, Box<dyn Error>>;

@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::support::{directory_on_disk, patiently};
+use crate::support::{directory_on_disk, retry_while_locked};
 use spinney::Store;
 
 #[test]
@@ -26,7 +26,7 @@ fn a_restore_keeps_the_remaining_ttls() {
     assert!(view.time() > moment && view.get("/session/user").is_ok());
     let path = directory.path().join("restored");
     let restored = Store::restore(&backup[..], &path).unwrap();
-    let store = patiently(|| Store::open(&path)).unwrap();
+    let store = retry_while_locked(|| Store::open(&path)).unwrap();
     assert_eq!(["/lock", "/session"].map(|key| store.get(key).unwrap().ttl_at(restored.time)), left);
     assert_eq!(store.status().timers, 2);
 }
@@ -49,7 +49,7 @@ fn each_restore_has_indexes_that_no_client_has_seen() {
         let path = directory.path().join(attempt.to_string());
         let restored = Store::restore(&backups[chosen][..], &path).unwrap();
         assert!(restored.index > seen && restored.index.get() < 1 << 53, "{restored:?} after {seen}");
-        let store = patiently(|| Store::open(&path)).unwrap();
+        let store = retry_while_locked(|| Store::open(&path)).unwrap();
         seen = store.set("/attempt", attempt).unwrap().index();
         backups.push(backup_of(&store));
     }

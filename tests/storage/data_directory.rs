@@ -8,7 +8,7 @@ use std::process::Command;
 use spinney::{Durability, Error, Store};
 
 use crate::support::run::Run as _;
-use crate::support::{directory_on_disk, small, wait_until};
+use crate::support::{directory_on_disk, small_builder, wait_until};
 
 /// Environment variable with the directory for the test's child process.
 const PATH: &str = "DATA_DIRECTORY_PATH";
@@ -18,7 +18,7 @@ const PATH: &str = "DATA_DIRECTORY_PATH";
 fn child() {
     let Ok(path) = std::env::var(PATH) else { return };
     std::env::set_current_dir(Path::new(&path).join("first")).unwrap();
-    let store = small().dir("data").open().unwrap();
+    let store = small_builder().dir("data").open().unwrap();
     for n in 0..300 {
         if n == 50 {
             std::env::set_current_dir("../second").unwrap();
@@ -51,7 +51,7 @@ fn a_store_reports_that_its_directory_was_removed() {
     for durability in [Durability::Disk, Durability::Process] {
         let directory = directory_on_disk();
         let path = directory.path().join("data");
-        let store = small().dir(&path).durability(durability).open().unwrap();
+        let store = small_builder().dir(&path).durability(durability).open().unwrap();
         store.set("/a", 1).unwrap();
         // The store may create a spare segment meanwhile.
         wait_until("the directory is removed", || fs::remove_dir_all(&path).is_ok());
@@ -75,7 +75,7 @@ fn files_that_root_creates_belong_to_the_owner_of_the_directory_above() {
         println!("skipped: this test is not run by root");
         return;
     }
-    let store = small().dir(&path).open().unwrap();
+    let store = small_builder().dir(&path).open().unwrap();
     for n in 0..100 {
         store.set(format!("/{n}"), "x".repeat(2_000)).unwrap();
     }
@@ -95,7 +95,7 @@ fn read_only_access_does_not_change_the_directory() {
     let directory = directory_on_disk();
     let path = directory.path().join("data");
     assert!(matches!(Store::open_read_only(&path), Err(Error::Log(_))));
-    let store = small().dir(&path).open().unwrap();
+    let store = small_builder().dir(&path).open().unwrap();
     store.set("/a", 1).unwrap();
     store.put("/short").value("x").ttl(std::time::Duration::from_millis(1)).send().unwrap();
     assert!(

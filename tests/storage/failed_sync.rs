@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{Random, quick_and_long, small, wait_until};
+use crate::support::{Random, quick_and_long, small_builder, wait_until};
 use spinney::internals::open_on;
 use spinney::internals::wal::SimulatedDisk;
 use spinney::{Builder, Durability, Error, Store};
@@ -49,7 +49,7 @@ fn assert_failed(store: &Store) {
 /// Checks that `/n/0` to `/n/count` are recovered after a crash or a loss of power.
 fn assert_recovers(disk: &SimulatedDisk, seed: u64, count: u64) {
     for image in [disk.power_loss(seed), disk.power_loss(!seed), disk.copy()] {
-        let store = open(&image, small()).unwrap();
+        let store = open(&image, small_builder()).unwrap();
         for n in 0..count {
             assert_eq!(store.get(format!("/n/{n}")).unwrap().parse(), Some(n), "seed {seed}");
         }
@@ -62,7 +62,7 @@ fn no_write_succeeds_after_a_failed_sync(seeds: u64) {
     let mut unknown = 0;
     for seed in 0..seeds {
         let disk = SimulatedDisk::new();
-        let store = open(&disk, small()).unwrap();
+        let store = open(&disk, small_builder()).unwrap();
         let mut count = 0;
         store.set("/n/0", 0).unwrap();
         disk.fail_sync(seed % 20);
@@ -101,7 +101,7 @@ fn all_submitted_writes_get_a_result(seeds: u64) {
     for seed in 0..seeds {
         let mut random = Random(seed);
         let disk = SimulatedDisk::new();
-        let store = open(&disk, small()).unwrap();
+        let store = open(&disk, small_builder()).unwrap();
         store.set("/n/0", 0).unwrap();
         disk.fail_sync(random.below(3));
         let writes: Vec<_> = (1..300).map(|n| store.put(format!("/n/{n}")).value(n).submit()).collect();
@@ -138,7 +138,7 @@ quick_and_long!(all_submitted_writes_get_a_result, 10, 60);
 fn a_failed_background_sync_stops_writes() {
     for seed in 0..3 {
         let disk = SimulatedDisk::new();
-        let store = open(&disk, small().durability(Durability::Process)).unwrap();
+        let store = open(&disk, small_builder().durability(Durability::Process)).unwrap();
         store.set("/n/0", 0).unwrap();
         let before = disk.syncs();
         wait_until("the background sync", || disk.syncs() > before);
@@ -157,9 +157,9 @@ fn a_failed_background_sync_stops_writes() {
         assert_failed(&store);
         drop(store);
         // With this durability, acknowledged writes survive a crash, but not a loss of power.
-        let store = open(&disk.copy(), small()).unwrap();
+        let store = open(&disk.copy(), small_builder()).unwrap();
         assert!((0..count).all(|n| store.get(format!("/n/{n}")).is_ok()), "seed {seed}");
-        drop(open(&disk.power_loss(seed), small()).unwrap());
+        drop(open(&disk.power_loss(seed), small_builder()).unwrap());
     }
 }
 
@@ -172,7 +172,7 @@ fn a_failed_sync_of_a_snapshot_is_harmless_unless_the_log_fails() {
             break;
         }
         let disk = SimulatedDisk::new();
-        let store = open(&disk, small()).unwrap();
+        let store = open(&disk, small_builder()).unwrap();
         store.set("/n/0", 0).unwrap();
         disk.fail_sync(failing);
         let saved = store.snapshot();
@@ -205,7 +205,7 @@ fn a_failed_sync_of_a_snapshot_is_harmless_unless_the_log_fails() {
 #[test]
 fn nothing_expires_after_a_failed_sync() {
     let disk = SimulatedDisk::new();
-    let store = open(&disk, small()).unwrap();
+    let store = open(&disk, small_builder()).unwrap();
     store.put("/n/0").value(0).ttl(Duration::from_millis(1500)).send().unwrap();
     wait_until("a failed write", || {
         disk.fail_sync(0);
@@ -216,6 +216,6 @@ fn nothing_expires_after_a_failed_sync() {
     std::thread::sleep(Duration::from_millis(100));
     assert_failed(&store);
     drop(store);
-    let store = open(&disk, small()).unwrap();
+    let store = open(&disk, small_builder()).unwrap();
     wait_until("expiry after opening", || store.get("/n/0").is_err());
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use spinney::{Error, Store};
 
 use crate::support::run::Run as _;
-use crate::support::{directory_on_disk, small, wait_until};
+use crate::support::{directory_on_disk, small_builder, wait_until};
 
 /// Preloaded library that makes `getppid` fork, so that a program without `unsafe` code can fork.
 const FORKING: &str = "#include <unistd.h>\npid_t getppid(void) { return fork(); }\n";
@@ -44,7 +44,7 @@ fn child() {
     let Ok(path) = std::env::var(PATH) else { return };
     let path = Path::new(&path);
     let [on_disk, in_memory] =
-        [small().dir(path.join("data")), Store::builder()].map(|it| it.open().unwrap());
+        [small_builder().dir(path.join("data")), Store::builder()].map(|it| it.open().unwrap());
     for store in [&on_disk, &in_memory] {
         store.set("/before", 1).unwrap();
     }

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::support::mounted::Mounted;
+use crate::support::small_file_system::SmallFileSystem;
 use crate::support::{
-    SEGMENT, bytes_of, directory_on_disk, is_alone, patiently, quick_and_long, side_by_side, small, threads,
-    wait_until,
+    SMALL_SEGMENT_BYTES, directory_bytes, directory_on_disk, in_own_process, quick_and_long,
+    retry_while_locked, run_seeds_in_parallel, small_builder, store_threads, wait_until,
 };
 use spinney::internals::open_on;
 use spinney::internals::wal::{Disk, Region, SimulatedDisk, Sink, Source};
 use spinney::{Action, Error, Store};
 
-const SEGMENT_BYTES: u64 = SEGMENT as u64;
+const SEGMENT_BYTES: u64 = SMALL_SEGMENT_BYTES as u64;
 
 /// Snapshots contain the history, so a long one makes them large even for a small tree.
 const HISTORY: usize = 10;
@@ -25,7 +25,7 @@ const HISTORY: usize = 10;
 const REMAINING_SPACE: u64 = 60_000;
 
 fn open(disk: &SimulatedDisk) -> Store {
-    open_on(Arc::new(disk.clone()), small().history(HISTORY)).unwrap()
+    open_on(Arc::new(disk.clone()), small_builder().history(HISTORY)).unwrap()
 }
 
 fn is_full(error: &Error) -> bool {
@@ -116,7 +116,7 @@ fn a_full_disk_refuses_writes_and_recovers() {
 fn deletes_make_room_although_the_history_keeps_the_deleted_values() {
     let disk = SimulatedDisk::new();
     disk.set_capacity(Some(12 * SEGMENT_BYTES + REMAINING_SPACE));
-    let store = open_on(Arc::new(disk.clone()), small().history(10_000)).unwrap();
+    let store = open_on(Arc::new(disk.clone()), small_builder().history(10_000)).unwrap();
     fill_and_recover(&store, || bytes_on(&disk));
     drop(store);
     let store = open(&disk);
@@ -125,7 +125,7 @@ fn deletes_make_room_although_the_history_keeps_the_deleted_values() {
 
 #[test]
 fn a_store_on_a_full_disk_is_idle_between_writes() {
-    if !is_alone() {
+    if !in_own_process() {
         return;
     }
     // The first field is the processor time of the thread, in nanoseconds.
@@ -133,7 +133,7 @@ fn a_store_on_a_full_disk_is_idle_between_writes() {
         let fields = std::fs::read_to_string(format!("/proc/self/task/{id}/schedstat")).unwrap();
         Duration::from_nanos(fields.split(' ').next().unwrap().parse().unwrap())
     };
-    let used = || threads().into_iter().map(time_of).sum::<Duration>();
+    let used = || store_threads().into_iter().map(time_of).sum::<Duration>();
     let disk = SimulatedDisk::new();
     let store = open(&disk);
     disk.set_capacity(Some(0));
@@ -149,7 +149,7 @@ fn a_store_on_a_full_disk_is_idle_between_writes() {
 }
 
 fn new_capacity_is_used_without_reopening(seeds: u64) {
-    side_by_side(0..seeds, |seed| {
+    run_seeds_in_parallel(0..seeds, |seed| {
         let disk = SimulatedDisk::new();
         disk.set_capacity(Some((6 + seed % 5) * SEGMENT_BYTES + seed * 1777));
         let store = open(&disk);
@@ -174,7 +174,7 @@ quick_and_long!(new_capacity_is_used_without_reopening, 2, 20);
 
 fn a_store_on_a_full_disk_can_be_read_and_backed_up(seeds: u64) {
     let refused = AtomicU64::new(0);
-    side_by_side(0..seeds, |seed| {
+    run_seeds_in_parallel(0..seeds, |seed| {
         let disk = SimulatedDisk::new();
         disk.set_capacity(Some((4 + seed % 3) * SEGMENT_BYTES));
         let store = open(&disk);
@@ -239,7 +239,8 @@ quick_and_long!(acknowledged_writes_on_a_full_disk_survive_power_loss, 3, 50);
 fn a_disk_smaller_than_the_log_limit_stays_writable() {
     let disk = SimulatedDisk::new();
     disk.set_capacity(Some(6 * SEGMENT_BYTES + REMAINING_SPACE));
-    let store = open_on(Arc::new(disk.clone()), small().history(HISTORY).log_bytes(64 << 20)).unwrap();
+    let store =
+        open_on(Arc::new(disk.clone()), small_builder().history(HISTORY).log_bytes(64 << 20)).unwrap();
     for _ in 0..600 {
         until_writable(&store);
     }
@@ -276,7 +277,7 @@ fn bytes_on(disk: &SimulatedDisk) -> u64 {
 fn the_log_stays_within_its_limit_and_shrinks() {
     let directory = directory_on_disk();
     let log_bytes = 4 * SEGMENT_BYTES;
-    let builder = small().history(HISTORY).edits(HISTORY);
+    let builder = small_builder().history(HISTORY).edits(HISTORY);
     let store = builder.dir(directory.path()).log_bytes(log_bytes).open().unwrap();
     let mut most = 0;
     std::thread::scope(|scope| {
@@ -289,7 +290,7 @@ fn the_log_stays_within_its_limit_and_shrinks() {
             });
         }
         for _ in 0..500 {
-            most = most.max(bytes_of(directory.path()));
+            most = most.max(directory_bytes(directory.path()));
             std::thread::sleep(Duration::from_millis(2));
         }
     });
@@ -298,7 +299,7 @@ fn the_log_stays_within_its_limit_and_shrinks() {
     let limit = log_limit + 3 * SEGMENT_BYTES + 2 * 2 * SEGMENT_BYTES;
     assert!(most <= limit, "{most} of {limit}");
     wait_until("a shorter log without further writes", || {
-        bytes_of(directory.path()) <= log_bytes + 6 * SEGMENT_BYTES
+        directory_bytes(directory.path()) <= log_bytes + 6 * SEGMENT_BYTES
     });
 }
 
@@ -306,20 +307,20 @@ fn the_log_stays_within_its_limit_and_shrinks() {
 #[ignore = "long"]
 fn one_snapshot_frees_the_log_without_further_writes() {
     let directory = directory_on_disk();
-    let builder = small().history(HISTORY).edits(HISTORY);
+    let builder = small_builder().history(HISTORY).edits(HISTORY);
     let store = builder.dir(directory.path()).log_bytes(32 * SEGMENT_BYTES).open().unwrap();
     for n in 0..1000 {
         store.set(format!("/{}", n % 10), [b'x'; 1500]).unwrap();
     }
-    assert!(bytes_of(directory.path()) > 20 * SEGMENT_BYTES);
+    assert!(directory_bytes(directory.path()) > 20 * SEGMENT_BYTES);
     store.snapshot().unwrap();
-    wait_until("a short log", || bytes_of(directory.path()) <= 5 * SEGMENT_BYTES);
+    wait_until("a short log", || directory_bytes(directory.path()) <= 5 * SEGMENT_BYTES);
 }
 
 #[test]
 fn snapshots_shrink_with_the_tree() {
     let directory = directory_on_disk();
-    let builder = small().history(HISTORY).edits(HISTORY);
+    let builder = small_builder().history(HISTORY).edits(HISTORY);
     let store = builder.dir(directory.path()).log_bytes(16 * SEGMENT_BYTES).open().unwrap();
     for n in 0..500 {
         store.set(format!("/n/{n}"), [b'x'; 1500]).unwrap();
@@ -346,7 +347,8 @@ fn snapshots_shrink_with_the_tree() {
 fn a_failed_snapshot_is_reported_and_retried() {
     let disk = SimulatedDisk::new();
     let store =
-        open_on(Arc::new(disk.clone()), small().history(HISTORY).log_bytes(5 * SEGMENT_BYTES)).unwrap();
+        open_on(Arc::new(disk.clone()), small_builder().history(HISTORY).log_bytes(5 * SEGMENT_BYTES))
+            .unwrap();
     for n in 0..250 {
         store.set(format!("/n/{n}"), [b'x'; 1000]).unwrap();
     }
@@ -409,7 +411,7 @@ impl Disk for RefusingDisk {
 fn a_log_that_cannot_shrink_stops_at_four_times_its_size() {
     let disk = SimulatedDisk::new();
     let refusing = RefusingDisk(disk.clone(), |name| name.contains(".snap"));
-    let store = open_on(Arc::new(refusing), small()).unwrap();
+    let store = open_on(Arc::new(refusing), small_builder()).unwrap();
     let count = fill(&store);
     let full = store.set("/more", 1).unwrap_err().to_string();
     assert!(full.contains("cannot shrink") && full.contains(".snap"), "{full}");
@@ -429,7 +431,7 @@ fn a_log_that_cannot_shrink_stops_at_four_times_its_size() {
 fn the_error_says_why_a_segment_cannot_be_created() {
     let refusing =
         RefusingDisk(SimulatedDisk::new(), |name| name > "0000000000000003" && name.contains(".wal"));
-    let store = open_on(Arc::new(refusing), small().log_bytes(1 << 20)).unwrap();
+    let store = open_on(Arc::new(refusing), small_builder().log_bytes(1 << 20)).unwrap();
     let error = fill_until_refused(&store).1.to_string();
     assert!(error.contains("0000000000000003.wal") && error.contains("permission denied"), "{error}");
 }
@@ -437,16 +439,16 @@ fn the_error_says_why_a_segment_cannot_be_created() {
 #[test]
 fn a_full_file_system_refuses_writes_and_recovers() {
     let directory = directory_on_disk();
-    let Some(mounted) = Mounted::with(12 * SEGMENT_BYTES + REMAINING_SPACE, directory.path()) else {
+    let Some(mounted) = SmallFileSystem::mount(12 * SEGMENT_BYTES + REMAINING_SPACE, directory.path()) else {
         println!("skipped: mounting is not permitted here");
         return;
     };
     let path = mounted.path().join("data");
-    let store = small().history(HISTORY).dir(&path).open().unwrap();
-    fill_and_recover(&store, || bytes_of(&path));
+    let store = small_builder().history(HISTORY).dir(&path).open().unwrap();
+    fill_and_recover(&store, || directory_bytes(&path));
     let before = store.view();
     drop(store);
-    patiently(|| Store::verify(&path)).unwrap();
-    let store = patiently(|| small().history(HISTORY).dir(&path).open()).unwrap();
+    retry_while_locked(|| Store::verify(&path)).unwrap();
+    let store = retry_while_locked(|| small_builder().history(HISTORY).dir(&path).open()).unwrap();
     assert!(before.diff(&store.view()).is_empty());
 }

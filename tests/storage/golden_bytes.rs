@@ -26,7 +26,7 @@ use spinney::internals::tree::{
 };
 use spinney::{Index, Key, LogIndex, MemberId, Store, Term, Timestamp};
 
-use crate::support::{directory, small, wait_until};
+use crate::support::{directory, small_builder, wait_until};
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -282,7 +282,7 @@ fn backups() {
 fn grace_periods() {
     let hour = Duration::from_secs(3_600);
     let directory = directory();
-    let store = small().dir(directory.path()).open().unwrap();
+    let store = small_builder().dir(directory.path()).open().unwrap();
     let _announced = store.announce("/b", "", hour).unwrap();
     wait_until("the announced key is written", || store.get("/b").is_ok());
     let _registered = store.register("/a", "", hour).wait().unwrap();

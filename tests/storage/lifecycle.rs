@@ -11,17 +11,17 @@ use std::thread;
 use std::time::Duration;
 
 use crate::support::{
-    NEW_INDEX, Random, SEGMENT, bytes_of, directory_on_disk, is_alone, now, patiently, quick_and_long, small,
-    threads, wait_until,
+    NEW_STORE_INDEX, Random, SMALL_SEGMENT_BYTES, directory_bytes, directory_on_disk, in_own_process, now,
+    quick_and_long, retry_while_locked, small_builder, store_threads, wait_until,
 };
 use spinney::{BackupInfo, Error, Event, RESTORE_INDEX_JUMP, Store, WalError};
 
 fn open(path: &Path) -> Result<Store, Error> {
-    patiently(|| small().dir(path).open())
+    retry_while_locked(|| small_builder().dir(path).open())
 }
 
 fn verify(path: &Path) -> Result<BackupInfo, Error> {
-    patiently(|| Store::verify(path))
+    retry_while_locked(|| Store::verify(path))
 }
 
 /// Returns all files in a directory with their content, except for the lock file.
@@ -39,8 +39,8 @@ fn put_back(content: &BTreeMap<PathBuf, Vec<u8>>) {
 
 /// Creates a directory with a snapshot and several log segments after it.
 fn fill(path: &Path) -> Store {
-    let builder = small().log_bytes(16 * u64::from(SEGMENT)).dir(path);
-    let store = patiently(|| builder.clone().open()).unwrap();
+    let builder = small_builder().log_bytes(16 * u64::from(SMALL_SEGMENT_BYTES)).dir(path);
+    let store = retry_while_locked(|| builder.clone().open()).unwrap();
     for n in 0..60 {
         store.set(format!("/before/{n}"), [b'x'; 1000]).unwrap();
     }
@@ -80,7 +80,7 @@ fn name(file: &Path) -> &str {
 fn a_directory_has_one_handle() {
     let directory = directory_on_disk();
     let store = open(directory.path()).unwrap();
-    let second = small().dir(directory.path()).open().map(drop).unwrap_err();
+    let second = small_builder().dir(directory.path()).open().map(drop).unwrap_err();
     assert!(matches!(&second, Error::Log(WalError::InUse { .. })) && second.is_retryable(), "{second:?}");
     assert!(matches!(Store::verify(directory.path()), Err(Error::Log(WalError::InUse { .. }))));
     assert!(matches!(
@@ -90,14 +90,14 @@ fn a_directory_has_one_handle() {
     store.set("/a", 1).unwrap();
     let clone = store.clone();
     drop(store);
-    assert!(small().dir(directory.path()).open().is_err(), "a clone is a handle, too");
+    assert!(small_builder().dir(directory.path()).open().is_err(), "a clone is a handle, too");
     drop(clone);
     assert_eq!(open(directory.path()).unwrap().get("/a").unwrap().parse(), Some(1));
 }
 
 /// Runs in a process of its own, so that it can count threads.
 fn repeated_opening_leaks_nothing(count: u64) {
-    if !is_alone() {
+    if !in_own_process() {
         return;
     }
     let directory = directory_on_disk();
@@ -105,11 +105,15 @@ fn repeated_opening_leaks_nothing(count: u64) {
         let store = open(directory.path()).unwrap();
         assert_eq!(store.get("/n").ok().and_then(|node| node.parse()), (n > 0).then(|| n - 1));
         store.set("/n", n).unwrap();
-        assert_eq!(store.index().get(), NEW_INDEX + n + 1);
+        assert_eq!(store.index().get(), NEW_STORE_INDEX + n + 1);
     }
-    assert!(bytes_of(directory.path()) <= 10 * u64::from(SEGMENT), "{}", bytes_of(directory.path()));
+    assert!(
+        directory_bytes(directory.path()) <= 10 * u64::from(SMALL_SEGMENT_BYTES),
+        "{}",
+        directory_bytes(directory.path())
+    );
     // The operating system removes a joined thread with a small delay.
-    wait_until("the end of all threads", || threads().is_empty());
+    wait_until("the end of all threads", || store_threads().is_empty());
     let open_files = Path::new("/proc/self/fd").read_dir().unwrap().count();
     assert!(open_files < 50, "{open_files}");
 }
@@ -139,7 +143,7 @@ fn dropping_ends_a_thousand_watches_quickly() {
     });
     assert_eq!(
         open(directory.path()).unwrap().index().get(),
-        NEW_INDEX + 500,
+        NEW_STORE_INDEX + 500,
         "submitted writes are completed"
     );
 }
@@ -510,11 +514,13 @@ fn settings_can_change_between_openings(rounds: usize) {
     let mut expected = BTreeMap::new();
     let mut random = Random(5);
     for round in 0..rounds {
-        let segment = SEGMENT << random.below(5);
-        let builder =
-            small().segment_bytes(segment).log_bytes(u64::from(segment)).history(random.below(100) as usize);
+        let segment = SMALL_SEGMENT_BYTES << random.below(5);
+        let builder = small_builder()
+            .segment_bytes(segment)
+            .log_bytes(u64::from(segment))
+            .history(random.below(100) as usize);
         let builder = builder.dir(directory.path());
-        let store = patiently(|| builder.clone().open()).unwrap();
+        let store = retry_while_locked(|| builder.clone().open()).unwrap();
         for n in 0..random.below(40) {
             let key = format!("/{}", random.below(30));
             let value = vec![b'0' + (n % 10) as u8; random.below(20_000) as usize];
@@ -546,7 +552,7 @@ fn the_last_handle_can_be_dropped_while_writes_wait(rounds: usize) {
         drop(sender);
         drop(store);
         writes.into_iter().for_each(|write| drop(write.wait().unwrap()));
-        assert_eq!(open(directory.path()).unwrap().index().get(), NEW_INDEX + 301);
+        assert_eq!(open(directory.path()).unwrap().index().get(), NEW_STORE_INDEX + 301);
     }
 }
 
@@ -561,7 +567,10 @@ fn a_subscription_can_hold_the_last_handle() {
     store.set("/a", 1).unwrap();
     wait_until("the callback's write", || store.get("/b").is_ok());
     drop(store);
-    assert!(small().dir(directory.path()).open().is_err(), "the callback's handle keeps the store open");
+    assert!(
+        small_builder().dir(directory.path()).open().is_err(),
+        "the callback's handle keeps the store open"
+    );
     drop(subscription.unwrap());
     assert!(open(directory.path()).is_ok());
 }

@@ -23,11 +23,11 @@ use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Payload};
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, Wal, WalConfig, WriteClass};
 use spinney::{ClusterId, Identity, LogIndex, MemberId, Term, Timestamp, WalError};
 
-use crate::support::scripts::play_all;
+use crate::support::scripts::run_scripts;
 
 #[test]
 fn all_scripts_play_as_written() {
-    play_all("storage/scripts", Runner::new);
+    run_scripts("storage/scripts", Runner::new);
 }
 
 type Outcome<T = String> = Result<T, Box<dyn Error>>;

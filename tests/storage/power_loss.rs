@@ -17,7 +17,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::support::quick_and_long;
-use crate::support::{Random, small};
+use crate::support::{Random, small_builder};
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, Payload};
 use spinney::internals::open_on;
@@ -201,7 +201,7 @@ impl Run {
     }
 
     fn builder(&self) -> Builder {
-        small().history(HISTORY).durability(self.durability)
+        small_builder().history(HISTORY).durability(self.durability)
     }
 
     fn play(&mut self, runs: usize) {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{SEGMENT, directory_on_disk, quick_and_long};
+use crate::support::{SMALL_SEGMENT_BYTES, directory_on_disk, quick_and_long};
 use spinney::internals::BootId;
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Membership, Payload, ProposalId};
@@ -219,9 +219,13 @@ fn write_log(path: &Path, after: Option<EntryId>, set: LogAppend) {
         let header = SnapshotHeader { kind, identity, last, membership, format: SnapshotFormat::Plain, meta };
         write_snapshot(&disk, &header, |_| Ok(())).unwrap();
     }
-    let mut wal =
-        Wal::create(disk, WalConfig { segment_bytes: SEGMENT, ..WalConfig::default() }, identity, after)
-            .unwrap();
+    let mut wal = Wal::create(
+        disk,
+        WalConfig { segment_bytes: SMALL_SEGMENT_BYTES, ..WalConfig::default() },
+        identity,
+        after,
+    )
+    .unwrap();
     wal.append(&set).unwrap();
     wal.close().unwrap();
 }

@@ -9,15 +9,17 @@ use spinney::internals::wal::SimulatedDisk;
 use spinney::internals::{open_on, submit_v3};
 use spinney::{Author, Error, RESTORE_INDEX_JUMP, Store};
 
-use crate::support::v3::{all, get, grant, holder, leased, open, put, revision, revoke, run, try_run, write};
-use crate::support::{directory, patiently, small, wait_until};
+use crate::support::v3::{
+    get, grant, open, put, put_with_lease, revision, revoke, run, try_run, txn_of, value_and_lease, write,
+};
+use crate::support::{directory, retry_while_locked, small_builder, wait_until};
 
 /// Writes a key that moves, and one with the lease 1.
 fn fill(store: &Store) {
     let author = Some(Author::User("ann".to_owned()));
-    submit_v3(store, all([put("/a", "1"), put("b", "2")]), author).wait().unwrap().unwrap();
+    submit_v3(store, txn_of([put("/a", "1"), put("b", "2")]), author).wait().unwrap().unwrap();
     run(store, grant(1));
-    write(store, leased("/a/lock", "me", 1));
+    write(store, put_with_lease("/a/lock", "me", 1));
     run(store, Action::Compact { revision: 2 });
 }
 
@@ -37,7 +39,7 @@ fn snapshot_version(directory: &Path) -> u8 {
 #[test]
 fn snapshots_and_backups_get_version_4_only_with_v3() {
     let directory = directory();
-    let store = small().dir(directory.path()).open().unwrap();
+    let store = small_builder().dir(directory.path()).open().unwrap();
     store.set("/a", 1).unwrap();
     store.snapshot().unwrap();
     assert_eq!((snapshot_version(directory.path()), backup_of(&store)[8]), (3, 3));
@@ -50,15 +52,15 @@ fn snapshots_and_backups_get_version_4_only_with_v3() {
 fn keys_stamps_leases_and_edits_return_from_the_log_and_from_a_snapshot() {
     for takes_snapshot in [false, true] {
         let directory = directory();
-        let store = open(small().dir(directory.path()));
+        let store = open(small_builder().dir(directory.path()));
         fill(&store);
         if takes_snapshot {
             store.snapshot().unwrap();
         }
         let (view, edits) = (store.view(), store.edits("/").wait().unwrap());
         drop(store);
-        assert_eq!(patiently(|| Store::verify(directory.path())).unwrap().index, view.index());
-        let store = patiently(|| small().dir(directory.path()).open()).unwrap();
+        assert_eq!(retry_while_locked(|| Store::verify(directory.path())).unwrap().index, view.index());
+        let store = retry_while_locked(|| small_builder().dir(directory.path()).open()).unwrap();
         assert_eq!((store.view().root(), store.edits("/").wait().unwrap()), (view.root(), edits));
         assert_eq!((revision(&store), v3::compacted(store.view().root())), (3, 2));
         assert_eq!(run(&store, revoke(1)).revision, 4);
@@ -76,13 +78,13 @@ fn a_restore_raises_the_revision_and_keeps_stamps_and_leases() {
     Store::restore(&backup[..], directory.path()).unwrap();
     assert_eq!(snapshot_version(directory.path()), 4);
 
-    let restored = patiently(|| small().dir(directory.path()).open()).unwrap();
+    let restored = retry_while_locked(|| small_builder().dir(directory.path()).open()).unwrap();
     let raised = revision(&restored);
     assert!((RESTORE_INDEX_JUMP as i64..10_i64.pow(14)).contains(&raised), "{raised}");
     assert_eq!(v3::compacted(restored.view().root()), raised);
     assert_eq!(get(&restored, "/a/lock"), get(&store, "/a/lock"));
     assert_eq!(run(&restored, revoke(1)).revision, raised + 1);
-    assert_eq!(holder(&restored, "/a/lock"), None);
+    assert_eq!(value_and_lease(&restored, "/a/lock"), None);
 }
 
 #[test]
@@ -90,20 +92,20 @@ fn a_restore_does_not_enable_v3() {
     let directory = directory();
     Store::restore(&backup_of(&Store::in_memory())[..], directory.path()).unwrap();
     assert_eq!(snapshot_version(directory.path()), 3);
-    assert!(!patiently(|| small().dir(directory.path()).open()).unwrap().is_v3_enabled());
+    assert!(!retry_while_locked(|| small_builder().dir(directory.path()).open()).unwrap().is_v3_enabled());
 }
 
 #[test]
 fn a_full_disk_accepts_deletions_and_revocations() {
     let disk = SimulatedDisk::new();
-    let store = open_on(Arc::new(disk.clone()), small()).unwrap();
+    let store = open_on(Arc::new(disk.clone()), small_builder()).unwrap();
     store.enable_v3().unwrap();
     fill(&store);
     disk.set_capacity(Some(0));
     wait_until("a put is refused", || {
-        matches!(try_run(&store, all([put("/n", [0; 2_000])])), Err(Error::NoSpace { .. }))
+        matches!(try_run(&store, txn_of([put("/n", [0; 2_000])])), Err(Error::NoSpace { .. }))
     });
     run(&store, revoke(1));
     write(&store, Op::Delete(KeyRange::prefix("/")));
-    assert_eq!((holder(&store, "/a/lock"), holder(&store, "/a")), (None, None));
+    assert_eq!((value_and_lease(&store, "/a/lock"), value_and_lease(&store, "/a")), (None, None));
 }

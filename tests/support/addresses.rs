@@ -8,41 +8,41 @@ use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use socket2::{Domain, Socket, Type};
 
 /// Port that acts as a lock on an IP address. A process owns the address for as long as it listens on this port.
-const CLAIM: u16 = 20_000;
+const LOCK_PORT: u16 = 20_000;
 
 /// First port that the system gives to programs that bind port 0.
-const SYSTEMS: u16 = 32_768;
+const FIRST_EPHEMERAL_PORT: u16 = 32_768;
 
 /// Distance between the first addresses of two processes with consecutive ids.
-const APART: u32 = 64;
+const PROCESS_DISTANCE: u32 = 64;
 
 /// Greatest value of each of the lower three bytes of an address.
-const NUMBERS: u32 = 254;
+const ADDRESS_BYTE_MAX: u32 = 254;
 
 /// Returns a loopback address that no other cluster uses, in any process, while this process lives.
-pub(crate) fn own_host() -> String {
+pub(crate) fn unique_host() -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     static CLAIMS: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
-    let first = std::process::id().wrapping_mul(APART);
+    let first = std::process::id().wrapping_mul(PROCESS_DISTANCE);
     for _ in 0..1_000 {
         let place = first.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
-        let number = |power: u32| (place / NUMBERS.pow(power) % NUMBERS + 1) as u8;
+        let number = |power: u32| (place / ADDRESS_BYTE_MAX.pow(power) % ADDRESS_BYTE_MAX + 1) as u8;
         let host = Ipv4Addr::new(127, number(2), number(1), number(0));
         // There are more process ids than addresses, so two processes can get the same one.
-        if let Ok(claim) = TcpListener::bind((host, CLAIM)) {
+        if let Ok(claim) = TcpListener::bind((host, LOCK_PORT)) {
             CLAIMS.lock().unwrap().push(claim);
             return host.to_string();
         }
     }
-    panic!("port {CLAIM} is taken on all loopback addresses");
+    panic!("port {LOCK_PORT} is taken on all loopback addresses");
 }
 
 /// Returns an unused port of `host`. Each port is returned once.
 pub(crate) fn free_address(host: &str) -> SocketAddr {
-    static NEXT: AtomicU16 = AtomicU16::new(CLAIM + 1);
+    static NEXT: AtomicU16 = AtomicU16::new(LOCK_PORT + 1);
     loop {
         let port = NEXT.fetch_add(1, Ordering::Relaxed);
-        assert!((CLAIM + 1..SYSTEMS).contains(&port), "all ports are given away");
+        assert!((LOCK_PORT + 1..FIRST_EPHEMERAL_PORT).contains(&port), "all ports are given away");
         let address = SocketAddr::new(host.parse().unwrap(), port);
         if is_free(address) {
             return address;
@@ -62,11 +62,11 @@ pub(crate) fn is_free(address: SocketAddr) -> bool {
 
 /// Returns unused addresses on one host.
 pub(crate) fn free_addresses(count: usize) -> Vec<SocketAddr> {
-    let host = own_host();
+    let host = unique_host();
     (0..count).map(|_| free_address(&host)).collect()
 }
 
 /// Returns names and unused addresses for initial members.
-pub(crate) fn founders(count: usize) -> Vec<(String, String)> {
+pub(crate) fn initial_members(count: usize) -> Vec<(String, String)> {
     (1..).zip(free_addresses(count)).map(|(n, address)| (format!("n{n}"), address.to_string())).collect()
 }

@@ -48,7 +48,7 @@ impl Authority {
     }
 
     /// Returns the path as an argument.
-    pub(crate) fn word(&self, name: &str) -> String {
+    pub(crate) fn path_argument(&self, name: &str) -> String {
         self.path(name).to_str().unwrap().to_owned()
     }
 
@@ -71,7 +71,7 @@ impl Authority {
 
     /// Creates `NAME.crt` and `NAME.key` that expire after `lifetime`, which begins now.
     #[allow(clippy::disallowed_methods, reason = "rustls compares the date with the same clock")]
-    pub(crate) fn sign_for_a_time(&self, name: &str, host: &str, lifetime: Duration) {
+    pub(crate) fn sign_with_lifetime(&self, name: &str, host: &str, lifetime: Duration) {
         let mut params = CertificateParams::new(vec![host.to_owned()]).unwrap();
         let now = SystemTime::now();
         (params.not_before, params.not_after) = (now.into(), (now + lifetime).into());

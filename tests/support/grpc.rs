@@ -27,7 +27,7 @@ pub(crate) async fn connect(address: SocketAddr) -> TcpStream {
 /// Begins HTTP/2 on `stream`. Dropping the task closes the connection.
 pub(crate) async fn handshake(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-) -> hyper::Result<(http2::SendRequest<Upload>, JoinSet<()>)> {
+) -> hyper::Result<(http2::SendRequest<RequestBody>, JoinSet<()>)> {
     let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
     let mut task = JoinSet::new();
     task.spawn(async { _ = connection.await });
@@ -35,16 +35,16 @@ pub(crate) async fn handshake(
 }
 
 /// Body of a request, which ends when its sender is dropped.
-pub(crate) struct Upload(UnboundedReceiver<Bytes>);
+pub(crate) struct RequestBody(UnboundedReceiver<Bytes>);
 
-impl Upload {
+impl RequestBody {
     pub(crate) fn channel() -> (UnboundedSender<Bytes>, Self) {
         let (sender, receiver) = unbounded_channel();
         (sender, Self(receiver))
     }
 }
 
-impl Body for Upload {
+impl Body for RequestBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -61,7 +61,7 @@ impl Body for Upload {
 }
 
 /// Returns `message` with its prefix.
-pub(crate) fn framed(message: &[u8]) -> Bytes {
+pub(crate) fn with_prefix(message: &[u8]) -> Bytes {
     let mut frame = vec![0];
     frame.put_u32(message.len().try_into().unwrap());
     frame.extend_from_slice(message);

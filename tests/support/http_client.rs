@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// A timeout that even a very busy machine does not reach. If it expires, the test has failed.
-pub(crate) const FOREVER: Duration = Duration::from_secs(60);
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One connection.
 pub(crate) struct Client {
@@ -44,8 +44,8 @@ impl Reply {
 impl Client {
     pub(crate) fn new(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect(address)?;
-        stream.set_read_timeout(Some(FOREVER))?;
-        stream.set_write_timeout(Some(FOREVER))?;
+        stream.set_read_timeout(Some(HANG_TIMEOUT))?;
+        stream.set_write_timeout(Some(HANG_TIMEOUT))?;
         stream.set_nodelay(true)?;
         Ok(Self { reader: BufReader::new(stream), left: None })
     }
@@ -143,7 +143,7 @@ impl Client {
     pub(crate) fn is_quiet(&mut self, time: Duration) -> io::Result<bool> {
         self.stream().set_read_timeout(Some(time))?;
         let outcome = self.reader.fill_buf().map(<[u8]>::is_empty);
-        self.stream().set_read_timeout(Some(FOREVER))?;
+        self.stream().set_read_timeout(Some(HANG_TIMEOUT))?;
         match outcome {
             Ok(_) => Ok(false),
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {

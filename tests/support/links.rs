@@ -1,5 +1,5 @@
 //! Faulty links between members, which also work if the members are separate processes. Each member is reached through
-//! a proxy. Each direction between two members is a [`Line`] with its own faults, no matter which of the two opened the
+//! a proxy. Each direction between two members is a [`FaultyLine`] with its own faults, no matter which of the two opened the
 //! connection.
 //!
 //! ```text
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use spinney::internals::net::wire::{GREETING_BYTES, Hello};
 
-use crate::support::line::Line;
+use crate::support::faulty_line::FaultyLine;
 use crate::support::proxy::Proxy;
 
 /// Timeout for the first message of a caller.
@@ -22,7 +22,7 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Links between the initial members of a cluster, which are numbered from 0.
 pub(crate) struct Links {
     /// Indexed first by the member that sends, and then by the member that receives.
-    lines: Arc<Vec<Vec<Arc<Line>>>>,
+    lines: Arc<Vec<Vec<Arc<FaultyLine>>>>,
     proxies: Vec<Proxy>,
 }
 
@@ -30,19 +30,19 @@ impl Links {
     /// Creates the links between members that listen at these addresses. The first one has the id 1.
     pub(crate) fn between(members: &[SocketAddr]) -> Self {
         let new_lines = || members.iter().map(|_| Arc::default()).collect();
-        let lines: Arc<Vec<Vec<Arc<Line>>>> = Arc::new(members.iter().map(|_| new_lines()).collect());
-        let proxies = (0..).zip(members).map(|(listener, &address)| {
+        let lines: Arc<Vec<Vec<Arc<FaultyLine>>>> = Arc::new(members.iter().map(|_| new_lines()).collect());
+        let proxies = (0..).zip(members).map(|(receiver, &address)| {
             let lines = Arc::clone(&lines);
             let of_caller = move |caller: &TcpStream| {
                 let hello = greeting(caller).ok()?;
-                let Some(speaker) = Hello::decode(&hello).ok()?.from.get().checked_sub(1) else {
+                let Some(sender) = Hello::decode(&hello).ok()?.from.get().checked_sub(1) else {
                     // A server that joins, or probes initial members, has no id yet. Its connections have no faults.
                     return Some([Arc::default(), Arc::default()]);
                 };
-                let speaker = usize::try_from(speaker).ok().filter(|speaker| *speaker < lines.len())?;
-                Some([&lines[speaker][listener], &lines[listener][speaker]].map(Arc::clone))
+                let sender = usize::try_from(sender).ok().filter(|sender| *sender < lines.len())?;
+                Some([&lines[sender][receiver], &lines[receiver][sender]].map(Arc::clone))
             };
-            Proxy::of_lines(address, Box::new(of_caller))
+            Proxy::with_lines(address, Box::new(of_caller))
         });
         Self { proxies: proxies.collect(), lines }
     }
@@ -52,31 +52,31 @@ impl Links {
         self.proxies[member].address()
     }
 
-    /// Line from `speaker` to `listener`.
-    pub(crate) fn line(&self, speaker: usize, listener: usize) -> &Line {
-        &self.lines[speaker][listener]
+    /// Line from `sender` to `receiver`.
+    pub(crate) fn line(&self, sender: usize, receiver: usize) -> &FaultyLine {
+        &self.lines[sender][receiver]
     }
 
-    /// Lines from each of `speakers` to each of `listeners`.
+    /// Lines from each of `senders` to each of `receivers`.
     pub(crate) fn lines<'a>(
         &'a self,
-        speakers: &'a [usize],
-        listeners: &'a [usize],
-    ) -> impl Iterator<Item = &'a Line> {
-        speakers.iter().flat_map(move |&speaker| {
-            let others = listeners.iter().filter(move |&&listener| listener != speaker);
-            others.map(move |&listener| self.line(speaker, listener))
+        senders: &'a [usize],
+        receivers: &'a [usize],
+    ) -> impl Iterator<Item = &'a FaultyLine> {
+        senders.iter().flat_map(move |&sender| {
+            let others = receivers.iter().filter(move |&&receiver| receiver != sender);
+            others.map(move |&receiver| self.line(sender, receiver))
         })
     }
 
     /// Ends all faults.
-    pub(crate) fn mend(&self) {
-        self.lines.iter().flatten().for_each(|line| line.mend());
+    pub(crate) fn heal(&self) {
+        self.lines.iter().flatten().for_each(|line| line.heal());
     }
 
     /// Number of connections so far.
-    pub(crate) fn passed(&self) -> usize {
-        self.proxies.iter().map(Proxy::passed).sum()
+    pub(crate) fn connection_count(&self) -> usize {
+        self.proxies.iter().map(Proxy::connection_count).sum()
     }
 }
 

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::addresses::free_addresses;
 use super::launcher::{Launch as _, Process, ignored_test};
 use super::links::Links;
-use super::{directory, wait_until, with_sizes_of_run};
+use super::{directory, wait_until, with_quick_sizes};
 
 /// Variable with the settings of a child process: number, directory, address and peers, each on a line.
 const CHILD_VARIABLE: &str = "SPINNEY_TEST_MEMBER";
@@ -77,7 +77,7 @@ impl Members {
     /// earlier versions, so it uses a newer command only if each member is known to support it.
     pub(crate) fn grow_from_one(count: usize) -> Self {
         let mut members = Self::prepare(count, |builder| builder.wait_for_peers(Duration::from_secs(60)));
-        drop(super::small().dir(members.path(0)).open().unwrap());
+        drop(super::small_builder().dir(members.path(0)).open().unwrap());
         for n in 0..count {
             members.start_member(n);
         }
@@ -91,7 +91,7 @@ impl Members {
     pub(crate) fn restart_without_the_last(&mut self) {
         self.stores.fill(None);
         let members = &*self;
-        let open = |n| Some(super::patiently(|| members.builder(n).open()).unwrap());
+        let open = |n| Some(super::retry_while_locked(|| members.builder(n).open()).unwrap());
         let stores = std::thread::scope(|scope| {
             [0, 1].map(|n| scope.spawn(move || open(n))).map(|opening| opening.join().unwrap())
         });
@@ -108,12 +108,12 @@ impl Members {
     }
 
     pub(crate) fn builder(&self, n: usize) -> Builder {
-        let builder = with_sizes_of_run(Store::builder()).dir(self.path(n)).member(&self.peers[n].0);
+        let builder = with_quick_sizes(Store::builder()).dir(self.path(n)).member(&self.peers[n].0);
         (self.configure)(builder.listen(self.listening[n].to_string()).peers(self.peers.clone()))
     }
 
     /// Runs the ignored test `name` of this program in a child process, with pipes as its standard input and error.
-    /// That test opens member `n` with [`member_of_child`], and adds its own settings.
+    /// That test opens member `n` with [`spawned_member`], and adds its own settings.
     pub(crate) fn spawn(&self, n: usize, name: &str) -> Process {
         let mut settings = format!("{n}\n{}\n{}", self.path(n).display(), self.listening[n]);
         self.peers.iter().for_each(|(name, address)| settings += &format!("\n{name}={address}"));
@@ -157,7 +157,7 @@ impl Members {
 }
 
 /// Returns the number and the settings of the member, if [`Members::spawn`] has started this process.
-pub(crate) fn member_of_child() -> Option<(usize, Builder)> {
+pub(crate) fn spawned_member() -> Option<(usize, Builder)> {
     let settings = std::env::var(CHILD_VARIABLE).ok()?;
     let lines: Vec<&str> = settings.lines().collect();
     let [n, directory, address, ref peers @ ..] = lines[..] else { panic!("{settings}") };

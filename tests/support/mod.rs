@@ -18,24 +18,24 @@ pub(crate) mod addresses;
 pub(crate) mod certificates;
 pub(crate) mod directories;
 // The client is that of hyper, which `ui` adds.
+pub(crate) mod faulty_line;
 #[cfg(all(feature = "v3", feature = "ui"))]
 pub(crate) mod grpc;
 pub(crate) mod http_client;
 pub(crate) mod jobs;
 pub(crate) mod launcher;
-pub(crate) mod line;
 #[cfg(feature = "cluster")]
 pub(crate) mod links;
-#[cfg(feature = "http")]
-pub(crate) mod manual;
 #[cfg(feature = "cluster")]
 pub(crate) mod members;
-pub(crate) mod mounted;
 pub(crate) mod proxy;
 pub(crate) mod recorded;
 pub(crate) mod run;
 pub(crate) mod scripts;
 pub(crate) mod slow_disk;
+pub(crate) mod small_file_system;
+#[cfg(feature = "http")]
+pub(crate) mod transcripts;
 pub(crate) mod v3;
 
 #[allow(unused_macros, reason = "not every test program has tests in two sizes")]
@@ -54,10 +54,10 @@ use run::Run as _;
 pub(crate) use sizes::quick_and_long;
 
 /// Minimum size of a segment.
-pub(crate) const SEGMENT: u32 = 64 << 10;
+pub(crate) const SMALL_SEGMENT_BYTES: u32 = 64 << 10;
 
 /// Index of a new store.
-pub(crate) const NEW_INDEX: u64 = 3;
+pub(crate) const NEW_STORE_INDEX: u64 = 3;
 
 /// Generator of pseudorandom numbers (splitmix64). A seed gives the same numbers in all versions.
 pub(crate) struct Random(pub(crate) u64);
@@ -89,12 +89,12 @@ impl Random {
 }
 
 /// Returns a builder with sizes so small that the store fills a segment and takes a snapshot every few dozen writes.
-pub(crate) fn small() -> Builder {
+pub(crate) fn small_builder() -> Builder {
     with_small_sizes(Store::builder())
 }
 
 pub(crate) fn with_small_sizes(builder: Builder) -> Builder {
-    let sizes = builder.segment_bytes(SEGMENT).log_bytes(u64::from(SEGMENT));
+    let sizes = builder.segment_bytes(SMALL_SEGMENT_BYTES).log_bytes(u64::from(SMALL_SEGMENT_BYTES));
     sizes.key_bytes(256).value_bytes(32 << 10).transaction_bytes(40 << 10)
 }
 
@@ -106,20 +106,20 @@ pub(crate) fn is_long_run() -> bool {
 /// Size of a segment in the quick run. A value or a transaction may take up half of it.
 ///
 /// A new store fills two segments with zeros. With the default size, that is a quarter of the work of most tests.
-pub(crate) const QUICK_SEGMENT: u32 = 512 << 10;
+pub(crate) const QUICK_SEGMENT_BYTES: u32 = 512 << 10;
 
-/// Sets the sizes of [`QUICK_SEGMENT`] in the quick run. The long run keeps the defaults.
-pub(crate) fn with_sizes_of_run(builder: Builder) -> Builder {
+/// Sets the sizes of [`QUICK_SEGMENT_BYTES`] in the quick run. The long run keeps the defaults.
+pub(crate) fn with_quick_sizes(builder: Builder) -> Builder {
     if is_long_run() {
         return builder;
     }
-    let half = QUICK_SEGMENT as usize / 2;
-    builder.segment_bytes(QUICK_SEGMENT).value_bytes(half).transaction_bytes(half)
+    let half = QUICK_SEGMENT_BYTES as usize / 2;
+    builder.segment_bytes(QUICK_SEGMENT_BYTES).value_bytes(half).transaction_bytes(half)
 }
 
 /// Calls `open`, and retries for a while if the data directory is still locked. That happens when another test starts a
 /// child process, because the child inherits the lock and holds it until it calls `exec`.
-pub(crate) fn patiently<T>(open: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+pub(crate) fn retry_while_locked<T>(open: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
     for _ in 0..200 {
         match open() {
             Err(Error::Log(WalError::InUse { .. })) => std::thread::sleep(Duration::from_millis(10)),
@@ -138,7 +138,7 @@ pub(crate) fn seeds(default: Range<u64>) -> Range<u64> {
 }
 
 /// Runs `test` with each seed, on a few threads. For tests that wait most of the time.
-pub(crate) fn side_by_side(seeds: Range<u64>, test: impl Fn(u64) + Sync) {
+pub(crate) fn run_seeds_in_parallel(seeds: Range<u64>, test: impl Fn(u64) + Sync) {
     const THREADS: u64 = 6;
     std::thread::scope(|scope| {
         for first in 0..THREADS {
@@ -160,11 +160,11 @@ pub(crate) fn directory_on_disk() -> TempDir {
 
 /// Waits until `holds` returns true. The timeout only ends tests that would hang.
 pub(crate) fn wait_until(what: impl std::fmt::Display, holds: impl FnMut() -> bool) {
-    assert!(comes(holds), "this never came: {what}");
+    assert!(becomes_true(holds), "this never came: {what}");
 }
 
 /// Waits like [`wait_until`], but returns false after the timeout, so that the caller can print logs before it fails.
-pub(crate) fn comes(mut holds: impl FnMut() -> bool) -> bool {
+pub(crate) fn becomes_true(mut holds: impl FnMut() -> bool) -> bool {
     let started = now();
     while !holds() {
         if started.elapsed() > Duration::from_secs(60) {
@@ -177,7 +177,7 @@ pub(crate) fn comes(mut holds: impl FnMut() -> bool) -> bool {
 
 /// Transfers the leadership to a member.
 #[cfg(feature = "cluster")]
-pub(crate) fn transfer_to(store: &Store) {
+pub(crate) fn make_leader(store: &Store) {
     let cluster = store.cluster().unwrap();
     wait_until("the member leads", || {
         cluster.is_leader() || cluster.transfer(Some(cluster.member_id())).is_ok()
@@ -189,25 +189,25 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// Variable that is set in a process which [`is_alone`] has started.
-const ALONE_VARIABLE: &str = "SPINNEY_ALONE";
+/// Variable that is set in a process which [`in_own_process`] has started.
+const OWN_PROCESS_VARIABLE: &str = "SPINNEY_ALONE";
 
 /// Variables for a process whose memory is measured. By default, glibc keeps the freed memory of each thread and of
 /// large buffers, which varies by megabytes from run to run.
-pub(crate) const EXACT_ALLOCATOR: [(&str, &str); 3] =
+pub(crate) const MALLOC_VARIABLES: [(&str, &str); 3] =
     [("MALLOC_ARENA_MAX", "1"), ("MALLOC_MMAP_THRESHOLD_", "131072"), ("MALLOC_TRIM_THRESHOLD_", "131072")];
 
 /// Runs the calling test again in a process of its own, so that it can count threads, files or memory. Returns true in
 /// the new process. In the original process, it waits until the test has passed there, and returns false.
-pub(crate) fn is_alone() -> bool {
-    if std::env::var_os(ALONE_VARIABLE).is_some() {
+pub(crate) fn in_own_process() -> bool {
+    if std::env::var_os(OWN_PROCESS_VARIABLE).is_some() {
         return true;
     }
     let thread = std::thread::current();
     let name = thread.name().expect("the thread of a test has its name");
     let mut child = Command::new(std::env::current_exe().unwrap());
     child.args(["--exact", name, "--nocapture"]).args(is_long_run().then_some("--include-ignored"));
-    let output = child.env(ALONE_VARIABLE, name).envs(EXACT_ALLOCATOR).run();
+    let output = child.env(OWN_PROCESS_VARIABLE, name).envs(MALLOC_VARIABLES).run();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(printed.contains("test result: ok. 1 passed"), "no test is called {name}: {printed}");
@@ -215,17 +215,17 @@ pub(crate) fn is_alone() -> bool {
 }
 
 /// Returns the size of all files in a directory.
-pub(crate) fn bytes_of(directory: &Path) -> u64 {
+pub(crate) fn directory_bytes(directory: &Path) -> u64 {
     let entries = directory.read_dir().unwrap().filter_map(Result::ok);
     // The store may remove a file meanwhile.
     entries.filter_map(|entry| entry.metadata().ok()).map(|file| file.len()).sum()
 }
 
 /// Returns the ids and names of the threads that stores of this process have started.
-pub(crate) fn threads() -> Vec<(u32, String)> {
+pub(crate) fn store_threads() -> Vec<(u32, String)> {
     assert!(
-        std::env::var_os(ALONE_VARIABLE).is_some(),
-        "other tests have threads, too: call `is_alone` first"
+        std::env::var_os(OWN_PROCESS_VARIABLE).is_some(),
+        "other tests have threads, too: call `in_own_process` first"
     );
     let tasks = Path::new("/proc/self/task").read_dir().unwrap().filter_map(Result::ok);
     let named = tasks.filter_map(|task| {

@@ -2,8 +2,8 @@
 //! either direction.
 //!
 //! ```text
-//!   caller ──► proxy.address() ══ To ══► target      Way::To is the data of the caller
-//!          ◄════════════════════ Back ══             Way::Back is the data of the target
+//!   caller ──► proxy.address() ══ ToTarget ══► target
+//!          ◄═════════════════════ ToCaller ══
 //! ```
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -13,22 +13,22 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use super::line::{Connection, Line};
+use super::faulty_line::{Connection, FaultyLine};
 
 /// Direction of data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
-    To = 0,
-    Back = 1,
+pub(crate) enum Direction {
+    ToTarget = 0,
+    ToCaller = 1,
 }
 
 /// Function that chooses the lines of a connection by the first bytes of the caller. `None` rejects it.
-pub(crate) type Lines = dyn Fn(&TcpStream) -> Option<[Arc<Line>; 2]> + Send + Sync;
+pub(crate) type ChooseLines = dyn Fn(&TcpStream) -> Option<[Arc<FaultyLine>; 2]> + Send + Sync;
 
 struct State {
     target: SocketAddr,
     /// Whether sockets have small buffers.
-    is_shallow: bool,
+    has_small_buffers: bool,
     connections: Vec<Arc<Connection>>,
     threads: Vec<JoinHandle<()>>,
     /// Number of connections so far.
@@ -37,7 +37,7 @@ struct State {
 }
 
 struct Shared {
-    lines: Box<Lines>,
+    lines: Box<ChooseLines>,
     state: Mutex<State>,
 }
 
@@ -50,7 +50,7 @@ impl Shared {
 /// A running proxy. Dropping it closes its connections and joins its threads.
 pub(crate) struct Proxy {
     address: SocketAddr,
-    own: [Arc<Line>; 2],
+    own: [Arc<FaultyLine>; 2],
     shared: Arc<Shared>,
     acceptor: Option<JoinHandle<()>>,
 }
@@ -58,36 +58,42 @@ pub(crate) struct Proxy {
 impl Proxy {
     /// Starts a proxy in front of `target`, without faults.
     pub(crate) fn start(target: SocketAddr) -> Self {
-        let own: [Arc<Line>; 2] = Default::default();
+        let own: [Arc<FaultyLine>; 2] = Default::default();
         let lines = own.clone();
         Self::begin(target, own, Box::new(move |_| Some(lines.clone())))
     }
 
     /// Starts a proxy with a limited number of bytes per second in each direction, and with small buffers.
-    pub(crate) fn narrow(target: SocketAddr, rate: u32) -> Self {
-        let own: [Arc<Line>; 2] = Default::default();
-        own.iter().for_each(|line| line.narrow(rate));
+    pub(crate) fn throttled(target: SocketAddr, rate: u32) -> Self {
+        let own: [Arc<FaultyLine>; 2] = Default::default();
+        own.iter().for_each(|line| line.throttle(rate));
         let lines = own.clone();
         Self::begin_with(target, true, own, Box::new(move |_| Some(lines.clone())))
     }
 
     /// Starts a proxy whose connections use the lines that `lines` returns.
-    pub(crate) fn of_lines(target: SocketAddr, lines: Box<Lines>) -> Self {
+    pub(crate) fn with_lines(target: SocketAddr, lines: Box<ChooseLines>) -> Self {
         Self::begin(target, Default::default(), lines)
     }
 
-    fn begin(target: SocketAddr, own: [Arc<Line>; 2], lines: Box<Lines>) -> Self {
+    fn begin(target: SocketAddr, own: [Arc<FaultyLine>; 2], lines: Box<ChooseLines>) -> Self {
         Self::begin_with(target, false, own, lines)
     }
 
-    fn begin_with(target: SocketAddr, is_shallow: bool, own: [Arc<Line>; 2], lines: Box<Lines>) -> Self {
-        let socket = stream_socket(is_shallow);
+    fn begin_with(
+        target: SocketAddr,
+        has_small_buffers: bool,
+        own: [Arc<FaultyLine>; 2],
+        lines: Box<ChooseLines>,
+    ) -> Self {
+        let socket = stream_socket(has_small_buffers);
         socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
         socket.listen(128).unwrap();
         let listener = TcpListener::from(socket);
         let address = listener.local_addr().unwrap();
         let (connections, threads) = (Vec::new(), Vec::new());
-        let state = Mutex::new(State { target, is_shallow, connections, threads, passed: 0, is_over: false });
+        let state =
+            Mutex::new(State { target, has_small_buffers, connections, threads, passed: 0, is_over: false });
         let shared = Arc::new(Shared { lines, state });
         let accepting = Arc::clone(&shared);
         let acceptor = Some(std::thread::spawn(move || accept_all(&accepting, &listener)));
@@ -104,43 +110,43 @@ impl Proxy {
         self.shared.lock().target = target;
     }
 
-    /// Closes all open connections, and refuses new ones until [`Proxy::mend`] is called.
+    /// Closes all open connections, and refuses new ones until [`Proxy::heal`] is called.
     pub(crate) fn cut(&self) {
         self.own.iter().for_each(|line| line.cut());
     }
 
     /// Closes all open connections, but accepts new ones.
-    pub(crate) fn cut_once(&self) {
-        self.own.iter().for_each(|line| line.cut_once());
+    pub(crate) fn close_connections(&self) {
+        self.own.iter().for_each(|line| line.close_connections());
     }
 
     /// Holds back all data of this direction, and closes no connection.
-    pub(crate) fn freeze(&self, way: Way) {
-        self.own[way as usize].freeze();
+    pub(crate) fn freeze(&self, direction: Direction) {
+        self.own[direction as usize].freeze();
     }
 
     /// Delays each piece of data of this direction.
-    pub(crate) fn delay(&self, way: Way, delay: Duration) {
-        self.own[way as usize].delay(delay);
+    pub(crate) fn delay(&self, direction: Direction, delay: Duration) {
+        self.own[direction as usize].delay(delay);
     }
 
     /// Flips a bit of the next piece of data of this direction.
-    pub(crate) fn corrupt_next(&self, way: Way) {
-        self.own[way as usize].corrupt_next();
+    pub(crate) fn corrupt_next(&self, direction: Direction) {
+        self.own[direction as usize].corrupt_next();
     }
 
     /// Passes on half of the next piece of data of this direction, and closes the connection.
-    pub(crate) fn halve_next(&self, way: Way) {
-        self.own[way as usize].halve_next();
+    pub(crate) fn truncate_next(&self, direction: Direction) {
+        self.own[direction as usize].truncate_next();
     }
 
     /// Ends all faults. Data that was held back is passed on.
-    pub(crate) fn mend(&self) {
-        self.own.iter().for_each(|line| line.mend());
+    pub(crate) fn heal(&self) {
+        self.own.iter().for_each(|line| line.heal());
     }
 
     /// Number of connections so far.
-    pub(crate) fn passed(&self) -> usize {
+    pub(crate) fn connection_count(&self) -> usize {
         self.shared.lock().passed
     }
 }
@@ -169,9 +175,9 @@ const SHALLOW_BYTES: usize = 16 << 10;
 
 /// Creates a socket that is neither bound nor connected. The buffer must be set now, because the peer learns its size
 /// when it connects.
-fn stream_socket(is_shallow: bool) -> Socket {
+fn stream_socket(has_small_buffers: bool) -> Socket {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-    if is_shallow {
+    if has_small_buffers {
         socket.set_recv_buffer_size(SHALLOW_BYTES).unwrap();
     }
     socket
@@ -194,11 +200,11 @@ fn accept_all(shared: &Arc<Shared>, listener: &TcpListener) {
 /// Connects a caller with the target, and passes on the data of both.
 fn serve(shared: &Shared, caller: TcpStream) {
     let Some(lines) = (shared.lines)(&caller) else { return };
-    let (target, is_shallow) = {
+    let (target, has_small_buffers) = {
         let state = shared.lock();
-        (state.target, state.is_shallow)
+        (state.target, state.has_small_buffers)
     };
-    let callee = stream_socket(is_shallow);
+    let callee = stream_socket(has_small_buffers);
     if callee.connect_timeout(&target.into(), Duration::from_secs(1)).is_err() {
         return;
     }
@@ -213,7 +219,7 @@ fn serve(shared: &Shared, caller: TcpStream) {
         state.passed += 1;
     }
     std::thread::scope(|scope| {
-        scope.spawn(|| connection.pass_on(Way::Back as usize));
-        connection.pass_on(Way::To as usize);
+        scope.spawn(|| connection.pass_on(Direction::ToCaller as usize));
+        connection.pass_on(Direction::ToTarget as usize);
     });
 }

@@ -30,7 +30,7 @@ impl Run for Child {
     fn run(&mut self) -> Output {
         drop(self.stdin.take());
         let (stdout, stderr) = (self.stdout.take().map(gather), self.stderr.take().map(gather));
-        let status = ended(self);
+        let status = wait_for_exit(self);
         let [stdout, stderr] =
             [stdout, stderr].map(|pipe| pipe.map_or_else(Vec::new, |pipe| output_of(&pipe)));
         let Some(status) = status else {
@@ -42,7 +42,7 @@ impl Run for Child {
 }
 
 /// Waits for the exit status. After the timeout, kills the process and returns `None`.
-pub(crate) fn ended(child: &mut Child) -> Option<ExitStatus> {
+pub(crate) fn wait_for_exit(child: &mut Child) -> Option<ExitStatus> {
     let mut left = TIMEOUT;
     while !left.is_zero() {
         if let Some(status) = child.try_wait().unwrap() {

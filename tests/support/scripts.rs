@@ -7,7 +7,7 @@
 use std::path::Path;
 
 /// Plays every script of `folder`, a path below `tests`, each with a runner of its own.
-pub(crate) fn play_all<R: goldenscript::Runner>(folder: &str, runner: impl Fn() -> R) {
+pub(crate) fn run_scripts<R: goldenscript::Runner>(folder: &str, runner: impl Fn() -> R) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(folder);
     let mut scripts: Vec<_> = folder.read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
     let wanted = std::env::var("SPINNEY_SCRIPT").unwrap_or_default();

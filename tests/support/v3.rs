@@ -8,7 +8,7 @@ use spinney::internals::tree::v3::{
 use spinney::{Builder, Error, Store};
 
 /// TTL of a lease that no test outlives, in seconds.
-pub(crate) const HOUR_S: u64 = 3_600;
+pub(crate) const LONG_TTL_SECONDS: u64 = 3_600;
 
 /// Opens a store, and enables v3.
 pub(crate) fn open(builder: Builder) -> Store {
@@ -18,10 +18,10 @@ pub(crate) fn open(builder: Builder) -> Store {
 }
 
 pub(crate) fn put(key: &str, value: impl AsRef<[u8]>) -> Op {
-    leased(key, value, 0)
+    put_with_lease(key, value, 0)
 }
 
-pub(crate) fn leased(key: &str, value: impl AsRef<[u8]>, lease: LeaseId) -> Op {
+pub(crate) fn put_with_lease(key: &str, value: impl AsRef<[u8]>, lease: LeaseId) -> Op {
     Op::Put(Put { key: key.into(), value: Some(Value::new(value.as_ref())), lease: Some(lease) })
 }
 
@@ -35,12 +35,12 @@ pub(crate) fn has_value(key: &str, value: impl AsRef<[u8]>) -> Compare {
 }
 
 /// Returns a transaction without comparisons.
-pub(crate) fn all(ops: impl IntoIterator<Item = Op>) -> Action {
+pub(crate) fn txn_of(ops: impl IntoIterator<Item = Op>) -> Action {
     Action::Txn(Txn { success: ops.into_iter().collect(), ..Txn::default() })
 }
 
 pub(crate) fn grant(id: LeaseId) -> Action {
-    Action::Grant { id, ttl_s: HOUR_S }
+    Action::Grant { id, ttl_s: LONG_TTL_SECONDS }
 }
 
 pub(crate) fn revoke(id: LeaseId) -> Action {
@@ -60,7 +60,7 @@ pub(crate) fn run(store: &Store, action: Action) -> Reply {
 /// Runs one operation, and returns the revision after it.
 #[track_caller]
 pub(crate) fn write(store: &Store, op: Op) -> Revision {
-    run(store, all([op])).revision
+    run(store, txn_of([op])).revision
 }
 
 pub(crate) fn revision(store: &Store) -> Revision {
@@ -74,6 +74,6 @@ pub(crate) fn get(store: &Store, key: &str) -> Option<(String, Stamp)> {
 }
 
 /// Returns value and lease of a key.
-pub(crate) fn holder(store: &Store, key: &str) -> Option<(String, LeaseId)> {
+pub(crate) fn value_and_lease(store: &Store, key: &str) -> Option<(String, LeaseId)> {
     get(store, key).map(|(value, stamp)| (value, stamp.lease))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use spinney::{Error, Index, NOTE_BYTES_MAX, Store};
 
 use crate::any_store_with;
-use crate::support::{directory, patiently, wait_until};
+use crate::support::{directory, retry_while_locked, wait_until};
 
 const TTL: Duration = Duration::from_secs(900);
 
@@ -130,7 +130,7 @@ fn a_directory_beyond_the_limit_of_bytes_loses_only_its_own_past() {
 #[test]
 fn edits_survive_restarts_snapshots_backups_and_imports() {
     let (data, restored) = (directory(), directory());
-    let open = |path| patiently(|| Store::builder().dir(path).history(1).open()).unwrap();
+    let open = |path| retry_while_locked(|| Store::builder().dir(path).history(1).open()).unwrap();
     let store = open(data.path());
     // Several blocks of a snapshot.
     let value = "x".repeat(100_000);
@@ -169,7 +169,7 @@ fn a_backup_has_the_name_of_a_store_without_a_cluster() {
     let mut backup = Vec::new();
     store.backup(&mut backup).unwrap();
     Store::restore(&backup[..], restored.path()).unwrap();
-    let store = patiently(|| Store::builder().dir(restored.path()).member("new").open()).unwrap();
+    let store = retry_while_locked(|| Store::builder().dir(restored.path()).member("new").open()).unwrap();
     store.set("/a", 2).unwrap();
     let edits = store.edits("/a").wait().unwrap();
     let authors: Vec<_> = edits.iter().map(|edit| edit.author.as_ref().unwrap().to_string()).collect();

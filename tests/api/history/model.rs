@@ -7,7 +7,7 @@ use arbitrary::Unstructured;
 use spinney::internals::tree::{Command, EditLimits, EditLog, Signature, Tree, undo_edits};
 use spinney::{Edit, Index, Key, Node, Timestamp};
 
-use crate::model::duel::content_of;
+use crate::model::comparison::content_of;
 use crate::model::steps::{self, Step};
 use crate::model::{Content, Model};
 use crate::support::{Random, quick_and_long, seeds};
@@ -114,7 +114,7 @@ fn permanent_files(content: &Content) -> Content {
 fn content(node: Option<&Node>) -> Content {
     let Some(node) = node else { return Content::new() };
     let mut content = content_of(node);
-    content.insert(node.key().to_string(), crate::model::duel::entry(node));
+    content.insert(node.key().to_string(), crate::model::comparison::entry(node));
     content.remove("/");
     content
 }

@@ -9,7 +9,7 @@ use spinney::{Error, Store};
 
 use super::{Member, TIMEOUT, assert_not_mirrored};
 use crate::support::jobs::{JobThread, LONG_TTL, YEARLY, completed_periods};
-use crate::support::proxy::{Proxy, Way};
+use crate::support::proxy::{Direction, Proxy};
 use crate::support::wait_until;
 
 /// Shortest TTL on a mirror with default settings.
@@ -111,11 +111,11 @@ fn a_lock_survives_the_lost_answer_of_a_renewal() {
     let member = Member::start();
     let (mirror, proxy) = member.mirror_behind_proxy("/jobs");
     let lock = mirror.lock("/jobs/nightly").ttl(Duration::from_secs(12)).acquire().wait().unwrap();
-    proxy.freeze(Way::Back);
+    proxy.freeze(Direction::ToCaller);
     await_renewal(&member.store, lock.key());
     proxy.cut();
     wait_until("the mirror has no member", || mirror.status().mirror.unwrap().member.is_none());
-    proxy.mend();
+    proxy.heal();
     (0..3).for_each(|_| await_renewal(&member.store, lock.key()));
     assert!(lock.is_held());
 }
@@ -130,7 +130,7 @@ fn a_mirror_that_is_cut_off_loses_its_lock_before_the_next_holder_gets_it() {
     let _next = member.store.lock("/jobs/nightly").acquire().wait_timeout(TIMEOUT).unwrap().unwrap();
     assert!(!lock.is_held() && mirror.get(lock.key()).is_ok(), "only its own clock can tell it");
     assert_eq!(lock.lost().wait().unwrap(), Loss::Expired);
-    proxy.mend();
+    proxy.heal();
     assert!(matches!(mirror.txn().check_held(&lock).commit(), Err(Error::CompareFailed { .. })));
 }
 
@@ -181,7 +181,7 @@ fn a_key_that_is_announced_during_an_outage_appears_afterwards() {
     assert!(mirror.set("/other", "").is_err());
     assert!(here.problem().unwrap().contains("waiting for the store"));
 
-    proxy.mend();
+    proxy.heal();
     wait_until("the key appears", || member.store.get("/web/1").is_ok());
 }
 
@@ -193,14 +193,14 @@ fn a_job_finds_out_that_its_commit_was_applied_although_the_response_was_lost() 
     let link = Arc::clone(&proxy);
     let first_run = Once::new();
     let replica = JobThread::start(&mirror, "every 100ms".parse().unwrap(), LONG_TTL, move |_| {
-        first_run.call_once(|| link.freeze(Way::Back));
+        first_run.call_once(|| link.freeze(Direction::ToCaller));
         Ok(())
     });
 
     wait_until("the commit is applied", || !completed_periods(&member.store).is_empty());
     proxy.cut();
     wait_until("the mirror has no member", || mirror.status().mirror.unwrap().member.is_none());
-    proxy.mend();
+    proxy.heal();
 
     wait_until("the job continues", || completed_periods(&member.store).len() >= 2);
     assert!(!replica.has_reported("may run again"));

@@ -8,7 +8,7 @@ use spinney::settings::Live;
 use spinney::{Error, Index, Store};
 
 use super::{Member, TIMEOUT, assert_not_mirrored};
-use crate::support::proxy::Way;
+use crate::support::proxy::Direction;
 use crate::support::{directory, now, wait_until};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -69,12 +69,12 @@ fn applied_waits_for_each_mirror_and_members_sums_them_up() {
     let (on_member, on_fast, on_slow) = (start(&member.store), start(&fast), start(&slow));
     wait_until("both are counted", || mirrors(&on_member) == 2);
 
-    proxy.freeze(Way::Back);
+    proxy.freeze(Direction::ToCaller);
     let index = edit(&member.store, "80", 4);
     for app in [&on_member, &on_fast] {
         assert_eq!(app.applied(index).wait_timeout(Duration::from_millis(300)).unwrap(), None);
     }
-    proxy.mend();
+    proxy.heal();
     on_fast.applied(index).wait().unwrap();
     assert_eq!([&on_member, &on_fast, &on_slow].map(|app| app.load().port), [80; 3]);
     let rows = on_slow.members().unwrap();
@@ -293,7 +293,7 @@ fn settings_start_from_the_cache_without_a_member_and_follow_when_it_is_back() {
     let mirror = connector.request_timeout(Duration::from_millis(200)).connect().unwrap();
     let app = start(&mirror);
     assert_eq!(app.load().port, 80);
-    proxy.mend();
+    proxy.heal();
     wait_until("the edit arrives", || app.load().port == 81);
     let on_member = start(&member.store);
     wait_until("it is counted", || mirrors(&on_member) == 1);

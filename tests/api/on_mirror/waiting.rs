@@ -3,7 +3,7 @@
 use spinney::Store;
 
 use super::{Member, TIMEOUT};
-use crate::support::proxy::Way;
+use crate::support::proxy::Direction;
 use crate::waiting::{begin, block_on};
 
 #[test]
@@ -18,7 +18,7 @@ fn calls_of_a_mirror_do_not_block_while_its_member_is_silent() {
     let connector = Store::connector([format!("http://{}", proxy.address())]).request_timeout(TIMEOUT);
 
     // This thread lets the answers through only after each call has returned to it.
-    proxy.freeze(Way::Back);
+    proxy.freeze(Direction::ToCaller);
     let latest = begin(mirror.get_latest_async("/app/workers"));
     let earlier = begin(mirror.get_at_async("/app/workers", old));
     let history = begin(mirror.history_async("/app/workers"));
@@ -27,7 +27,7 @@ fn calls_of_a_mirror_do_not_block_while_its_member_is_silent() {
     let connected = begin(connector.connect_async());
     let watch = mirror.watch("/app/workers").start().unwrap();
     let event = begin(watch.recv_async());
-    proxy.mend();
+    proxy.heal();
 
     block_on(async {
         assert_eq!(latest.await.unwrap().parse(), Some(2));

@@ -45,7 +45,7 @@ impl Api {
 
     #[track_caller]
     fn expect(&self, field: &str, expected: Value) {
-        let has_come = crate::support::comes(|| self.get("/app")[field] == expected);
+        let has_come = crate::support::becomes_true(|| self.get("/app")[field] == expected);
         assert!(has_come, "{field} is not {expected}: {:#}", self.get("/app"));
     }
 

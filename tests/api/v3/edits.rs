@@ -4,18 +4,23 @@ use spinney::internals::submit_v3;
 use spinney::internals::tree::v3::{self, Action};
 use spinney::{Author, Error, Node, Store};
 
-use crate::support::v3::{all, delete, grant, holder, leased, open, put, revision, revoke, run, write};
+use crate::support::v3::{
+    delete, grant, open, put, put_with_lease, revision, revoke, run, txn_of, value_and_lease, write,
+};
 use crate::support::{Random, seeds, wait_until};
 
 #[test]
 fn a_write_is_an_edit_with_its_author_and_the_use_of_a_lease_is_none() {
     let store = open(Store::builder());
     let author = Some(Author::User("ann".to_owned()));
-    submit_v3(&store, all([put("/app/a", "1"), put("/app/b", "2")]), author.clone()).wait().unwrap().unwrap();
+    submit_v3(&store, txn_of([put("/app/a", "1"), put("/app/b", "2")]), author.clone())
+        .wait()
+        .unwrap()
+        .unwrap();
     run(&store, grant(1));
-    write(&store, leased("/app/locks/job/1", "me", 1));
+    write(&store, put_with_lease("/app/locks/job/1", "me", 1));
     write(&store, delete("/app/locks/job/1"));
-    write(&store, leased("/app/locks/job/1", "me", 1));
+    write(&store, put_with_lease("/app/locks/job/1", "me", 1));
     run(&store, Action::Renew { id: 1 });
     run(&store, revoke(1));
     let edits = store.edits("/").wait().unwrap();
@@ -31,7 +36,7 @@ fn a_file_that_moves_back_when_a_lease_expires_stays_in_the_edits() {
     // The lease may expire before the put.
     wait_until("a key has a short lease", || {
         let _ = submit_v3(&store, Action::Grant { id: 1, ttl_s: 1 }, None).wait();
-        submit_v3(&store, all([leased("/a/b", "me", 1)]), None).wait().unwrap().is_ok()
+        submit_v3(&store, txn_of([put_with_lease("/a/b", "me", 1)]), None).wait().unwrap().is_ok()
     });
     wait_until("the lease expires", || store.get("/a").is_ok_and(|node| !node.is_dir()));
     store.txn().set("/other", 1).set("/other", 2).commit().unwrap();
@@ -45,23 +50,23 @@ fn a_revert_leaves_leased_keys_alone() {
     let store = open(Store::builder());
     run(&store, grant(1));
     run(&store, grant(2));
-    run(&store, all([put("/app/port", "80"), put("/app/taken", "old"), put("/app/moved", "old")]));
-    run(&store, all([leased("/app/gone", "first", 1), leased("/app/held", "first", 2)]));
+    run(&store, txn_of([put("/app/port", "80"), put("/app/taken", "old"), put("/app/moved", "old")]));
+    run(&store, txn_of([put_with_lease("/app/gone", "first", 1), put_with_lease("/app/held", "first", 2)]));
     let good = store.index();
     run(&store, revoke(1));
-    run(&store, all([put("/app/port", "81"), put("/app/moved", "new")]));
+    run(&store, txn_of([put("/app/port", "81"), put("/app/moved", "new")]));
     let taken = ["/app/taken", "/app/held", "/app/new", "/app/moved/below"];
-    run(&store, all(taken.map(|key| leased(key, "second", 2))));
+    run(&store, txn_of(taken.map(|key| put_with_lease(key, "second", 2))));
 
     let before = revision(&store);
     store.revert("/app", good).wait().unwrap();
     assert_eq!(revision(&store), before + 1);
-    assert_eq!(holder(&store, "/app/gone"), None);
+    assert_eq!(value_and_lease(&store, "/app/gone"), None);
     for (key, value) in [("/app/port", "80"), ("/app/moved", "old")] {
-        assert_eq!(holder(&store, key), Some((value.to_owned(), 0)), "{key}");
+        assert_eq!(value_and_lease(&store, key), Some((value.to_owned(), 0)), "{key}");
     }
     for key in taken {
-        assert_eq!(holder(&store, key), Some(("second".to_owned(), 2)), "{key}");
+        assert_eq!(value_and_lease(&store, key), Some(("second".to_owned(), 2)), "{key}");
     }
 }
 
@@ -69,10 +74,10 @@ fn a_revert_leaves_leased_keys_alone() {
 fn the_library_can_delete_the_file_of_a_lease() {
     let store = open(Store::builder());
     run(&store, grant(1));
-    write(&store, leased("/a", "1", 1));
+    write(&store, put_with_lease("/a", "1", 1));
     let path = format!("{}/{:016x}", v3::LEASES, 1);
     assert_eq!(store.delete(&path).unwrap().key().as_str(), path);
-    assert_eq!(holder(&store, "/a"), None);
+    assert_eq!(value_and_lease(&store, "/a"), None);
 }
 
 /// Returns path and value of the files at and below `top`, with or without those that have a lease.
@@ -91,9 +96,9 @@ fn write_randomly(store: &Store, seed: u64) -> Vec<spinney::View> {
         let (key, value) = (KEYS[random.below(KEYS.len() as u64) as usize], step.to_string());
         let actions = match random.below(8) {
             0 => vec![revoke(1), grant(1)],
-            1 | 2 => vec![all([leased(key, value, 1)])],
-            3 | 4 => vec![all([delete(key)])],
-            _ => vec![all([put(key, value)])],
+            1 | 2 => vec![txn_of([put_with_lease(key, value, 1)])],
+            3 | 4 => vec![txn_of([delete(key)])],
+            _ => vec![txn_of([put(key, value)])],
         };
         actions.into_iter().for_each(|action| drop(run(store, action)));
         store.view()

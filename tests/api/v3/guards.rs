@@ -6,7 +6,9 @@ use spinney::internals::submit_v3;
 use spinney::internals::tree::v3::{self, Action, KeyRange, Op, Txn};
 use spinney::{Author, Error, Node, Store};
 
-use crate::support::v3::{all, delete, grant, has_value, leased, open, put, revoke, run, try_run, write};
+use crate::support::v3::{
+    delete, grant, has_value, open, put, put_with_lease, revoke, run, try_run, txn_of, write,
+};
 
 /// Requires a file `port` with a number.
 fn check(app: Option<&Node>) -> Result<(), String> {
@@ -34,9 +36,9 @@ fn a_guard_refuses_puts_deletions_and_moves() {
         for op in
             [put(&key("/port"), "http"), delete(&key("/port")), everything, put(&key("/port/tls"), "443")]
         {
-            assert_eq!(refusal(&store, all([op])), "the port must be a number");
+            assert_eq!(refusal(&store, txn_of([op])), "the port must be a number");
         }
-        let action = all([put(&key("/port"), "81"), put(&key("-other"), "x")]);
+        let action = txn_of([put(&key("/port"), "81"), put(&key("-other"), "x")]);
         let author = Some(Author::User("ann".to_owned()));
         assert_eq!(submit_v3(&store, action, author.clone()).wait().unwrap().unwrap().revision, 3);
         assert_eq!(store.edits(dir).wait().unwrap()[1].author, author);
@@ -54,7 +56,8 @@ fn only_the_branch_that_runs_is_checked() {
     };
     assert!(run(&store, swap("80")).succeeded);
     refusal(&store, swap("80"));
-    let unknown_lease = submit_v3(&store, all([leased("/app/port", "82", 7)]), None).wait().unwrap();
+    let unknown_lease =
+        submit_v3(&store, txn_of([put_with_lease("/app/port", "82", 7)]), None).wait().unwrap();
     assert_eq!(unknown_lease, Err(v3::Error::LeaseNotFound));
 }
 
@@ -84,10 +87,10 @@ fn a_branch_that_changes_after_the_check_is_checked_again() {
 fn a_guarded_key_gets_no_lease_and_no_guard_keeps_a_lease_alive() {
     let store = open(Store::builder());
     run(&store, grant(7));
-    write(&store, leased("/app/port", "80", 7));
+    write(&store, put_with_lease("/app/port", "80", 7));
     let _guard = store.guard("/app", check).wait().unwrap();
-    assert!(refusal(&store, all([leased("/app/name", "web", 7)])).contains("cannot have a lease"));
-    run(&store, all([put("/app/name", "web"), leased("/outside", "1", 7)]));
+    assert!(refusal(&store, txn_of([put_with_lease("/app/name", "web", 7)])).contains("cannot have a lease"));
+    run(&store, txn_of([put("/app/name", "web"), put_with_lease("/outside", "1", 7)]));
     run(&store, revoke(7));
     assert!(store.get("/app/port").is_err());
 }

@@ -11,12 +11,12 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::servers::set_sizes_of_run;
-use crate::support::addresses::{free_address, own_host};
+use crate::support::addresses::{free_address, unique_host};
 use crate::support::http_client::{Client, Reply};
 pub(crate) use crate::support::launcher::spinney;
 use crate::support::launcher::{Launch as _, Process, clean_command, signal_process};
 use crate::support::links::Links;
-use crate::support::{EXACT_ALLOCATOR, comes, directory, directory_on_disk, wait_until};
+use crate::support::{MALLOC_VARIABLES, becomes_true, directory, directory_on_disk, wait_until};
 
 /// Timeout of a request. It is longer than the timeout of the members.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,7 +83,7 @@ impl Cluster {
     pub(crate) fn prepared(count: usize, flags: &[&str]) -> Self {
         let flags = flags.iter().map(|&flag| flag.to_owned()).collect();
         let (members, directory) = (Vec::new(), directory());
-        let mut cluster = Self { members, host: own_host(), directory, flags, links: None };
+        let mut cluster = Self { members, host: unique_host(), directory, flags, links: None };
         for _ in 0..count {
             cluster.new_member();
         }
@@ -145,7 +145,7 @@ impl Cluster {
         let log = File::options().create(true).append(true).open(self.log(member)).unwrap();
         let program = self.members[member].program.as_ref();
         let mut command = program.map_or_else(spinney, clean_command);
-        set_sizes_of_run(command.envs(EXACT_ALLOCATOR));
+        set_sizes_of_run(command.envs(MALLOC_VARIABLES));
         command.args(["serve", "--initial-cluster-state", state, "--data-dir"]).arg(self.data(member));
         command.args(["--initial-cluster", &self.initial_cluster()]).args(&self.flags).args(flags);
         let peer_url = self.peer_url(self.members[member].peers);
@@ -236,7 +236,7 @@ impl Cluster {
     /// Waits until all running members are healthy.
     pub(crate) fn wait_until_well(&self) {
         for member in 0..self.members.len() {
-            if self.members[member].child.is_some() && !comes(|| self.is_well(member)) {
+            if self.members[member].child.is_some() && !becomes_true(|| self.is_well(member)) {
                 (0..self.members.len()).for_each(|member| self.print_state(member));
                 panic!("{} is not well", self.members[member].name);
             }

@@ -27,7 +27,7 @@ fn invalid_settings_for_tls_between_members_are_reported() {
     authority.sign("member");
     authority.sign("other");
     let [certificate, key, other, ca] =
-        ["member.crt", "member.key", "other.key", "ca.crt"].map(|name| authority.word(name));
+        ["member.crt", "member.key", "other.key", "ca.crt"].map(|name| authority.path_argument(name));
     let listen = ["--listen-peer-urls", "https://127.0.0.1:0"];
     let cases: [(&[&str], &str); 9] = [
         (&[], "https:// needs --peer-cert-file and --peer-key-file, or --peer-auto-tls"),
@@ -96,7 +96,7 @@ pub(super) fn with_certificates(authority: &Authority, members: usize) -> Cluste
         ("--peer-key-file", "member.key"),
         ("--peer-trusted-ca-file", "ca.crt"),
     ] {
-        cluster.flags.extend([flag.to_owned(), authority.word(file)]);
+        cluster.flags.extend([flag.to_owned(), authority.path_argument(file)]);
     }
     cluster
 }
@@ -132,7 +132,7 @@ fn renewed_certificates_are_used_while_clients_write() {
     let authority = Authority::new("members");
     let mut cluster = with_certificates(&authority, 3);
     let host = host(&cluster);
-    authority.sign_for_a_time("member", &host, LIFETIME);
+    authority.sign_with_lifetime("member", &host, LIFETIME);
     (0..3).for_each(|member| cluster.start(member, "new"));
     cluster.wait_until_well();
     let (counted, changes) = counters::during(&mut cluster, |cluster, load| {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use spinney::{Pending, Store};
 
 use super::cluster::Cluster;
-use crate::support::addresses::{free_address, own_host};
+use crate::support::addresses::{free_address, unique_host};
 use crate::support::{directory, wait_until};
 
 const WRITERS: usize = 4;
@@ -68,7 +68,7 @@ impl Drop for Ending<'_> {
 fn forwarded_writes_are_applied_once_although_leaders_are_killed() {
     let mut cluster = Cluster::of_three(&[]);
     let directory = directory();
-    let listen = free_address(&own_host()).to_string();
+    let listen = free_address(&unique_host()).to_string();
     let learner = Store::builder().dir(directory.path()).member("asked").listen(listen).learner();
     let asked = learner.join(cluster.members[0].peers.to_string()).request_timeout(TIMEOUT).open().unwrap();
     let shared = Shared::default();

@@ -16,9 +16,9 @@ use super::watchers::{self, WatchedChange};
 use super::{moving, storm};
 use crate::servers::Server;
 use crate::support::addresses::free_address;
-use crate::support::mounted::Mounted;
 use crate::support::run::Run as _;
-use crate::support::{bytes_of, directory, wait_until};
+use crate::support::small_file_system::SmallFileSystem;
+use crate::support::{directory, directory_bytes, wait_until};
 
 /// Number of acknowledged writes to wait for after each step.
 const PROGRESS: usize = 100;
@@ -58,7 +58,7 @@ const LARGE_WRITES: usize = 600;
 /// Disks of the members: small file systems if the test may mount them, or else directories.
 struct Disks {
     /// Empty if mounting is not permitted.
-    mounted: Vec<Mounted>,
+    mounted: Vec<SmallFileSystem>,
     directory: TempDir,
 }
 
@@ -68,7 +68,7 @@ impl Disks {
         let paths = (0..MEMBERS).map(|member| directory.path().join(member.to_string()));
         let mount = |path: PathBuf| {
             fs::create_dir(&path).unwrap();
-            Mounted::with(DISK_BYTES, &path)
+            SmallFileSystem::mount(DISK_BYTES, &path)
         };
         let mounted = paths.map(mount).collect::<Vec<_>>().into_iter().flatten().collect();
         Self { mounted, directory }
@@ -227,7 +227,7 @@ impl Operations<'_> {
         for _ in 0..LARGE_WRITES {
             self.write_large(others[0]);
             for &other in &others {
-                let bytes = bytes_of(&self.disks.path(other).join("data"));
+                let bytes = directory_bytes(&self.disks.path(other).join("data"));
                 assert!(bytes < DISK_BYTES / 4 * 3, "{} has {bytes} bytes", self.cluster.members[other].name);
             }
         }

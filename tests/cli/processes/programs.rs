@@ -18,9 +18,9 @@ use crate::skipped;
 use crate::support::addresses::free_addresses;
 use crate::support::http_client::Client;
 use crate::support::launcher::{Launch as _, Process, signal_process};
-use crate::support::manual::transcript;
 use crate::support::run::Run as _;
-use crate::support::{comes, directory};
+use crate::support::transcripts::transcript;
+use crate::support::{becomes_true, directory};
 
 const PAGE: &str = "docs/guides/programs.md";
 const SECTIONS: [&str; 4] = ["A password", "Two backends", "The proxy", "A job"];
@@ -131,13 +131,16 @@ impl Host {
         let child = self.services[service].child.as_mut().unwrap();
         let victim = victim.unwrap_or(child.id()).to_string();
         Command::new("kill").args(["-s", "KILL", &victim]).run();
-        assert!(comes(|| child.try_wait().unwrap().is_some()), "the service has outlived process {victim}");
+        assert!(
+            becomes_true(|| child.try_wait().unwrap().is_some()),
+            "the service has outlived process {victim}"
+        );
         self.services[service].child = None;
     }
 
     /// Waits until `holds`, and restarts the services that end meanwhile. Returns false after the timeout.
     fn comes(&mut self, mut holds: impl FnMut(&Self) -> bool) -> bool {
-        comes(|| {
+        becomes_true(|| {
             thread::sleep(PAUSE);
             for service in 0..self.services.len() {
                 if self.services[service]
@@ -175,7 +178,7 @@ impl Drop for Host {
             if child.try_wait().unwrap().is_none() {
                 // SIGKILL would leave the workers of nginx behind.
                 signal_process(child, "TERM");
-                comes(|| child.try_wait().unwrap().is_some());
+                becomes_true(|| child.try_wait().unwrap().is_some());
                 child.kill_and_wait();
             }
         }

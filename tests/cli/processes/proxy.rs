@@ -17,10 +17,10 @@ use std::thread::JoinHandle;
 use tempfile::TempDir;
 
 use super::cluster::{Cluster, call, json, spinney, url};
-use crate::support::addresses::{free_address, own_host};
+use crate::support::addresses::{free_address, unique_host};
 use crate::support::http_client::{Client, Reply};
 use crate::support::launcher::{Launch as _, Process, signal_process};
-use crate::support::run::{Run as _, ended};
+use crate::support::run::{Run as _, wait_for_exit};
 use crate::support::{directory, wait_until};
 
 /// A running proxy.
@@ -32,7 +32,7 @@ struct Proxy {
 
 impl Proxy {
     fn start(members: &[SocketAddr], flags: &[&str]) -> Self {
-        Self::start_at(free_address(&own_host()), members, flags)
+        Self::start_at(free_address(&unique_host()), members, flags)
     }
 
     fn start_at(address: SocketAddr, members: &[SocketAddr], flags: &[&str]) -> Self {
@@ -164,7 +164,7 @@ fn clients_continue_while_members_fail_leave_and_join() {
     signal_process(&proxy.child, "TERM");
     assert!(watch.chunk().is_err(), "the response is cut off, not complete");
     let mut proxy = proxy;
-    assert!(ended(&mut proxy.child).is_some_and(|status| status.success()), "{}", proxy.said());
+    assert!(wait_for_exit(&mut proxy.child).is_some_and(|status| status.success()), "{}", proxy.said());
 }
 
 #[test]
@@ -254,7 +254,7 @@ fn a_read_only_proxy_rejects_all_methods_but_get() {
 
 #[test]
 fn without_a_member_the_proxy_responds_as_that_of_etcd() {
-    let unreachable = free_address(&own_host());
+    let unreachable = free_address(&unique_host());
     let proxy = Proxy::start(&[unreachable], &["--proxy-failure-wait", "60000"]);
     let reply = proxy.call("GET", "/v2/keys/a", None);
     let none = "{\"message\":\"httpproxy: unable to get response from 1 endpoint(s)\"}";
@@ -299,7 +299,7 @@ fn a_write_that_may_have_been_applied_is_not_sent_to_another_member() {
 
 #[test]
 fn an_outage_of_a_member_is_logged_once_and_so_is_its_end() {
-    let address = free_address(&own_host());
+    let address = free_address(&unique_host());
     let proxy = Proxy::start(&[address], &["--proxy-failure-wait", "1"]);
     for _ in 0..3 {
         wait_until("the proxy asks the member again", || {
@@ -407,7 +407,7 @@ impl Drop for FakeMember {
 
 #[test]
 fn the_v3_api_is_refused_with_the_way_out() {
-    let proxy = Proxy::start(&[free_address(&own_host())], &[]);
+    let proxy = Proxy::start(&[free_address(&unique_host())], &[]);
     let reply = call(proxy.address, "POST", "/v3/kv/range", Some("{}")).unwrap();
     assert_eq!((reply.head.status, &json(&reply)["code"]), (501, &12.into()));
     assert!(reply.text().contains("use the client URLs of the members"), "{}", reply.text());

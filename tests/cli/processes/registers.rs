@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::cluster::json;
 use super::load::{Alarm, Caller, Load, Outcome, PAUSE};
 use super::watchers::WatchedChange;
-use crate::linear::{self, Call, Operation, Verdict};
+use crate::linearizability::{self, Call, Operation, Verdict};
 use crate::support::Random;
 
 /// Number of registers in use at the same time.
@@ -117,7 +117,7 @@ pub(crate) fn check(histories: Vec<History>, changes: &[WatchedChange]) {
         });
         calls += operations.len();
         operations.sort_by_key(|operation| operation.called);
-        let verdict = linear::check(operations);
+        let verdict = linearizability::check(operations);
         assert_eq!(verdict, Verdict::Linearizable, "register {register}: {operations:#?}");
     }
     println!("{calls} calls to {} registers are linearizable", all.len());

@@ -126,7 +126,7 @@ fn monitoring_gets_answers_before_the_store_is_open() {
     // A gRPC client gets no handshake, so that it sends its calls to other members.
     let mut grpc = TcpStream::connect(address).unwrap();
     grpc.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
-    grpc.set_read_timeout(Some(crate::support::http_client::FOREVER)).unwrap();
+    grpc.set_read_timeout(Some(crate::support::http_client::HANG_TIMEOUT)).unwrap();
     assert_eq!(grpc.read(&mut [0]).unwrap(), 0);
 
     let waiting = begin_read(cluster.members[0].clients);

@@ -135,7 +135,7 @@ fn storm(count: usize, flags: &[&str], faults: usize) {
     are_equal(&cluster, &all, &changes[0]);
     are_complete(&written, &changes[0]);
     registers::check(histories, &changes[0]);
-    println!("{} changes, {} connections", changes[0].len(), cluster.links().passed());
+    println!("{} changes, {} connections", changes[0].len(), cluster.links().connection_count());
 }
 
 /// Causes a fault, checks that a majority continues, and ends the fault.
@@ -147,7 +147,7 @@ fn inject(cluster: &mut Cluster, load: &Load, fault: Fault, random: &mut Random)
     others.retain(|member| *member != leader);
     let second = others[0];
     let affected: Vec<_> = [leader].into_iter().chain(others.drain(..(all.len() - 3) / 2)).collect();
-    let passed = cluster.links().passed();
+    let passed = cluster.links().connection_count();
     println!("{fault:?}: {affected:?} of {}", all.len());
     let goes_on = |when: &str| load.progress(PROGRESS, &format!("{when} {fault:?}"));
     let goes_on_without = |cluster: &Cluster| {
@@ -215,17 +215,17 @@ fn inject(cluster: &mut Cluster, load: &Load, fault: Fault, random: &mut Random)
             for _ in 0..DAMAGED_MESSAGES {
                 let line = lines[random.below(lines.len() as u64) as usize];
                 if matches!(fault, Fault::Truncate) {
-                    line.halve_next()
+                    line.truncate_next()
                 } else {
                     line.corrupt_next()
                 }
                 thread::sleep(DAMAGE_PAUSE);
             }
             goes_on("during");
-            wait_until("damaged connections are replaced", || cluster.links().passed() > passed);
+            wait_until("damaged connections are replaced", || cluster.links().connection_count() > passed);
         }
     }
-    cluster.links().mend();
+    cluster.links().heal();
 }
 
 /// Checks that the members have the same content, byte for byte, and that it matches the changes that

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use tempfile::TempDir;
 
 use super::cluster::{Cluster, spinney, url};
-use crate::support::addresses::{free_address, own_host};
+use crate::support::addresses::{free_address, unique_host};
 use crate::support::launcher::{Launch as _, Process};
 use crate::support::run::Run as _;
 use crate::support::wait_until;
@@ -22,7 +22,7 @@ struct ForeignMember {
 impl ForeignMember {
     fn start(cluster: &Cluster, flags: &[&str]) -> Self {
         let own = crate::support::directory();
-        let free = free_address(&own_host());
+        let free = free_address(&unique_host());
         let founders = format!("n1={},n9={}", url(cluster.members[0].peers), url(free));
         let mut command = spinney();
         command.args(["serve", "--name", "n9", "--listen-client-urls", "http://127.0.0.1:0", "--data-dir"]);

@@ -19,7 +19,7 @@ use crate::support::launcher::{Launch as _, Process, signal_process};
 use crate::support::members::Members;
 use crate::support::proxy::Proxy;
 use crate::support::run::Run as _;
-use crate::support::{comes, directory, wait_until};
+use crate::support::{becomes_true, directory, wait_until};
 
 /// A directory with the template `in`, which is rendered to `out` from the server at `url`.
 struct Site {
@@ -101,7 +101,7 @@ impl Site {
     }
 
     fn wait_for(&self, name: &str, text: &str) {
-        let has_come = comes(|| self.read(name).contains(text));
+        let has_come = becomes_true(|| self.read(name).contains(text));
         assert!(has_come, "{name} lacks {text:?}: {:?}; the log is {}", self.read(name), self.read("log"));
     }
 }
@@ -484,7 +484,7 @@ fn the_number_of_connections_does_not_grow_with_the_keys() {
     assert_eq!(site.text(template), "x".repeat(20));
 
     // One connection finds the keys, and one mirrors them. On a busy machine, a slow attempt may be repeated.
-    assert!(healthy.passed() <= 6, "{} connections", healthy.passed());
+    assert!(healthy.connection_count() <= 6, "{} connections", healthy.connection_count());
 }
 
 #[test]

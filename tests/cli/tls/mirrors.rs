@@ -7,7 +7,7 @@ use spinney::{ClientTls, Error, Store};
 use super::{Proxy, run_as};
 use crate::servers::Server;
 use crate::support::certificates::Authority;
-use crate::support::http_client::FOREVER;
+use crate::support::http_client::HANG_TIMEOUT;
 use crate::support::wait_until;
 
 fn tls_of(ca: &Authority, name: &str) -> ClientTls {
@@ -16,7 +16,7 @@ fn tls_of(ca: &Authority, name: &str) -> ClientTls {
 }
 
 fn connect(url: &str, tls: ClientTls) -> Result<Store, Error> {
-    Store::connector([url]).mirror("/app").tls(tls).request_timeout(FOREVER).connect()
+    Store::connector([url]).mirror("/app").tls(tls).request_timeout(HANG_TIMEOUT).connect()
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn the_certificate_names_the_user_also_through_a_proxy() {
         wait_until("the reader has the change", || reader.get("/app/a").unwrap().value() == url.as_bytes());
     }
 
-    let connector = Store::connector([&server.url]).tls(tls_of(&ca, "reader")).request_timeout(FOREVER);
+    let connector = Store::connector([&server.url]).tls(tls_of(&ca, "reader")).request_timeout(HANG_TIMEOUT);
     let error = connector.mirror("/jobs").connect().unwrap_err().to_string();
     assert!(error.contains("common name") && !error.contains("guest"), "{error}");
 }

@@ -12,7 +12,7 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, Stream
 use super::{KNOWN, Proxy, run_as};
 use crate::servers::spinney;
 use crate::support::certificates::Authority;
-use crate::support::http_client::FOREVER;
+use crate::support::http_client::HANG_TIMEOUT;
 use crate::support::wait_until;
 
 /// Sends a GET request with the certificate of root, and returns the lines of the response.
@@ -32,7 +32,7 @@ fn get(
     let config = builder.with_client_auth_cert(vec![certificate("root.crt")], key).unwrap();
     let connection = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
     let stream = TcpStream::connect(url.strip_prefix("https://").unwrap()).unwrap();
-    stream.set_read_timeout(Some(FOREVER)).unwrap();
+    stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
     let mut stream = StreamOwned::new(connection, stream);
     write!(stream, "GET {target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}\r\n").unwrap();
     BufReader::new(stream).lines().map_while(Result::ok)
@@ -97,7 +97,7 @@ fn the_end_of_a_ca_is_logged_and_in_the_metrics() {
     let proxy = Proxy::start(&authority, &server.url, &OF_ROOT);
     let problem = "has expired at 2020-02-01T00:00:00Z: replace the file";
     proxy.wait_for_line(&format!("ca.crt of the CA \"old\" {problem}"));
-    let file = authority.word("ca.crt");
+    let file = authority.path_argument("ca.crt");
     let end = format!("spinney_certificate_expiry_timestamp_seconds{{file=\"{file}\"}} 1580515200");
     for url in [&proxy.url, &server.url] {
         assert!(get(&authority, url, "/metrics", "").any(|line| line == end), "{url}");

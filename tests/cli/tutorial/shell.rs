@@ -9,10 +9,10 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::servers::LONG_TIMEOUTS;
-use crate::support::addresses::own_host;
+use crate::support::addresses::unique_host;
 use crate::support::launcher::{Launch as _, Process, ignored_test};
-use crate::support::manual::transcript;
-use crate::support::{comes, directory};
+use crate::support::transcripts::transcript;
+use crate::support::{becomes_true, directory};
 
 #[path = "../../../examples/service.rs"]
 mod example;
@@ -53,7 +53,7 @@ impl Shell {
         command.env("TESTS", service.get_program()).env("PROGRAM", env!("CARGO_BIN_EXE_spinney"));
         command.env(CHILD_VARIABLE, "1");
 
-        let mut shell = Self { process: command.launch(), directory, host: own_host() };
+        let mut shell = Self { process: command.launch(), directory, host: unique_host() };
         shell.install("service", &format!(r#"exec "$TESTS" {} > /dev/null"#, arguments.join(" ")));
         let timeouts = LONG_TIMEOUTS.join(" ");
         shell.install(
@@ -94,7 +94,7 @@ impl Shell {
     /// Repeats a command until it prints `expected`. In each line, one `…` can stand for any text.
     pub(crate) fn expect(&mut self, command: &str, expected: &str) {
         let mut output = String::new();
-        let has_come = comes(|| {
+        let has_come = becomes_true(|| {
             output = self.output_of(command);
             if matches_output(expected, &output) {
                 return true;
@@ -111,7 +111,7 @@ impl Shell {
         writeln!(input, "{{ {command}\n}} < /dev/null > partial 2>&1; mv partial output").unwrap();
 
         let path = self.directory.path().join("output");
-        assert!(comes(|| path.exists()), "this does not end: {command}\n{}", self.logs());
+        assert!(becomes_true(|| path.exists()), "this does not end: {command}\n{}", self.logs());
         let output = fs::read_to_string(&path).unwrap();
         fs::remove_file(path).unwrap();
         output.replace(&self.host, "127.0.0.1")

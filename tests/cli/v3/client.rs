@@ -13,8 +13,8 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinSet;
 
 use super::protobuf::{decode, encode};
-use crate::support::grpc::{self, Upload};
-use crate::support::http_client::{self, FOREVER};
+use crate::support::grpc::{self, RequestBody};
+use crate::support::http_client::{self, HANG_TIMEOUT};
 
 /// Name of a method's messages without `Request` or `Response`, its path in gRPC, and its path in JSON.
 const METHODS: [(&str, &str, &str); 17] = [
@@ -47,7 +47,7 @@ pub(super) enum Wire {
 pub(super) struct Client {
     address: SocketAddr,
     json: http_client::Client,
-    grpc: http2::SendRequest<Upload>,
+    grpc: http2::SendRequest<RequestBody>,
     _connection: JoinSet<()>,
     runtime: Runtime,
 }
@@ -103,7 +103,7 @@ impl Client {
     }
 
     fn open_grpc(&mut self, method: &'static str, requests: &[Value], is_all: bool) -> Result<Stream, Value> {
-        let (sender, upload) = Upload::channel();
+        let (sender, upload) = RequestBody::channel();
         requests.iter().for_each(|request| sender.send(framed(method, request)).unwrap());
         let requests = (!is_all).then_some(sender);
         let request = Request::post(format!("http://{}/{}", self.address, paths(method).0));
@@ -155,7 +155,7 @@ impl Stream {
 
 fn wait<T>(runtime: &Runtime, future: impl Future<Output = T>) -> T {
     runtime
-        .block_on(async { tokio::time::timeout(FOREVER, future).await })
+        .block_on(async { tokio::time::timeout(HANG_TIMEOUT, future).await })
         .expect("the server does not respond")
 }
 
@@ -175,7 +175,7 @@ fn unwrapped(mut line: Value) -> Value {
 }
 
 fn framed(method: &str, request: &Value) -> Bytes {
-    grpc::framed(&encode(&format!("{method}Request"), request))
+    grpc::with_prefix(&encode(&format!("{method}Request"), request))
 }
 
 fn status(trailers: &HeaderMap) -> Value {

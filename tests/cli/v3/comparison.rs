@@ -12,7 +12,7 @@ use super::protobuf::{base64, bytes, list, number, readable};
 use super::requests::{Call, Requests, passes};
 use crate::servers::{Server, installed};
 use crate::skipped;
-use crate::support::{seeds, side_by_side};
+use crate::support::{run_seeds_in_parallel, seeds};
 
 /// Number of seeds, of rounds per seed, and of random requests per round: 100,800 in all.
 const SEEDS: u64 = 6;
@@ -28,7 +28,7 @@ fn etcd_and_spinney_give_equal_responses_and_events() {
     if installed("etcd").is_none() {
         return skipped("etcd");
     }
-    side_by_side(seeds(0..SEEDS), |seed| {
+    run_seeds_in_parallel(seeds(0..SEEDS), |seed| {
         let (etcd, mut spinney) = (Server::etcd().unwrap(), Server::with_default_sizes(&[]));
         let mut run = Run::new(seed, [&etcd.url, &spinney.url]);
         for round in 0..ROUNDS {

@@ -10,9 +10,9 @@ use super::client::{Client, Wire};
 use super::protobuf::base64;
 use crate::servers::{Server, clear_settings, installed};
 use crate::skipped;
-use crate::support::manual::{Step, transcript};
 use crate::support::run::Run as _;
-use crate::support::{comes, wait_until};
+use crate::support::transcripts::{Step, transcript};
+use crate::support::{becomes_true, wait_until};
 
 const PAGE: &str = "docs/guides/etcd-v3.md";
 
@@ -60,7 +60,7 @@ impl<'a> Reader<'a> {
             };
             if steps.get(place + 1).is_some_and(|(next, _)| next == "^C") {
                 let _job = Job::start(shell, &output);
-                comes(|| fs::read_to_string(&output).unwrap() == *printed);
+                becomes_true(|| fs::read_to_string(&output).unwrap() == *printed);
                 assert_eq!(fs::read_to_string(&output).unwrap(), *printed, "{command}");
             } else if command != "^C" {
                 let said = run();

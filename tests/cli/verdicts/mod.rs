@@ -16,7 +16,7 @@ use spinney::settings::{Live, Secret, SettingsBuilder};
 use crate::history::serve;
 use crate::own::run;
 use crate::servers::{LONG_TIMEOUTS, spinney};
-use crate::support::http_client::{Client, FOREVER};
+use crate::support::http_client::{Client, HANG_TIMEOUT};
 use crate::support::wait_until;
 
 #[derive(Deserialize)]
@@ -61,7 +61,7 @@ impl Fleet {
         configure: impl FnOnce(&Store) -> SettingsBuilder<T>,
     ) -> Replica<T> {
         let before = self.replicas();
-        let mirror = Store::connector([&self.url]).request_timeout(FOREVER).connect().unwrap();
+        let mirror = Store::connector([&self.url]).request_timeout(HANG_TIMEOUT).connect().unwrap();
         let settings = configure(&mirror).start().wait().unwrap();
         wait_until("the server counts the replica", || self.replicas() > before);
         Replica { _settings: settings, _mirror: mirror }

@@ -8,7 +8,7 @@ use super::{App, Fleet, patient};
 use crate::own::run;
 use crate::servers::{clear_settings, installed};
 use crate::skipped;
-use crate::support::manual::transcript;
+use crate::support::transcripts::transcript;
 use crate::support::wait_until;
 use crate::terminal::on_terminal;
 

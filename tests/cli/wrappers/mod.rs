@@ -24,8 +24,8 @@ use spinney::Store;
 
 use crate::servers::{Server, clear_settings};
 use crate::support::launcher::{Launch as _, Process};
-use crate::support::manual::transcript;
-use crate::support::run::{Run as _, ended};
+use crate::support::run::{Run as _, wait_for_exit};
+use crate::support::transcripts::transcript;
 use crate::support::wait_until;
 
 const LONG: Duration = Duration::from_secs(600);
@@ -94,7 +94,7 @@ impl Site {
     }
 
     fn wait_for(&self, name: &str, text: &str) {
-        let came = crate::support::comes(|| self.read(name).contains(text));
+        let came = crate::support::becomes_true(|| self.read(name).contains(text));
         assert!(came, "{name} lacks {text:?}: {:?}; stderr: {}", self.read(name), self.read("stderr"));
     }
 
@@ -123,7 +123,7 @@ impl Running {
     }
 
     fn status(&mut self) -> ExitStatus {
-        ended(&mut self.0).expect("the process ends")
+        wait_for_exit(&mut self.0).expect("the process ends")
     }
 
     fn code(&mut self) -> Option<i32> {

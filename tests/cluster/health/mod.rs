@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::start_cluster;
 use crate::support::slow_disk::Syncs;
-use crate::support::{transfer_to, wait_until};
+use crate::support::{make_leader, wait_until};
 use spinney::{Error, Pending};
 use trio::{ELECTION, Trio, for_three_elections};
 
@@ -90,9 +90,9 @@ fn without_a_quorum_a_member_reports_the_unreachable_ones() {
 fn a_key_outlives_a_leader_whose_clock_is_an_hour_ahead() {
     let cluster = start_cluster(3, |builder| builder);
     cluster.set_clock_ahead(2, Duration::from_secs(3_600));
-    transfer_to(&cluster.store(0));
+    make_leader(&cluster.store(0));
     cluster.store(0).put("/lock").value("me").ttl(Duration::from_secs(600)).send().unwrap();
-    transfer_to(&cluster.store(2));
+    make_leader(&cluster.store(2));
     cluster.store(1).set("/any", "1").unwrap();
     assert!(cluster.store(1).get("/lock").is_ok(), "the key has expired early");
 }
@@ -111,7 +111,7 @@ fn a_clock_that_differs_from_the_leaders_is_reported() {
     for (leader, differing, wanted) in
         [(0, &[2][..], "ahead of the leader's"), (2, &[0, 1], "behind the leader's")]
     {
-        transfer_to(&cluster.store(leader));
+        make_leader(&cluster.store(leader));
         for &n in differing {
             wait_until("the problem is reported", || {
                 reported(n)
@@ -133,7 +133,7 @@ fn a_leader_does_not_compare_its_clock_with_late_messages_of_its_predecessor() {
         |n: usize| cluster.store(n).status().problems.iter().any(|problem| problem.contains("clock"));
     let leads = |n: usize| cluster.store(n).cluster().unwrap().is_leader();
     cluster.set_clock_ahead(0, Duration::from_secs(100));
-    transfer_to(&cluster.store(0));
+    make_leader(&cluster.store(0));
     wait_until("no other member believes that it leads", || leads(0) && !leads(1) && !leads(2));
 
     // The links keep the heartbeats of the first leader, and deliver them to the second one.

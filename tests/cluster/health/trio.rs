@@ -8,7 +8,7 @@ use spinney::{Builder, MemberId, Store, Term};
 
 use crate::support::members::Members;
 use crate::support::slow_disk::{DiskControl, SlowDisk, Syncs};
-use crate::support::{comes, now, wait_until};
+use crate::support::{becomes_true, now, wait_until};
 
 /// Election timeout. On a busy machine, a heartbeat may be late by a few hundred milliseconds.
 pub(crate) const ELECTION: (Duration, Duration) =
@@ -60,7 +60,7 @@ impl Trio {
     pub(crate) fn wait_until_healthy(&self) {
         for n in 0..3 {
             let mut problems = Vec::new();
-            let is_healthy = comes(|| {
+            let is_healthy = becomes_true(|| {
                 problems = self.problems(n);
                 problems.is_empty()
             });
@@ -88,7 +88,7 @@ impl Trio {
     /// Waits until a member reports a problem with this text.
     pub(crate) fn wait_for_problem(&self, n: usize, text: &str) {
         let mut problems = Vec::new();
-        let is_reported = comes(|| {
+        let is_reported = becomes_true(|| {
             problems = self.problems(n);
             problems.iter().any(|problem| problem.contains(text))
         });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use spinney::internals::net::{NetConfig, Priority, Rejection, SendError};
 
 use super::member::{Member, exchange_messages, id, identity, number, secret, settings};
-use crate::support::proxy::{Proxy, Way};
+use crate::support::proxy::{Direction, Proxy};
 use crate::support::wait_until;
 
 #[test]
@@ -21,14 +21,14 @@ fn a_cut_connection_is_reported_at_once_and_replaced() {
     for round in 0..5 {
         let last = *sessions.last().unwrap();
         if round % 2 == 0 {
-            proxy.cut_once();
+            proxy.close_connections();
         } else {
             proxy.cut();
         }
         assert_eq!((one.disconnected(2), two.disconnected(1)), last);
         if round % 2 == 1 {
             assert_eq!(one.send(2, Priority::Data, vec![1]), Err(SendError::NotConnected));
-            proxy.mend();
+            proxy.heal();
         }
         let next = (one.connected(2), two.connected(1));
         assert!(next.0 > last.0 && next.1 > last.1);
@@ -50,9 +50,9 @@ fn a_damaged_connection_is_closed_and_replaced() {
             let broken = |member: &Member| member.endpoint.stats().broken_frames;
             let before = (broken(&one), broken(&two));
             match round % 3 {
-                0 => proxy.corrupt_next(Way::To),
-                1 => proxy.corrupt_next(Way::Back),
-                _ => proxy.halve_next(Way::To),
+                0 => proxy.corrupt_next(Direction::ToTarget),
+                1 => proxy.corrupt_next(Direction::ToCaller),
+                _ => proxy.truncate_next(Direction::ToTarget),
             }
             // The damaged bytes may come a few messages later.
             wait_until("the session ends", || {
@@ -92,10 +92,10 @@ fn a_silent_link_is_detected() {
         std::thread::sleep(Duration::from_millis(1800));
         session.is_some() && one.session(2) == session
     });
-    proxy.freeze(Way::Back);
+    proxy.freeze(Direction::ToCaller);
     one.disconnected(2);
     two.disconnected(1);
-    proxy.mend();
+    proxy.heal();
     one.connected(2);
     exchange_messages(&one, 1, &two, 2);
 }
@@ -105,13 +105,13 @@ fn a_slow_link_delivers_all_messages() {
     let one = Member::start(1);
     let two = Member::start(2);
     let proxy = Proxy::start(two.address());
-    proxy.delay(Way::To, Duration::from_millis(20));
-    proxy.delay(Way::Back, Duration::from_millis(20));
+    proxy.delay(Direction::ToTarget, Duration::from_millis(20));
+    proxy.delay(Direction::ToCaller, Duration::from_millis(20));
     one.peers(&[(2, proxy.address())]);
     one.connected(2);
     for n in 0..500_u64 {
         one.send_when_possible(2, Priority::Data, &n.to_le_bytes());
     }
     assert!(two.messages(500).iter().map(|(_, _, bytes)| number(bytes)).eq(0..500));
-    assert_eq!(proxy.passed(), 1);
+    assert_eq!(proxy.connection_count(), 1);
 }

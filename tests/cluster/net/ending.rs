@@ -6,13 +6,13 @@ use std::time::Duration;
 use spinney::internals::net::{NetConfig, Priority, SendError};
 
 use super::member::{Member, identity, nowhere, pair_with, settings};
-use crate::support::{is_alone, now, quick_and_long, threads, wait_until};
+use crate::support::{in_own_process, now, quick_and_long, store_threads, wait_until};
 
 quick_and_long!(stopping_leaves_no_thread_and_waits_for_no_timeout, 2, 10);
 
 /// Runs in a process of its own, because it counts threads.
 fn stopping_leaves_no_thread_and_waits_for_no_timeout(rounds: u32) {
-    if !is_alone() {
+    if !in_own_process() {
         return;
     }
     // So long that a thread that waits for one of these timeouts would still run at the end.
@@ -43,7 +43,7 @@ fn stopping_leaves_no_thread_and_waits_for_no_timeout(rounds: u32) {
         assert_eq!(one.send(2, Priority::Data, vec![0]), Err(SendError::Stopped));
         one.endpoint.stop();
         drop(two);
-        wait_until("all threads have ended", || threads().is_empty());
+        wait_until("all threads have ended", || store_threads().is_empty());
         drop(silent);
     }
 }

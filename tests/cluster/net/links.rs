@@ -6,7 +6,7 @@ use std::time::Duration;
 use spinney::internals::net::{Event, Priority, Refusal, SendError};
 
 use super::member::{Member, exchange_messages, id, identity, nowhere, number, pair_with, secret, settings};
-use crate::support::proxy::{Proxy, Way};
+use crate::support::proxy::{Direction, Proxy};
 use crate::support::wait_until;
 
 #[test]
@@ -106,7 +106,7 @@ fn a_later_life_replaces_an_earlier_one_and_nothing_of_that_comes_after() {
     let first = one.connected(2);
     earlier.connected(1);
     // The link holds back the messages of the earlier process, and the end of its connection.
-    proxy.freeze(Way::To);
+    proxy.freeze(Direction::ToTarget);
     for _ in 0..100 {
         earlier.send(1, Priority::Data, b"earlier".to_vec()).unwrap();
     }
@@ -118,7 +118,7 @@ fn a_later_life_replaces_an_earlier_one_and_nothing_of_that_comes_after() {
     let second = one.connected(2);
     assert!(second > first);
     later.connected(1);
-    proxy.mend();
+    proxy.heal();
     for n in 0..100_u64 {
         later.send(1, Priority::Data, n.to_le_bytes().to_vec()).unwrap();
     }

@@ -8,10 +8,10 @@ use spinney::{Builder, Error, Store};
 
 use super::{has_problem, id, names, wait_for_roles, write};
 use crate::support::addresses::free_addresses;
-use crate::support::{directory, patiently, small, wait_until};
+use crate::support::{directory, retry_while_locked, small_builder, wait_until};
 
 fn member(root: &Path, name: &str, address: SocketAddr) -> Builder {
-    small()
+    small_builder()
         .dir(root.join(name))
         .member(name)
         .listen(address.to_string())
@@ -59,8 +59,10 @@ fn requests_wait_while_a_removed_member_cannot_join_anew_and_it_can_leave() {
     let _namesake =
         joining(member(other_root.path(), "c", addresses[3]), &addresses[..1]).voters(3).open().unwrap();
     let timeout = Duration::from_secs(1);
-    let old = patiently(|| member(root.path(), "c", addresses[2]).voters(3).request_timeout(timeout).open())
-        .unwrap();
+    let old = retry_while_locked(|| {
+        member(root.path(), "c", addresses[2]).voters(3).request_timeout(timeout).open()
+    })
+    .unwrap();
     wait_until("it was removed", || has_problem(&old, "joins it anew"));
     let began = crate::support::now();
     assert!(matches!(old.set("/a", "1"), Err(Error::Unavailable { may_have_applied: false, .. })));
@@ -80,7 +82,7 @@ fn a_whole_cluster_comes_back_at_other_addresses() {
     let stores = std::thread::scope(|scope| {
         let start = |(name, at): (&'static str, usize)| {
             let builder = joining(member(root.path(), name, addresses[at]), &addresses).voters(3);
-            scope.spawn(move || patiently(|| builder.clone().open()).unwrap())
+            scope.spawn(move || retry_while_locked(|| builder.clone().open()).unwrap())
         };
         [("a", 1), ("b", 0), ("c", 3)].map(start).map(|thread| thread.join().unwrap())
     });

@@ -10,7 +10,7 @@ use spinney::testing::Cluster;
 use spinney::{Error, Event, LeaderError, MemberId, Store};
 
 use crate::start_cluster;
-use crate::support::{directory, small, transfer_to, wait_until, with_small_sizes};
+use crate::support::{directory, make_leader, small_builder, wait_until, with_small_sizes};
 
 /// Shortest `forget_after` with the default election timeout.
 const FORGET_AFTER: Duration = Duration::from_secs(3);
@@ -31,7 +31,7 @@ fn wait_for_roles(store: &Store, voters: &[&str], standbys: &[&str]) {
         names(store, true) == voters && names(store, false) == standbys && !has_problem(store, "in progress")
     };
     assert!(
-        crate::support::comes(has_roles),
+        crate::support::becomes_true(has_roles),
         "{:#?} {:?}",
         store.cluster().unwrap().members(),
         store.status().problems
@@ -92,7 +92,7 @@ fn a_cluster_with_too_many_voters_lets_some_stand_by() {
 fn a_leader_that_closes_hands_over_leadership_and_vote_and_stands_by_when_it_returns() {
     let cluster = start(3, 3);
     let (leader, standby) = (cluster.store(0), cluster.store(cluster.add().unwrap()));
-    transfer_to(&leader);
+    make_leader(&leader);
     cluster.stop(0);
     // Its own last status shows that this has happened before it ended.
     assert_eq!(names(&leader, true), ["n2", "n3", "n4"]);
@@ -135,7 +135,7 @@ fn members_leave_for_good_until_one_is_left_and_join_anew_when_they_are_opened()
     let cluster = start(3, 3);
     let last = cluster.store(cluster.add().unwrap());
     let leave = |member| cluster.store(member).cluster().unwrap().leave();
-    transfer_to(&cluster.store(0));
+    make_leader(&cluster.store(0));
     leave(0).unwrap();
     wait_for_roles(&last, &["n2", "n3", "n4"], &[]);
     wait_until("it stays out", || cluster.store(0).cluster().unwrap().is_removed());
@@ -154,7 +154,7 @@ fn members_leave_for_good_until_one_is_left_and_join_anew_when_they_are_opened()
 #[test]
 fn a_member_leaves_without_the_setting_too() {
     let cluster = start_cluster(3, |builder| builder);
-    transfer_to(&cluster.store(0));
+    make_leader(&cluster.store(0));
     cluster.store(0).cluster().unwrap().leave().unwrap();
     wait_for_roles(&cluster.store(1), &["n2", "n3"], &[]);
 }
@@ -325,14 +325,14 @@ fn absent_voters_that_leave_no_failure_to_tolerate_are_a_problem_with_a_way_out(
 #[test]
 fn invalid_settings_are_refused_with_a_way_out() {
     let root = directory();
-    let member = || small().dir(root.path()).listen("127.0.0.1:0");
+    let member = || small_builder().dir(root.path()).listen("127.0.0.1:0");
     for (builder, expected) in [
         (member().voters(0), "option `voters` is 0, but must be an odd number from 1 to 9"),
         (member().voters(2), "option `voters` is 2, but must be an odd number"),
         (member().voters(11), "option `voters` is 11"),
         (member().forget_after(FORGET_AFTER), "option `forget_after` needs option `voters`"),
         (member().voters(3).forget_after(Duration::ZERO), "must be at least 3 s"),
-        (small().dir(root.path()).voters(3), "option `listen` is missing"),
+        (small_builder().dir(root.path()).voters(3), "option `listen` is missing"),
     ] {
         let error = builder.open().unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");

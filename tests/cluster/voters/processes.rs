@@ -13,10 +13,10 @@ use std::time::Duration;
 use spinney::{Builder, Store};
 use tempfile::TempDir;
 
-use crate::support::addresses::{free_address, own_host};
+use crate::support::addresses::{free_address, unique_host};
 use crate::support::launcher::{Launch as _, Process, ignored_test};
-use crate::support::run::ended;
-use crate::support::{EXACT_ALLOCATOR, comes, directory, small};
+use crate::support::run::wait_for_exit;
+use crate::support::{MALLOC_VARIABLES, becomes_true, directory, small_builder};
 
 /// Variable with the settings of a child process: directory, name, address and those to join at, each on a line.
 const CHILD_VARIABLE: &str = "SPINNEY_TEST_REPLICA";
@@ -38,7 +38,7 @@ fn replica() {
     let Ok(settings) = std::env::var(CHILD_VARIABLE) else { return };
     let lines: Vec<_> = settings.lines().collect();
     let [directory, name, address, ref others @ ..] = lines[..] else { panic!("{settings}") };
-    let builder = small()
+    let builder = small_builder()
         .dir(directory)
         .member(name)
         .listen(address)
@@ -115,7 +115,7 @@ impl Service {
         others.for_each(|other| settings += &format!("\n{other}"));
         let log = File::options().create(true).append(true).open(self.log()).unwrap();
         let mut command = ignored_test("voters::processes::replica");
-        command.env(CHILD_VARIABLE, settings).envs(EXACT_ALLOCATOR);
+        command.env(CHILD_VARIABLE, settings).envs(MALLOC_VARIABLES);
         let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log).launch();
         let replica = Replica { name: name.to_owned(), address, child };
         self.wait_until(name, |said| said.contains(&format!("acknowledged /writes/{name}/")));
@@ -127,7 +127,11 @@ impl Service {
         let mut replica = self.running.pop_front().unwrap();
         if let Some(order) = order {
             writeln!(replica.child.stdin.as_ref().unwrap(), "{order}").unwrap();
-            assert!(ended(&mut replica.child).is_some_and(|status| status.success()), "{}", self.errors());
+            assert!(
+                wait_for_exit(&mut replica.child).is_some_and(|status| status.success()),
+                "{}",
+                self.errors()
+            );
         }
         let (address, directory) = (replica.address, self.root.path().join(&replica.name));
         drop(replica);
@@ -155,7 +159,7 @@ impl Service {
             std::thread::sleep(Duration::from_millis(20));
             holds(&self.said())
         };
-        assert!(comes(holds), "this never came: {what}\n{}", self.errors());
+        assert!(becomes_true(holds), "this never came: {what}\n{}", self.errors());
     }
 }
 
@@ -181,7 +185,7 @@ fn check_jobs(said: &str) -> u64 {
 #[test]
 #[ignore = "long"]
 fn three_replicas_replace_each_other_thirty_times() {
-    let mut service = Service { running: VecDeque::new(), host: own_host(), root: directory() };
+    let mut service = Service { running: VecDeque::new(), host: unique_host(), root: directory() };
     for n in 0..3 {
         let replica = service.start(&format!("first-{n}"), free_address(&service.host), None);
         service.running.push_back(replica);
@@ -223,8 +227,11 @@ fn three_replicas_replace_each_other_thirty_times() {
         before.iter().map(|(_, memory)| memory).max().unwrap() + acknowledged.len() as u64 + 4_096;
     assert!(after.iter().all(|(_, memory)| *memory <= memory_max), "{before:?} {after:?}");
 
-    let checker =
-        small().dir(service.root.path().join("checker")).member("checker").listen("127.0.0.1:0").voters(3);
+    let checker = small_builder()
+        .dir(service.root.path().join("checker"))
+        .member("checker")
+        .listen("127.0.0.1:0")
+        .voters(3);
     let checker =
         checker.request_timeout(Duration::from_secs(20)).join(witness.address.to_string()).open().unwrap();
     let view = checker.latest().wait().unwrap();

@@ -8,7 +8,7 @@ use spinney::testing::Mirror;
 
 use super::nemesis::{Fault, Nemesis};
 use super::{MEMBERS, MIRRORS, REQUEST_TIMEOUT, Run, faults_of, run_clients};
-use crate::support::{Random, seeds, side_by_side};
+use crate::support::{Random, run_seeds_in_parallel, seeds};
 
 /// Maximum time for which a mirror is cut off. It is longer than the TTL of its locks.
 const ISOLATION_MAX: Duration = Duration::from_secs(5);
@@ -62,7 +62,7 @@ fn many_faults_break_no_promise_of_mirrors() {
     const RUNS_AT_ONCE: u64 = 2;
     let seeds = seeds(1..5);
     for first in seeds.clone().step_by(RUNS_AT_ONCE as usize) {
-        side_by_side(first..seeds.end.min(first + RUNS_AT_ONCE), |seed| {
+        run_seeds_in_parallel(first..seeds.end.min(first + RUNS_AT_ONCE), |seed| {
             let mut random = Random(seed << 32);
             let draw = |fault| match random.below(6) {
                 0 => AnyFault::Replacement,

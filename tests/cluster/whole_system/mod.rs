@@ -30,7 +30,7 @@ use spinney::testing::Cluster;
 use spinney::{Builder, Store};
 
 use crate::start_cluster;
-use crate::support::{Random, comes, seeds, side_by_side};
+use crate::support::{Random, becomes_true, run_seeds_in_parallel, seeds};
 use nemesis::{Fault, Nemesis};
 use records::Records;
 
@@ -126,7 +126,7 @@ impl Run {
     }
 
     fn wait_until(&self, what: &str, holds: impl FnMut() -> bool) {
-        assert!(comes(holds), "seed {}: this never came: {what}", self.seed);
+        assert!(becomes_true(holds), "seed {}: this never came: {what}", self.seed);
     }
 
     fn record(&self, add: impl FnOnce(&mut Records)) {
@@ -203,7 +203,7 @@ fn a_few_faults_break_no_promise() {
 fn many_faults_break_no_promise() {
     let seeds = seeds(1..10);
     for first in seeds.clone().step_by(RUNS_AT_ONCE as usize) {
-        side_by_side(first..seeds.end.min(first + RUNS_AT_ONCE), |seed| run(seed, &faults_of(seed)));
+        run_seeds_in_parallel(first..seeds.end.min(first + RUNS_AT_ONCE), |seed| run(seed, &faults_of(seed)));
     }
 }
 

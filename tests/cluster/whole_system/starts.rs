@@ -15,7 +15,8 @@ use spinney::{Builder, Error, Store};
 
 use crate::support::members::Members;
 use crate::support::{
-    Random, comes, directory, now, patiently, seeds, side_by_side, small, with_small_sizes,
+    Random, becomes_true, directory, now, retry_while_locked, run_seeds_in_parallel, seeds, small_builder,
+    with_small_sizes,
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -112,7 +113,7 @@ impl Run {
         let members =
             Members::prepare(3, |builder| with_small_sizes(builder).request_timeout(REQUEST_TIMEOUT));
         for replica in 0..plan.former_singles {
-            let alone = small().dir(members.path(replica)).member(&members.peers[replica].0);
+            let alone = small_builder().dir(members.path(replica)).member(&members.peers[replica].0);
             alone.open().unwrap().set("/data", "kept").unwrap();
         }
         Self { plan, members, supervisors: [None, None, None], opened: Arc::default() }
@@ -124,11 +125,11 @@ impl Run {
             // The timeout is short, so that a replica that waits can be stopped.
             Way::Manual => self.members.builder(replica).wait_for_peers(Duration::from_secs(1)),
             Way::Join if replica > 0 => {
-                let builder = small().dir(self.members.path(replica)).member(&peers[replica].0);
+                let builder = small_builder().dir(self.members.path(replica)).member(&peers[replica].0);
                 builder.listen(&peers[replica].1).join(&peers[0].1).request_timeout(REQUEST_TIMEOUT)
             }
             // Without the data of a single process, the first replica of `Way::Join` is the only initial member.
-            Way::Join if self.plan.former_singles == 0 => small()
+            Way::Join if self.plan.former_singles == 0 => small_builder()
                 .dir(self.members.path(0))
                 .member(&peers[0].0)
                 .listen(&peers[0].1)
@@ -144,7 +145,7 @@ impl Run {
         let thread = thread::spawn(move || {
             while !stop.load(Ordering::Relaxed) {
                 let started = now();
-                let result = patiently(|| builder.clone().open());
+                let result = retry_while_locked(|| builder.clone().open());
                 let mut opened = opened.lock();
                 opened.has_been_slow |= started.elapsed() >= PEER_TIMEOUT;
                 match result {
@@ -193,7 +194,7 @@ impl Run {
 
     fn check_laws(&self) {
         let has_been_slow = || self.opened.lock().has_been_slow;
-        let has_one = self.has_one_cluster() || has_been_slow() && comes(|| self.has_one_cluster());
+        let has_one = self.has_one_cluster() || has_been_slow() && becomes_true(|| self.has_one_cluster());
         self.require(has_one, "two clusters accept writes or grant the lock");
         let is_dropped = self.stores().iter().any(|store| store.cluster().unwrap().is_removed());
         self.require(!is_dropped, "a running member was dropped");
@@ -213,7 +214,7 @@ impl Run {
             return;
         }
         let directory = directory();
-        let copy = small().dir(directory.path()).member(name).listen("127.0.0.1:0").join(address);
+        let copy = small_builder().dir(directory.path()).member(name).listen("127.0.0.1:0").join(address);
         let copy = if is_learner { copy.learner() } else { copy };
         let opened = copy.request_timeout(REQUEST_TIMEOUT).open();
         self.require(matches!(opened, Err(Error::NotJoined { .. })), "a copied name was accepted");
@@ -230,7 +231,7 @@ impl Run {
                 members.len() == 3 && members.iter().all(|member| member.is_voter && member.is_reachable);
             has_data && has_all && store.status().problems.is_empty() && store.set("/written", 2).is_ok()
         };
-        let are_whole = comes(|| self.stores().iter().filter(|store| is_whole(store)).count() == 3);
+        let are_whole = becomes_true(|| self.stores().iter().filter(|store| is_whole(store)).count() == 3);
         self.require(are_whole, "the replicas do not end in one cluster with the data");
     }
 
@@ -270,11 +271,11 @@ impl Drop for Run {
 
 #[test]
 fn a_few_orders_of_starts_make_one_cluster() {
-    side_by_side(seeds(0..2), |seed| Run::new(Plan::new(seed)).play());
+    run_seeds_in_parallel(seeds(0..2), |seed| Run::new(Plan::new(seed)).play());
 }
 
 #[test]
 #[ignore = "long"]
 fn no_order_of_starts_makes_two_clusters() {
-    side_by_side(seeds(2..42), |seed| Run::new(Plan::new(seed)).play());
+    run_seeds_in_parallel(seeds(2..42), |seed| Run::new(Plan::new(seed)).play());
 }

@@ -19,7 +19,7 @@ use spinney::http::{Running, Server};
 use super::nemesis::{Fault, Nemesis};
 use super::{Ending, MEMBERS, Run, faults_of};
 use crate::support::http_client::Client;
-use crate::support::{Random, seeds, side_by_side, v3, with_small_sizes};
+use crate::support::{Random, run_seeds_in_parallel, seeds, v3, with_small_sizes};
 
 /// Keys that each write sets together. The second makes the file of the first move.
 const PAIR: [&str; 2] = ["/pair", "/pair/below"];
@@ -130,7 +130,7 @@ fn contend(world: &World<'_>, member: usize, random: &mut Random) -> io::Result<
     world.call(
         member,
         "lease/grant",
-        &json!({ "ID": lease, "TTL": if is_short { 1 } else { v3::HOUR_S } }),
+        &json!({ "ID": lease, "TTL": if is_short { 1 } else { v3::LONG_TTL_SECONDS } }),
     )?;
     let held = hold(world, member, lease, is_short, random);
     // Any member will do, and any result but a failure of the cluster.
@@ -318,6 +318,6 @@ fn many_faults_break_no_promise_of_v3() {
     const RUNS_AT_ONCE: u64 = 2;
     let seeds = seeds(1..5);
     for first in seeds.clone().step_by(RUNS_AT_ONCE as usize) {
-        side_by_side(first..seeds.end.min(first + RUNS_AT_ONCE), |seed| run(seed, &faults_of(seed)));
+        run_seeds_in_parallel(first..seeds.end.min(first + RUNS_AT_ONCE), |seed| run(seed, &faults_of(seed)));
     }
 }

@@ -25,7 +25,7 @@ fn an_absent_learner_is_a_problem_with_a_remedy() {
 
     let directory = tempfile::tempdir().unwrap();
     let builder = spinney::Store::builder().dir(directory.path()).member("n1").listen("127.0.0.1:0");
-    let site = Site::of(builder.request_timeout(crate::support::http_client::FOREVER).open().unwrap());
+    let site = Site::of(builder.request_timeout(crate::support::http_client::HANG_TIMEOUT).open().unwrap());
     site.store.set("/a", 1).unwrap();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     site.store.cluster().unwrap().add("n2", [silent.local_addr().unwrap().to_string()]).unwrap();

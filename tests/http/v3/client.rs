@@ -22,7 +22,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use super::messages::*;
 use super::schema::Message;
 use super::{json, protobuf};
-use crate::support::grpc::{self, Upload, connect};
+use crate::support::grpc::{self, RequestBody, connect};
 
 /// Maximum time for one step. A busy machine stays far below it.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -67,7 +67,7 @@ impl From<hyper::Error> for Error {
 #[derive(Clone)]
 pub(crate) struct Client {
     address: SocketAddr,
-    grpc: Option<(http2::SendRequest<Upload>, Arc<JoinSet<()>>)>,
+    grpc: Option<(http2::SendRequest<RequestBody>, Arc<JoinSet<()>>)>,
     headers: Vec<(&'static str, String)>,
 }
 
@@ -126,7 +126,7 @@ impl Client {
         for (name, value) in &self.headers {
             request = request.header(*name, value);
         }
-        let (sender, upload) = Upload::channel();
+        let (sender, upload) = RequestBody::channel();
         let mut request = request.body(upload).unwrap();
         let (_context, mut connection) = (RUNTIME.enter(), JoinSet::new());
         let response = match self.grpc.clone() {
@@ -164,7 +164,7 @@ impl Stream {
         let ([mut message, _], mut encoded) = ((self.messages)(), Vec::new());
         json::decode(&mut *message, request.to_string().as_bytes()).unwrap();
         protobuf::encode(&*message, &mut encoded);
-        self.send_bytes(grpc::framed(&encoded));
+        self.send_bytes(grpc::with_prefix(&encoded));
     }
 
     pub(crate) fn send_bytes(&self, bytes: impl Into<Bytes>) {

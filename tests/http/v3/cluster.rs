@@ -9,11 +9,11 @@ use spinney::testing::Cluster;
 use super::client::{Client, Error, Stream, b64, number};
 use super::requests::{etcd_error, items, key, merged};
 use crate::harness::{self, call_as};
-use crate::support::{transfer_to, wait_until, with_sizes_of_run};
+use crate::support::{make_leader, wait_until, with_quick_sizes};
 
 /// Starts three members with v3, and a server for each.
 fn start() -> (Cluster, [Running; 3], [SocketAddr; 3]) {
-    let cluster = Cluster::start_with(3, with_sizes_of_run).unwrap();
+    let cluster = Cluster::start_with(3, with_quick_sizes).unwrap();
     for member in 0..3 {
         wait_until("v3 is enabled", || cluster.store(member).enable_v3().is_ok());
     }
@@ -41,7 +41,7 @@ fn each_member_reports_the_leader_its_term_and_all_members() {
     let ids = handles.each_ref().map(|member| json!(member.member_id().get().to_string()));
     let clients = addresses.map(Client::grpc);
     // At least one of these begins a term.
-    [0, 1].into_iter().for_each(|member| transfer_to(&cluster.store(member)));
+    [0, 1].into_iter().for_each(|member| make_leader(&cluster.store(member)));
     let mut cluster_ids = Vec::new();
     for (client, id) in clients.iter().zip(&ids) {
         let mut status = Value::Null;
@@ -85,7 +85,7 @@ fn only_a_learner_is_listed_as_one() {
 #[test]
 fn a_member_that_never_starts_is_added_updated_and_removed() {
     // With a single voter, no election can interrupt a change.
-    let cluster = Cluster::start_with(1, with_sizes_of_run).unwrap();
+    let cluster = Cluster::start_with(1, with_quick_sizes).unwrap();
     wait_until("v3 is enabled", || cluster.store(0).enable_v3().is_ok());
     let (_server, address) = harness::serve(&cluster.store(0));
     let listeners = [0, 1].map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
@@ -149,7 +149,7 @@ fn a_learner_has_the_hash_of_the_others_and_can_lead_after_its_promotion() {
 #[ignore = "long"]
 fn a_lease_keeps_running_through_an_election() {
     let (cluster, _servers, addresses) = start();
-    transfer_to(&cluster.store(0));
+    make_leader(&cluster.store(0));
     let client = Client::grpc(addresses[1]);
     let grant = |ttl: u32, name: &str| {
         let id = retry(|| client.call("lease/grant", json!({"TTL": ttl})))["ID"].take();

@@ -10,7 +10,7 @@ use spinney::http::{Limits, Server};
 
 use super::serve_with;
 use crate::harness;
-use crate::support::http_client::FOREVER;
+use crate::support::http_client::HANG_TIMEOUT;
 use crate::support::wait_until;
 
 const DATA: u8 = 0;
@@ -47,7 +47,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 impl Connection {
     fn open(address: SocketAddr) -> Self {
         let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(FOREVER)).unwrap();
+        stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
         // The preface may arrive in pieces.
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".chunks(5).for_each(|piece| stream.write_all(piece).unwrap());
@@ -117,7 +117,7 @@ impl Connection {
 #[test]
 fn the_v2_api_is_served_with_its_checks() {
     let (store, mut limits) = (Store::in_memory(), Limits::default());
-    limits.stop_timeout = FOREVER;
+    limits.stop_timeout = HANG_TIMEOUT;
     let (running, address) =
         harness::start(Server::new(store.clone()).limits(limits).host_whitelist(["listed"]));
     let mut connection = Connection::open(address);
@@ -277,7 +277,7 @@ fn the_streams_of_all_connections_are_limited() {
     const REFUSAL: &str = "too many requests are in progress";
     let (_store, _running, address) = serve_with(|limits| {
         // The server then has 4,097 streams: those of one connection, and one to wait.
-        (limits.connections, limits.waits, limits.body_timeout) = (64, 1, FOREVER);
+        (limits.connections, limits.waits, limits.body_timeout) = (64, 1, HANG_TIMEOUT);
     });
     let is_refused = |connection: &mut Connection, stream| {
         connection.request(stream, "GET", "test", "/version");

@@ -15,7 +15,7 @@ use spinney::{Error, Store};
 use super::client::b64;
 use super::requests::{key, manage, pair};
 use crate::harness::{self, call_as};
-use crate::support::{Random, is_long_run, seeds, wait_until, with_sizes_of_run};
+use crate::support::{Random, is_long_run, seeds, wait_until, with_quick_sizes};
 
 const AMY: &str = "/_spinney/auth/users/amy";
 
@@ -278,7 +278,7 @@ fn hash_of_password() -> String {
 fn each_request_gets_the_verdict_of_the_latest_rights() {
     use Setup::*;
 
-    let cluster = Cluster::start_with(3, with_sizes_of_run).unwrap();
+    let cluster = Cluster::start_with(3, with_quick_sizes).unwrap();
     for member in 0..3 {
         wait_until("v3 is enabled", || cluster.store(member).enable_v3().is_ok());
     }

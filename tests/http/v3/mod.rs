@@ -6,7 +6,7 @@ use spinney::http::{Limits, Running, Server};
 use spinney::{Builder, Store};
 
 use crate::harness;
-use crate::support::patiently;
+use crate::support::retry_while_locked;
 
 mod admin;
 mod auth;
@@ -52,7 +52,7 @@ fn serve() -> (Store, Running, SocketAddr) {
 
 /// Does the same as [`serve`], for a store with these settings.
 fn serve_store(builder: Builder) -> (Store, Running, SocketAddr) {
-    let store = patiently(|| builder.clone().open()).unwrap();
+    let store = retry_while_locked(|| builder.clone().open()).unwrap();
     store.enable_v3().unwrap();
     let (running, address) = harness::serve(&store);
     (store, running, address)

@@ -9,7 +9,7 @@ use spinney::{Builder, Store};
 
 use super::client::{Client, Error};
 use super::requests::{etcd_error, items, pair, range};
-use crate::support::{small, wait_until};
+use crate::support::{small_builder, wait_until};
 
 fn no_space() -> Result<Value, Error> {
     etcd_error(8, "mvcc: database space exceeded")
@@ -73,12 +73,12 @@ fn fill_and_free_the_disk(builder: Builder) {
 
 #[test]
 fn a_full_disk_has_them_without_a_cluster() {
-    fill_and_free_the_disk(small());
+    fill_and_free_the_disk(small_builder());
 }
 
 #[cfg(feature = "cluster")]
 #[test]
 fn a_full_disk_has_them_in_a_cluster() {
     let address = crate::support::addresses::free_addresses(1)[0].to_string();
-    fill_and_free_the_disk(small().member("n1").listen(&address).peers([("n1", &address)]));
+    fill_and_free_the_disk(small_builder().member("n1").listen(&address).peers([("n1", &address)]));
 }

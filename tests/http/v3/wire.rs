@@ -13,7 +13,7 @@ use super::messages::*;
 use super::requests::manage;
 use super::{json, protobuf, serve, serve_with};
 use crate::harness;
-use crate::support::grpc::framed;
+use crate::support::grpc::with_prefix;
 use crate::support::http_client;
 use crate::support::wait_until;
 
@@ -143,7 +143,7 @@ fn size_depth_and_items_of_a_request_are_limited() {
         let (mut as_json, mut as_protobuf) = (Vec::new(), Vec::new());
         json::encode(&request, &mut as_json);
         protobuf::encode(&request, &mut as_protobuf);
-        for (client, bytes) in Client::both(address).iter().zip([framed(&as_protobuf), as_json.into()]) {
+        for (client, bytes) in Client::both(address).iter().zip([with_prefix(&as_protobuf), as_json.into()]) {
             let error = call_with(client, "kv/txn", &bytes).unwrap_err();
             assert!(error.code == 3 && error.message.contains(reason), "{error:?}");
         }

@@ -131,7 +131,7 @@ fn an_open_mirror_keeps_trying_after_its_password_was_refused() {
     let member = member_with_users();
     let mirror = member.connector().user("web", PASSWORD).mirror("/app").connect().unwrap();
     set_password(&member, "other");
-    member.link.cut_once();
+    member.link.close_connections();
     wait_for_problem(&mirror, "password");
     set_password(&member, PASSWORD);
     member.store.set("/app/a", 1).unwrap();
@@ -219,6 +219,6 @@ fn a_mirror_takes_an_image_if_the_changes_that_it_has_missed_exceed_its_limits()
     member.link.cut();
     (0..50).for_each(|_| drop(member.store.set("/a", vec![0; 10_000]).unwrap()));
     member.store.set("/a", "last").unwrap();
-    member.link.mend();
+    member.link.heal();
     wait_for_text(&mirror, "/a", "last");
 }

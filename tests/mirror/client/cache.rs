@@ -46,7 +46,7 @@ fn a_mirror_starts_from_its_cache_only_while_no_member_answers() {
     assert!(error.is_retryable() && matches!(error.root_cause(), Error::NotConnected { .. }), "{error}");
 
     let watch = mirror.watch("/app/port").start().unwrap();
-    member.link.mend();
+    member.link.heal();
     assert_eq!(watch.recv_timeout(super::PATIENCE).unwrap().change(), Some(&*change));
     drop(mirror);
     member.store.set("/app/port", 82).unwrap();
@@ -95,7 +95,7 @@ fn a_damaged_or_foreign_cache_is_ignored_with_a_warning() {
     fs::write(&path, &good[..good.len() - 1]).unwrap();
     assert!(reason(with_cache(&member, &path)).contains("damaged"));
 
-    member.link.mend();
+    member.link.heal();
     let mirror = with_cache(&member, &path).connect().unwrap();
     assert!(mirror.status().warnings[0].contains("damaged"));
     wait_until("the file is replaced", || cached_port(&path).is_some());

@@ -8,7 +8,7 @@ use spinney::http::Server;
 use spinney::{Action, Error, Store};
 
 use super::{Member, PATIENCE, text, wait_for_text};
-use crate::support::{directory, is_alone, threads, wait_until};
+use crate::support::{directory, in_own_process, store_threads, wait_until};
 
 #[test]
 fn a_mirror_starts_with_content_and_history_and_follows_changes() {
@@ -223,12 +223,13 @@ fn a_mirror_connects_to_a_unix_socket() {
 
 #[test]
 fn closing_completes_writes_and_ends_watches_and_both_threads() {
-    if !is_alone() {
+    if !in_own_process() {
         return;
     }
     let member = Member::start();
-    let own =
-        || threads().iter().filter(|(_, name)| name == "spinney-mirror" || name == "spinney-send").count();
+    let own = || {
+        store_threads().iter().filter(|(_, name)| name == "spinney-mirror" || name == "spinney-send").count()
+    };
     let mirror = member.mirror("/");
     wait_until("both threads have their names", || own() == 2);
     let (watch, write) = (mirror.watch("/b").start().unwrap(), mirror.put("/a").value(1).submit());

@@ -7,7 +7,7 @@ use spinney::Store;
 use spinney::testing::Cluster;
 
 use super::{Member, PATIENCE, is_unknown, url, wait_for_problem};
-use crate::support::proxy::{Proxy, Way};
+use crate::support::proxy::{Direction, Proxy};
 use crate::support::wait_until;
 
 #[test]
@@ -35,16 +35,17 @@ fn a_mirror_reports_and_leaves_a_connection_that_delivers_changes_but_takes_no_r
     let connector = Store::connector([member.url(), url(spare.address())]);
     let mirror = connector.request_timeout(Duration::from_secs(7_200)).connect().unwrap();
 
-    member.link.freeze(Way::To);
+    member.link.freeze(Direction::ToTarget);
     thread::scope(|scope| {
         let lost = scope.spawn(|| mirror.set("/a", "lost"));
         scope.spawn(|| {
             wait_for_problem(&mirror, "may be old");
-            spare.mend();
+            spare.heal();
         });
-        let has_left = crate::support::comes(|| member.store.set("/busy", 1).is_ok() && lost.is_finished());
+        let has_left =
+            crate::support::becomes_true(|| member.store.set("/busy", 1).is_ok() && lost.is_finished());
         if !has_left {
-            member.link.mend();
+            member.link.heal();
         }
         assert!(is_unknown(&lost.join().unwrap().unwrap_err()));
     });
@@ -56,7 +57,7 @@ fn a_mirror_reports_and_leaves_a_connection_that_delivers_changes_but_takes_no_r
 #[ignore = "long"]
 fn a_slow_transfer_is_no_reason_to_leave() {
     let member = Member::start();
-    let narrow = Proxy::narrow(member.server.addresses()[0], 200_000);
+    let narrow = Proxy::throttled(member.server.addresses()[0], 200_000);
     let connector = Store::connector([url(narrow.address())]).mirror_nothing();
     let mirror = connector.request_timeout(PATIENCE).connect().unwrap();
     // The request takes two seconds, and so does the answer, which contains the value.

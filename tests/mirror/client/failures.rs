@@ -13,8 +13,8 @@ use spinney::testing::Cluster;
 use spinney::{Error, Event, Store};
 
 use super::{Member, PATIENCE, is_unknown, text, url, wait_for_problem, wait_for_text};
-use crate::support::proxy::Way;
-use crate::support::{directory, patiently, small, wait_until};
+use crate::support::proxy::Direction;
+use crate::support::{directory, retry_while_locked, small_builder, wait_until};
 
 fn members_of(cluster: &Cluster) -> Vec<Member> {
     (0..3).map(|number| Member::of(&number.to_string(), cluster.store(number))).collect()
@@ -48,7 +48,7 @@ fn a_frozen_member_resumes(timeout: Duration, is_fence_gone: bool) {
     }
     let mirror = connecting.join().unwrap();
 
-    member.link.mend();
+    member.link.heal();
     assert!(is_unknown(&mirror.set("/a", "first").unwrap_err()));
     wait_until("the second write", || mirror.set("/a", "second").is_ok());
     let has_fence = || member.store.list("/_spinney/fences").is_ok_and(|fences| !fences.is_empty());
@@ -84,12 +84,12 @@ fn an_unknown_write_is_not_applied_after_its_fence_has_expired() {
 fn a_mirror_leaves_a_member_that_reads_nothing_of_large_writes() {
     let member = Member::start();
     let mirror = member.mirror("/");
-    member.link.freeze(Way::To);
+    member.link.freeze(Direction::ToTarget);
     let writes: Vec<_> = (0..8).map(|_| mirror.put("/a").value(vec![0; 1 << 20]).submit()).collect();
     let mut results = writes.into_iter().map(|write| write.wait());
     let error = results.next().unwrap().unwrap_err();
     assert!(is_unknown(&error) && matches!(error.root_cause(), Error::NotConnected { .. }), "{error}");
-    member.link.mend();
+    member.link.heal();
     assert!(results.next_back().unwrap().is_ok(), "the last write was not sent to the first connection");
 }
 
@@ -107,7 +107,7 @@ fn a_rolling_restart_fails_no_write() {
         });
         for _ in 0..3 {
             let (before, mut number) = (mirror.index().get(), None);
-            crate::support::comes(|| {
+            crate::support::becomes_true(|| {
                 number = member_of(&mirror);
                 number.is_some() && mirror.index().get() > before + 3
             });
@@ -181,7 +181,7 @@ fn a_mirror_follows_a_restored_cluster_and_its_leases_end() {
 
     let watch = mirror.watch("/a").start().unwrap();
     Store::restore(&backup[..], directory.path()).unwrap();
-    member.replace("n1", patiently(|| Store::open(directory.path())).unwrap());
+    member.replace("n1", retry_while_locked(|| Store::open(directory.path())).unwrap());
     let Ok(Event::Resync(resync)) = watch.recv_timeout(PATIENCE) else { panic!("the watch needs a resync") };
     assert_eq!(resync.node.as_ref().unwrap().text(), Some("saved"));
     assert_eq!(mirror.status().cluster, member.store.status().cluster);
@@ -192,12 +192,15 @@ fn a_mirror_follows_a_restored_cluster_and_its_leases_end() {
 #[test]
 fn a_mirror_follows_a_recovered_cluster() {
     let directory = directory();
-    let open =
-        || patiently(|| small().dir(directory.path().join("a")).member("a").listen("127.0.0.1:0").open());
+    let open = || {
+        retry_while_locked(|| {
+            small_builder().dir(directory.path().join("a")).member("a").listen("127.0.0.1:0").open()
+        })
+    };
     let mut member = Member::of("a", open().unwrap());
     let address = member.store.cluster().unwrap().members()[0].peer_addresses[0].clone();
     drop(
-        small()
+        small_builder()
             .dir(directory.path().join("b"))
             .member("b")
             .listen("127.0.0.1:0")
@@ -210,9 +213,9 @@ fn a_mirror_follows_a_recovered_cluster() {
     mirror.set("/a", 1).unwrap();
     member.link.cut();
     member.store.close();
-    patiently(|| Store::recover_cluster(directory.path().join("a"))).unwrap().recover().unwrap();
+    retry_while_locked(|| Store::recover_cluster(directory.path().join("a"))).unwrap().recover().unwrap();
     member.replace("a", open().unwrap());
-    member.link.mend();
+    member.link.heal();
     assert_eq!(mirror.set("/a", 2).unwrap().prev_node.as_ref().unwrap().text(), Some("1"));
     assert_eq!(mirror.status().cluster, member.store.status().cluster);
 }
@@ -220,12 +223,12 @@ fn a_mirror_follows_a_recovered_cluster() {
 /// Returns two stores with the same id and the same start, as a cluster and an old copy of it.
 fn twins(directory: &Path) -> [Store; 2] {
     let [one, other] = ["one", "other"].map(|name| directory.join(name));
-    drop(small().dir(&one).open().unwrap());
+    drop(small_builder().dir(&one).open().unwrap());
     fs::create_dir(&other).unwrap();
     for file in one.read_dir().unwrap().flatten() {
         fs::copy(file.path(), other.join(file.file_name())).unwrap();
     }
-    [one, other].map(|path| patiently(|| small().dir(&path).open()).unwrap())
+    [one, other].map(|path| retry_while_locked(|| small_builder().dir(&path).open()).unwrap())
 }
 
 /// Lets a mirror that has seen two writes find a cluster with the same id, and with `writes` other ones.

@@ -6,7 +6,7 @@ use spinney::{Error, Store};
 
 use super::{Member, PATIENCE, text, wait_for_problem, wait_for_text};
 use crate::support::jobs::LONG_TTL;
-use crate::support::{directory, patiently, wait_until};
+use crate::support::{directory, retry_while_locked, wait_until};
 
 /// Starts a member of a new store that has written `value` to `/a` so many `times`.
 fn member_with(value: &str, times: usize) -> Member {
@@ -25,13 +25,13 @@ fn a_stray_server_is_skipped_whether_it_is_behind_or_ahead() {
         stray.link.cut();
         let mirror = Store::connector([own.url(), stray.url()]).request_timeout(PATIENCE).connect().unwrap();
 
-        stray.link.mend();
+        stray.link.heal();
         own.link.cut();
         wait_for_problem(&mirror, &format!("{}: it has the data of another store", stray.url()));
         assert_eq!(text(&mirror, "/a").unwrap(), "own");
 
         let write = mirror.put("/b").value(1).submit();
-        own.link.mend();
+        own.link.heal();
         write.wait().unwrap();
         assert!(own.store.get("/b").is_ok() && stray.store.get("/b").is_err());
     }
@@ -48,13 +48,13 @@ fn a_mirror_of_a_wiped_store_continues_when_a_backup_is_restored() {
     original.backup(&mut backup).unwrap();
 
     member.replace("n1", member_with("wiped", 50).store);
-    member.link.mend();
+    member.link.heal();
     wait_for_problem(&mirror, "the cluster has lost data");
     assert!(matches!(mirror.set("/a", 1), Err(Error::Stopped { .. })));
 
     let directory = directory();
     Store::restore(&backup[..], directory.path()).unwrap();
-    member.replace("n1", patiently(|| Store::open(directory.path())).unwrap());
+    member.replace("n1", retry_while_locked(|| Store::open(directory.path())).unwrap());
     wait_for_text(&mirror, "/a", "saved");
     wait_until("the mirror writes again", || mirror.set("/a", "restored").is_ok());
 
@@ -80,7 +80,7 @@ fn registrations_and_releases_continue_when_a_wiped_store_is_restored() {
 
     let directory = directory();
     Store::restore(&backup[..], directory.path()).unwrap();
-    let restored = patiently(|| Store::open(directory.path())).unwrap();
+    let restored = retry_while_locked(|| Store::open(directory.path())).unwrap();
     assert!(restored.get("/released").is_ok() && restored.get("/here").is_err());
     member.replace("n1", restored);
     wait_until("the release is repeated", || member.store.get("/released").is_err());
@@ -129,7 +129,7 @@ fn the_cache_remembers_whose_data_it_has() {
 
     stray.link.cut();
     let from_cache = start(&[&stray], Duration::from_millis(50));
-    stray.link.mend();
+    stray.link.heal();
     wait_for_problem(&from_cache, "the data of another store");
     drop(from_cache);
 

@@ -8,7 +8,7 @@ use spinney::{Event, Index, Key, Node, Store, Transaction, View};
 
 use super::{Member, PATIENCE, url};
 use crate::support::proxy::Proxy;
-use crate::support::{Random, quick_and_long, seeds, side_by_side};
+use crate::support::{Random, quick_and_long, run_seeds_in_parallel, seeds};
 
 const NAMES: [&str; 3] = ["a", "b", "_c"];
 const HOUR: Duration = Duration::from_secs(3600);
@@ -79,7 +79,7 @@ fn run(seed: u64, steps: u32) {
     };
 
     let mut views = BTreeMap::from([(member.store.index(), member.store.view())]);
-    let (mut last, mut connections) = (mirror.index(), member.link.passed());
+    let (mut last, mut connections) = (mirror.index(), member.link.connection_count());
     let mut check = |seen: View, views: &BTreeMap<Index, View>| {
         assert!(
             std::mem::replace(&mut last, seen.index()) <= seen.index(),
@@ -105,13 +105,13 @@ fn run(seed: u64, steps: u32) {
             drop(write(&mut random));
             views.insert(member.store.index(), member.store.view());
         }
-        member.link.mend();
+        member.link.heal();
         check(
             if is_cut || random.one_in(3) { mirror.latest().wait().unwrap() } else { mirror.view() },
             &views,
         );
         // A new connection would hide a change that does not fit.
-        let before = std::mem::replace(&mut connections, member.link.passed());
+        let before = std::mem::replace(&mut connections, member.link.connection_count());
         assert!(is_cut || before == connections, "seed {seed}: the mirror has left its member");
         if random.one_in(4) {
             std::iter::from_fn(|| watch.try_recv().ok()).for_each(&mut follow);
@@ -130,7 +130,7 @@ fn run(seed: u64, steps: u32) {
 }
 
 fn each_view_equals_that_of_the_member(count: u64) {
-    side_by_side(seeds(0..count), |seed| run(seed, 150));
+    run_seeds_in_parallel(seeds(0..count), |seed| run(seed, 150));
 }
 
 quick_and_long!(each_view_equals_that_of_the_member, 6, 120);
@@ -138,7 +138,7 @@ quick_and_long!(each_view_equals_that_of_the_member, 6, 120);
 #[test]
 fn a_transaction_of_several_frames_is_applied_at_once() {
     let member = Member::start();
-    let link = Proxy::narrow(member.server.addresses()[0], 2_000_000);
+    let link = Proxy::throttled(member.server.addresses()[0], 2_000_000);
     let mirror = Store::connector([url(link.address())]).request_timeout(PATIENCE).connect().unwrap();
     let watch = mirror.watch("/a").recursive().start().unwrap();
     let set = |all, name| Transaction::set(all, format!("/a/{name}"), vec![0; 100_000]);

@@ -4,7 +4,7 @@ use spinney::internals::tree::v3::{self, Stamp};
 use spinney::{Error, Event, Store};
 
 use super::Member;
-use crate::support::v3::{delete, grant, leased, open, put, revoke, run, write};
+use crate::support::v3::{delete, grant, open, put, put_with_lease, revoke, run, write};
 use crate::support::{Random, seeds};
 
 /// Returns path, value and stamp of the files at and below `prefix`, without the store's own.
@@ -30,7 +30,7 @@ fn mirrors_follow_moves_and_leases_and_have_the_stamps_of_the_member() {
             match random.below(9) {
                 0 => drop([run(store, revoke(1)), run(store, grant(1))]),
                 1 => drop(mirrors[0].set(key, value)),
-                2 | 3 => drop(write(store, leased(key, value, 1))),
+                2 | 3 => drop(write(store, put_with_lease(key, value, 1))),
                 4..=6 => drop(write(store, delete(key))),
                 _ => drop(write(store, put(key, value))),
             }

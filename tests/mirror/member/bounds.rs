@@ -7,7 +7,7 @@ use spinney::internals::mirror::Ask;
 
 use super::Member;
 use super::wire::Wire;
-use crate::support::{is_alone, quick_and_long, threads, wait_until};
+use crate::support::{in_own_process, quick_and_long, store_threads, wait_until};
 
 /// Returns the memory of this process that is not backed by files.
 fn memory_bytes() -> usize {
@@ -25,7 +25,7 @@ fn vanishing(member: &Member) -> Wire {
 
 fn mirrors_come_and_go_and_leave_nothing(mirrors: usize) {
     const AT_ONCE: usize = 50;
-    if !cfg!(target_os = "linux") || !is_alone() {
+    if !cfg!(target_os = "linux") || !in_own_process() {
         return;
     }
     let member = Member::start();
@@ -39,10 +39,10 @@ fn mirrors_come_and_go_and_leave_nothing(mirrors: usize) {
         wait_until("no watch is left", || member.store.status().watches.watchers == 0);
     };
     come_and_go(10 * AT_ONCE);
-    let (view, thread_count, memory) = (member.store.view(), threads().len(), memory_bytes());
+    let (view, thread_count, memory) = (member.store.view(), store_threads().len(), memory_bytes());
     come_and_go(mirrors);
     assert!(member.store.index() == view.index() && member.store.view().root() == view.root());
-    wait_until("no thread is left", || threads().len() <= thread_count);
+    wait_until("no thread is left", || store_threads().len() <= thread_count);
     let growth = memory_bytes().saturating_sub(memory);
     assert!(growth < 2 << 20, "{growth} bytes more after {mirrors} mirrors");
 }
@@ -52,15 +52,15 @@ quick_and_long!(mirrors_come_and_go_and_leave_nothing, 500, 100_000);
 #[test]
 fn a_connected_mirror_takes_no_thread_and_less_than_30_kb() {
     const MIRRORS: usize = 400;
-    if !cfg!(target_os = "linux") || !is_alone() {
+    if !cfg!(target_os = "linux") || !in_own_process() {
         return;
     }
     let member = Member::start();
     member.store.set("/app/a", 1).unwrap();
     let _first = [(); 20].map(|()| vanishing(&member));
-    let (thread_count, memory) = (threads().len(), memory_bytes());
+    let (thread_count, memory) = (store_threads().len(), memory_bytes());
     let _sockets: Vec<_> = (0..MIRRORS).map(|_| vanishing(&member).stream).collect();
     let each = memory_bytes().saturating_sub(memory) / MIRRORS;
     println!("{each} bytes per mirror");
-    assert!(each < 30_000 && threads().len() <= thread_count, "{each} bytes per mirror");
+    assert!(each < 30_000 && store_threads().len() <= thread_count, "{each} bytes per mirror");
 }

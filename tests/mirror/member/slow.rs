@@ -11,7 +11,7 @@ use spinney::testing::Cluster;
 
 use super::wire::{Wire, hello, set};
 use super::{Member, key};
-use crate::support::http_client::FOREVER;
+use crate::support::http_client::HANG_TIMEOUT;
 use crate::support::proxy::Proxy;
 use crate::support::wait_until;
 
@@ -113,7 +113,7 @@ fn the_ninth_image_waits_with_heartbeats_but_no_change_and_no_request_does() {
     for ask in [set("/small", "2"), Ask::Latest] {
         let mut asking = Wire::upgrade(member.address, None).unwrap();
         asking.greet(hello(&["/small"])).unwrap();
-        asking.submit_until(ask, member.store.now().after(FOREVER));
+        asking.submit_until(ask, member.store.now().after(HANG_TIMEOUT));
         asking.answer().unwrap();
         assert_eq!(asking.images.len(), 1);
         // The last one in the queue came earlier, and still waits.
@@ -138,14 +138,14 @@ fn a_renewal_of_a_mirror_that_has_reconnected_waits_for_no_other_image() {
     let member = Member { store, address: server.addresses()[0], server };
     let link = Proxy::start(member.address);
     let url = format!("http://{}", link.address());
-    let mirror = Store::connector([url]).mirror("/small").request_timeout(FOREVER).connect().unwrap();
-    mirror.put("/small").value(1).ttl(FOREVER).send().unwrap();
+    let mirror = Store::connector([url]).mirror("/small").request_timeout(HANG_TIMEOUT).connect().unwrap();
+    mirror.put("/small").value(1).ttl(HANG_TIMEOUT).send().unwrap();
     link.cut();
     member.wait_for_mirrors(0);
     fill(&member.store);
     let _stuck = take_all_turns(&member);
     let _waiting = queue_for_long(&member);
-    link.mend();
+    link.heal();
     wait_until("the mirror is back", || mirror.status().mirror.unwrap().member.is_some());
-    mirror.put("/small").refresh().ttl(FOREVER).send().unwrap();
+    mirror.put("/small").refresh().ttl(HANG_TIMEOUT).send().unwrap();
 }

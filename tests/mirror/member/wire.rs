@@ -14,7 +14,7 @@ use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::{Change, Error, Index, Timestamp};
 
 use super::key;
-use crate::support::http_client::FOREVER;
+use crate::support::http_client::HANG_TIMEOUT;
 
 pub(super) struct Wire {
     pub(super) stream: TcpStream,
@@ -79,7 +79,7 @@ impl Wire {
 
     pub(super) fn upgrade_to(protocol: &str, address: SocketAddr, user: Option<&str>) -> Result<Self, u16> {
         let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(FOREVER)).unwrap();
+        stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
         let user = user.map(|user| format!("Authorization: {}\r\n", basic(user))).unwrap_or_default();
         let path = mirror::PATH;
@@ -180,7 +180,7 @@ impl Wire {
 
     /// Sends a request with plenty of time.
     pub(super) fn submit(&mut self, ask: Ask) {
-        self.submit_until(ask, self.time.after(FOREVER));
+        self.submit_until(ask, self.time.after(HANG_TIMEOUT));
     }
 
     pub(super) fn submit_until(&mut self, ask: Ask, deadline: Timestamp) {

@@ -7,7 +7,7 @@ use spinney::{Error, Store};
 
 use super::wire::{Wire, hello, put, set};
 use super::{Member, key};
-use crate::support::http_client::FOREVER;
+use crate::support::http_client::HANG_TIMEOUT;
 
 fn is_timed_out_and_not_applied(error: &Error) -> bool {
     matches!(error, Error::Unavailable { may_have_applied: false, .. })
@@ -69,7 +69,7 @@ fn a_fence_stops_writes_and_reverts_of_the_earlier_connection() {
     let earlier = hello(&["/"]);
     let mut old = Wire::upgrade(member.address, None).unwrap().ready(earlier.clone());
 
-    let fence = Fence { connection: earlier.connection, until: old.time.after(FOREVER) };
+    let fence = Fence { connection: earlier.connection, until: old.time.after(HANG_TIMEOUT) };
     let mut new = Wire::upgrade(member.address, None).unwrap();
     assert!(new.greet(Hello { fence: Some(fence), ..hello(&["/"]) }).unwrap().is_fenced);
     assert!(member.store.get(earlier.connection.fence_key()).unwrap().deadline().unwrap() > fence.until);
@@ -88,7 +88,7 @@ fn a_fence_stops_writes_and_reverts_of_the_earlier_connection() {
 #[test]
 fn a_fence_that_would_last_too_long_is_not_created() {
     let member = Member::start();
-    let (index, until) = (member.store.index(), member.store.now().after(100 * FOREVER));
+    let (index, until) = (member.store.index(), member.store.now().after(100 * HANG_TIMEOUT));
     let fence = Some(Fence { connection: hello(&[]).connection, until });
     assert!(
         !Wire::upgrade(member.address, None).unwrap().greet(Hello { fence, ..hello(&[]) }).unwrap().is_fenced
@@ -103,7 +103,7 @@ fn large_frames_share_the_buffers_of_the_server() {
     let member = Member::of(Store::in_memory(), limits);
     let mut slow = Wire::mirror(member.address, &[]);
     let (request, mut bytes) = (
-        Request { number: 1, deadline: slow.time.after(FOREVER), ask: set("/a", [7; 200 << 10]) },
+        Request { number: 1, deadline: slow.time.after(HANG_TIMEOUT), ask: set("/a", [7; 200 << 10]) },
         Vec::new(),
     );
     spinney::internals::mirror::encode(&ToMember::Request(request), &mut bytes).unwrap();
@@ -127,7 +127,7 @@ fn a_mirror_may_not_send_a_command_of_v3() {
     use crate::support::v3;
 
     let member = Member::of(v3::open(Store::builder()), Limits::default());
-    let command = Command::V3(Box::new(v3::all([v3::put("/a", "1")]).into()));
+    let command = Command::V3(Box::new(v3::txn_of([v3::put("/a", "1")]).into()));
     let error = Wire::mirror(member.address, &[]).ask(Ask::Write(command)).unwrap_err();
     assert!(error.to_string().contains("a mirror cannot write through the v3 API"), "{error}");
     assert_eq!(v3::revision(&member.store), 1);
@@ -137,7 +137,7 @@ fn a_mirror_may_not_send_a_command_of_v3() {
 fn a_key_to_remove_must_fit_into_a_log_record() {
     use spinney::internals::tree::Delete;
 
-    let member = Member::of(crate::support::small().open().unwrap(), Limits::default());
+    let member = Member::of(crate::support::small_builder().open().unwrap(), Limits::default());
     let Err(Error::TooLarge { limit, .. }) = member.store.delete("a".repeat(1 << 20)) else {
         panic!("the library refuses the key");
     };

@@ -11,7 +11,7 @@ use spinney::internals::replica::{CallerAnswer, Input, Proposal};
 use spinney::internals::tree::{Command, v3};
 use spinney::{Change, Key, LogIndex};
 
-use super::linear::{self, Call, Operation, Verdict};
+use super::linearizability::{self, Call, Operation, Verdict};
 use super::network::Place;
 use super::plan::{MS, Plan, SECOND, Time};
 use super::random::Random;
@@ -276,7 +276,7 @@ impl World {
         match answer {
             CallerAnswer::Written { entry, result } => {
                 self.clients.done = Some(token);
-                let result = result.map_err(|refused| model::duel::no(&refused));
+                let result = result.map_err(|refused| model::comparison::refusal(&refused));
                 self.check_written(&waiting, entry, result);
             }
             CallerAnswer::WrittenV3 { entry, result } => self.check_written_v3(&waiting, entry, &result),
@@ -308,7 +308,7 @@ impl World {
         &mut self,
         waiting: &PendingCall,
         entry: EntryId,
-        result: Result<Vec<Arc<Change>>, model::No>,
+        result: Result<Vec<Arc<Change>>, model::Refusal>,
     ) {
         let Some(slot) = self.check_entry(waiting, entry) else { return };
         let done = result.map(|changes| {
@@ -419,7 +419,7 @@ impl World {
     fn read(&self, place: Place, key: &Key) -> Option<(u64, Option<model::Entry>, bool)> {
         let replica = self.machines[place.0].replica.as_ref()?;
         let tree = replica.state().tree();
-        let found = tree.get(key).ok().map(model::duel::entry);
+        let found = tree.get(key).ok().map(model::comparison::entry);
         Some((tree.index().get(), found, replica.raft().role() == Role::Leader))
     }
 
@@ -542,7 +542,7 @@ impl World {
                 .collect();
             self.report.histories += 1;
             self.report.operations += history.len() as u64;
-            match linear::check(&history) {
+            match linearizability::check(&history) {
                 Verdict::Linearizable => {}
                 Verdict::Unknown => self.report.undecided += 1,
                 Verdict::Impossible => {

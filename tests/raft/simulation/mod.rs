@@ -28,8 +28,8 @@ mod full_leader;
 mod grace_laws;
 mod invariants;
 mod leader_faults;
-#[path = "../../support/linear.rs"]
-pub mod linear;
+#[path = "../../support/linearizability.rs"]
+pub mod linearizability;
 mod log_time;
 mod machine;
 mod nemesis;

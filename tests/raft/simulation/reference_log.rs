@@ -14,7 +14,7 @@ use spinney::{Edit, Index, LogIndex, Node, Term};
 
 use super::grace_laws::GraceLaws;
 use super::v3::ReferenceTree;
-use crate::model::{self, Model, No};
+use crate::model::{self, Model, Refusal};
 
 /// Committed entry with its effect.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ pub struct Slot {
 }
 
 /// Index of a command's first and last change, or its error.
-pub type Ran = Result<(u64, u64), No>;
+pub type Ran = Result<(u64, u64), Refusal>;
 
 /// All committed entries.
 #[derive(Debug, Default)]
@@ -222,7 +222,7 @@ impl ReferenceLog {
                     "the tree with stamps after {applied} is {root:?} instead of {expected:?}"
                 ));
             }
-            let content = model::duel::content_of(root);
+            let content = model::comparison::content_of(root);
             if content != self.model.content {
                 return Err(format!(
                     "the tree after {applied} is {content:?} instead of {:?}",

@@ -11,9 +11,9 @@ use spinney::internals::tree::v3::{
 use spinney::internals::tree::{Command, Tree, Value};
 use spinney::{LogIndex, Node, Timestamp};
 
-use super::linear::Call;
+use super::linearizability::Call;
 use super::random::Random;
-use crate::model::{self, Model, No};
+use crate::model::{self, Model, Refusal};
 
 /// Keys of the other commands, so that files move below them, and some that only v3 can name.
 const KEYS: &[&str] = &["/a", "/a/x", "/a/x/1", "/a/", "/c", "/c/1", "/c/1/deep", "relative", "relative/1"];
@@ -106,7 +106,7 @@ impl ReferenceTree {
         at: LogIndex,
         time: Timestamp,
         command: Command,
-    ) -> (Vec<model::Event>, Result<usize, No>) {
+    ) -> (Vec<model::Event>, Result<usize, Refusal>) {
         let mut effects = Vec::new();
         while self.tree.expire_due(time, usize::MAX, &mut effects) {}
         let expired = effects.len();
@@ -115,13 +115,14 @@ impl ReferenceTree {
                 self.replies.insert(at, self.tree.apply_v3(time, *command, &mut effects));
                 Ok(expired)
             }
-            command => {
-                self.tree.apply(time, command, &mut effects).map_err(|refused| model::duel::no(&refused))
-            }
+            command => self
+                .tree
+                .apply(time, command, &mut effects)
+                .map_err(|refused| model::comparison::refusal(&refused)),
         };
-        let content = model::duel::content_of(self.root());
+        let content = model::comparison::content_of(self.root());
         *model = Model { content, index: self.tree.index().get(), time: self.tree.time().get() };
-        (effects.iter().map(model::duel::event).collect(), outcome)
+        (effects.iter().map(model::comparison::event).collect(), outcome)
     }
 
     pub(super) fn root(&self) -> &Node {

@@ -63,8 +63,8 @@ impl Watcher {
                 }
                 let event = (change.action.as_str(), change.key().as_str(), change.time.get());
                 if event != (expected.action, &*expected.path, expected.time)
-                    || model::duel::entry(&change.node) != expected.entry
-                    || change.prev_node.as_ref().map(model::duel::entry) != expected.previous
+                    || model::comparison::entry(&change.node) != expected.entry
+                    || change.prev_node.as_ref().map(model::comparison::entry) != expected.previous
                 {
                     return Err(format!("{} got {change:?} instead of {expected:?}", self.name()));
                 }
@@ -79,7 +79,7 @@ impl Watcher {
                 {
                     return Err(format!("{} is at {}, and got {resync:?}", self.name(), self.next));
                 }
-                let there = resync.node.as_ref().map(model::duel::entry);
+                let there = resync.node.as_ref().map(model::comparison::entry);
                 if self.key != Key::root() && there.as_ref() != log.version(&self.key, index) {
                     return Err(format!("{} got {there:?} at {index}", self.name()));
                 }

@@ -7,7 +7,7 @@ use spinney::internals::tree::{
 };
 
 use super::grace_laws::SERVICES;
-use super::linear::Call;
+use super::linearizability::Call;
 use super::random::Random;
 use super::v3;
 

@@ -1,8 +1,8 @@
 //! A naive model of the tree: one sorted map from paths to entries, copied whole where the tree shares.
 //!
-//! Written from etcd's rules alone, in the plainest way that works. [`duel`] plays commands on both and compares.
+//! Written from etcd's rules alone, in the plainest way that works. [`comparison`] plays commands on both and compares.
 
-pub(crate) mod duel;
+pub(crate) mod comparison;
 pub(crate) mod steps;
 
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ pub(crate) struct Event {
 
 /// Why a command is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct No {
+pub(crate) struct Refusal {
     /// etcd's code.
     pub code: u16,
     pub path: String,
@@ -62,7 +62,7 @@ pub(crate) struct Model {
 
 impl Model {
     /// Applies `command`; the events come with those of what expired first, and the number of those.
-    pub(crate) fn apply(&mut self, time: u64, command: Command) -> (Vec<Event>, Result<usize, No>) {
+    pub(crate) fn apply(&mut self, time: u64, command: Command) -> (Vec<Event>, Result<usize, Refusal>) {
         self.time = self.time.max(time);
         let mut events = self.expire();
         let expired = events.len();
@@ -91,22 +91,22 @@ impl Model {
     }
 
     /// What is at `path`, or which part of the way is missing (100) or a file (104).
-    pub(crate) fn get(&self, path: &str) -> Result<Entry, No> {
+    pub(crate) fn get(&self, path: &str) -> Result<Entry, Refusal> {
         if path == "/" {
             return Ok(Entry { value: None, created: 0, modified: 0, deadline: None });
         }
         for (end, _) in path.match_indices('/').skip(1) {
             let above = &path[..end];
-            let entry = self.content.get(above).ok_or_else(|| self.no(100, above))?;
+            let entry = self.content.get(above).ok_or_else(|| self.refusal(100, above))?;
             if entry.value.is_some() {
-                return Err(self.no(104, above));
+                return Err(self.refusal(104, above));
             }
         }
-        self.content.get(path).cloned().ok_or_else(|| self.no(100, path))
+        self.content.get(path).cloned().ok_or_else(|| self.refusal(100, path))
     }
 
-    fn no(&self, code: u16, path: &str) -> No {
-        No { code, path: path.to_owned(), index: self.index, mismatch: Vec::new(), current: None }
+    fn refusal(&self, code: u16, path: &str) -> Refusal {
+        Refusal { code, path: path.to_owned(), index: self.index, mismatch: Vec::new(), current: None }
     }
 
     /// What is due goes, earliest first; among equals the one that was made first.
@@ -128,10 +128,10 @@ impl Model {
         events
     }
 
-    fn put(&mut self, put: Put) -> Result<Event, No> {
+    fn put(&mut self, put: Put) -> Result<Event, Refusal> {
         let path = put.key.as_str();
         if path == "/" {
-            return Err(self.no(107, path));
+            return Err(self.refusal(107, path));
         }
         let found = self.get(path);
         let is_dir = found.as_ref().is_ok_and(|entry| entry.value.is_none());
@@ -140,7 +140,7 @@ impl Model {
         match put.mode {
             PutMode::Set => {
                 let previous = match found {
-                    Ok(_) if is_dir => return Err(self.no(102, path)),
+                    Ok(_) if is_dir => return Err(self.refusal(102, path)),
                     Ok(file) => Some(file),
                     Err(no) if no.code == 100 && !put.refresh => None,
                     Err(no) => return Err(no),
@@ -162,7 +162,7 @@ impl Model {
                     return Ok(self.rewrite("update", path, previous, value, deadline, put.refresh));
                 }
                 if !value.is_empty() {
-                    return Err(self.no(102, path));
+                    return Err(self.refusal(102, path));
                 }
                 self.index += 1;
                 self.content.get_mut(path).unwrap().deadline = deadline;
@@ -178,45 +178,50 @@ impl Model {
         }
     }
 
-    fn create_in_order(&mut self, create: CreateInOrder) -> Result<Event, No> {
+    fn create_in_order(&mut self, create: CreateInOrder) -> Result<Event, Refusal> {
         let above = create.directory.as_str().trim_end_matches('/');
         let path = format!("{above}/{:020}", self.index + 1);
         let deadline = self.deadline(create.ttl_ms);
         self.create(&path, (!create.dir).then(|| create.value.0.to_vec()), deadline)
     }
 
-    fn create(&mut self, path: &str, value: Option<Vec<u8>>, deadline: Option<u64>) -> Result<Event, No> {
+    fn create(
+        &mut self,
+        path: &str,
+        value: Option<Vec<u8>>,
+        deadline: Option<u64>,
+    ) -> Result<Event, Refusal> {
         match self.get(path) {
-            Ok(_) => Err(self.no(105, path)),
+            Ok(_) => Err(self.refusal(105, path)),
             Err(no) if no.code == 100 => Ok(self.make("create", path, value, deadline, None, false)),
             Err(no) => Err(no),
         }
     }
 
-    fn delete(&mut self, delete: Delete) -> Result<Event, No> {
+    fn delete(&mut self, delete: Delete) -> Result<Event, Refusal> {
         let path = delete.key.as_str();
         if let Some(condition) = &delete.condition {
             if path == "/" {
-                return Err(self.no(102, path));
+                return Err(self.refusal(102, path));
             }
             self.meets(path, condition)?;
             return Ok(self.remove("compareAndDelete", path));
         }
         if path == "/" {
-            return Err(self.no(107, path));
+            return Err(self.refusal(107, path));
         }
         let is_dir = self.get(path)?.value.is_none();
         if is_dir && !delete.dir && !delete.recursive {
-            return Err(self.no(102, path));
+            return Err(self.refusal(102, path));
         }
         if is_dir && !delete.recursive && !below(&self.content, path).is_empty() {
-            return Err(self.no(108, path));
+            return Err(self.refusal(108, path));
         }
         Ok(self.remove("delete", path))
     }
 
     /// All or nothing: what is refused half-way leaves everything, the index too, as it was.
-    fn transact(&mut self, transaction: Transaction) -> Result<Vec<Event>, No> {
+    fn transact(&mut self, transaction: Transaction) -> Result<Vec<Event>, Refusal> {
         for check in &transaction.checks {
             self.check(check)?;
         }
@@ -226,14 +231,14 @@ impl Model {
             Operation::Delete(delete) => self.delete(delete),
             Operation::CreateInOrder(create) => self.create_in_order(create),
         };
-        let events: Result<Vec<Event>, No> = transaction.operations.into_iter().map(operate).collect();
-        events.map_err(|no| {
+        let events: Result<Vec<Event>, Refusal> = transaction.operations.into_iter().map(operate).collect();
+        events.map_err(|refusal| {
             *self = before;
-            No { index: self.index, ..no }
+            Refusal { index: self.index, ..refusal }
         })
     }
 
-    fn check(&self, check: &Check) -> Result<(), No> {
+    fn check(&self, check: &Check) -> Result<(), Refusal> {
         let current = self.get(&check.key).ok();
         let value = current.as_ref().and_then(|entry| entry.value.clone());
         // An index of 0 is that of nothing.
@@ -253,16 +258,16 @@ impl Model {
                 unreachable!("`steps` makes no such check: see `tests/api/settings/`")
             }
         };
-        if holds { Ok(()) } else { Err(No { mismatch, current, ..self.no(101, &check.key) }) }
+        if holds { Ok(()) } else { Err(Refusal { mismatch, current, ..self.refusal(101, &check.key) }) }
     }
 
     /// The file at `path`, when it meets `condition`.
-    fn meets(&self, path: &str, condition: &Condition) -> Result<Entry, No> {
+    fn meets(&self, path: &str, condition: &Condition) -> Result<Entry, Refusal> {
         if path == "/" {
-            return Err(self.no(107, path));
+            return Err(self.refusal(107, path));
         }
         let current = self.get(path)?;
-        let Some(value) = &current.value else { return Err(self.no(102, path)) };
+        let Some(value) = &current.value else { return Err(self.refusal(102, path)) };
         let mut wrong = Vec::new();
         if let Some(wanted) = condition.value.as_ref().filter(|wanted| *wanted.0 != **value) {
             wrong.push([b"[", &*wanted.0, b" != ", value, b"]"].concat());
@@ -273,7 +278,7 @@ impl Model {
         if wrong.is_empty() {
             return Ok(current);
         }
-        Err(No { mismatch: wrong.join(&b' '), current: Some(current), ..self.no(101, path) })
+        Err(Refusal { mismatch: wrong.join(&b' '), current: Some(current), ..self.refusal(101, path) })
     }
 
     /// Puts a new entry at `path`, with what is missing above it.

@@ -34,12 +34,12 @@ pub(crate) fn next(bytes: &mut Unstructured<'_>, model: &Model) -> Result<Step> 
 }
 
 /// How many files `/a` begins with: mostly none, now and then more than a page of it holds.
-pub(crate) fn crowd(bytes: &mut Unstructured<'_>) -> Result<u64> {
+pub(crate) fn initial_file_count(bytes: &mut Unstructured<'_>) -> Result<u64> {
     if bytes.ratio(1, 32)? { bytes.int_in_range(1..=CROWD_MAX) } else { Ok(0) }
 }
 
 /// What makes the files that `/a` begins with.
-pub(crate) fn join_crowd(number: u64) -> Step {
+pub(crate) fn create_initial_file(number: u64) -> Step {
     let key = Key::parse(&format!("/a/{number}")).unwrap();
     let (mode, value, ttl_ms) = (PutMode::Set, Value::default(), number.is_multiple_of(5).then_some(number));
     Step::Apply(0, Command::Put(Put { key, mode, value, ttl_ms, dir: false, refresh: false }))

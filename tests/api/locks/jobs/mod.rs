@@ -127,8 +127,8 @@ fn a_damaged_record_is_restored_and_an_earlier_time_runs_the_job_again() {
 #[test]
 fn a_job_fails_on_a_store_that_can_never_write() {
     let directory = crate::support::directory();
-    drop(crate::support::small().dir(directory.path()).open().unwrap());
-    let store = crate::support::patiently(|| Store::open_read_only(directory.path())).unwrap();
+    drop(crate::support::small_builder().dir(directory.path()).open().unwrap());
+    let store = crate::support::retry_while_locked(|| Store::open_read_only(directory.path())).unwrap();
     let error = JobThread::start(&store, YEARLY, LONG_TTL, |_| Ok(())).join().unwrap_err();
     assert!(matches!(error.root_cause(), Error::ReadOnly { .. }), "{error}");
 }

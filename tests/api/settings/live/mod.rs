@@ -14,7 +14,7 @@ use spinney::{Error, Live, Origin, Secret, Store};
 
 use crate::any_store;
 use crate::support::run::Run as _;
-use crate::support::{directory, patiently, wait_until};
+use crate::support::{directory, retry_while_locked, wait_until};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct App {
@@ -111,7 +111,7 @@ fn a_store_can_be_opened_again_while_a_check_still_runs() {
     store.set("/n", 2).unwrap();
     is_running.recv().unwrap();
     drop(store);
-    let store = patiently(|| Store::open(data.path())).unwrap();
+    let store = retry_while_locked(|| Store::open(data.path())).unwrap();
     assert_eq!(store.get("/n").unwrap().text(), Some("2"));
     finish.send(()).unwrap();
     let mut updates = n.updates();
@@ -147,7 +147,7 @@ fn secrets_are_not_recorded() {
 
         store.txn().set("/app/workers", "many").delete("/app/db-password").commit().unwrap();
         drop(store);
-        let store = patiently(|| Store::open(data.path())).unwrap();
+        let store = retry_while_locked(|| Store::open(data.path())).unwrap();
         let settings = store.settings::<T>("/app").start().wait().unwrap();
         let current = settings.load();
         let App { workers, password, keys } = app(&current);
@@ -220,7 +220,7 @@ fn values_that_the_type_does_not_know_are_neither_recorded_nor_reported() {
 #[test]
 fn the_last_good_value_is_in_force_after_a_restart() {
     let data = directory();
-    let open = || patiently(|| Store::open(data.path())).unwrap();
+    let open = || retry_while_locked(|| Store::open(data.path())).unwrap();
     for (n, bad) in ["first", "second"].into_iter().enumerate() {
         let store = open();
         if n == 0 {
@@ -277,7 +277,7 @@ fn settings_of_two_types_can_follow_one_directory() {
     (0..1_100).for_each(|n| drop(store.put("/other").value(n).submit()));
     store.set("/other", "last").unwrap();
     drop((web, jobs, store));
-    let store = patiently(|| Store::open(data.path())).unwrap();
+    let store = retry_while_locked(|| Store::open(data.path())).unwrap();
     let (web, jobs) = start(&store);
     assert_eq!((web.load().port, jobs.load().pause), (81, Duration::from_secs(5)));
     assert!(web.members().unwrap()[0].problem.is_some());

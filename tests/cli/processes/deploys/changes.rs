@@ -17,7 +17,7 @@ use super::{
     service,
 };
 use crate::processes::cluster::url;
-use crate::support::http_client::FOREVER;
+use crate::support::http_client::HANG_TIMEOUT;
 
 /// Makes two tests from a function that takes a [`Deployment`].
 macro_rules! on_members_and_mirrors {
@@ -112,7 +112,7 @@ on_members_and_mirrors!(a_field_is_retyped);
 /// Returns the keys that the version with a `Duration` cannot read, as a pipeline would ask for them.
 fn dry_run_with_duration(deployment: &Deployment) -> Vec<String> {
     let connector = Store::connector([url(deployment.writer().address)]);
-    let store = connector.mirror("/app").request_timeout(FOREVER).connect().unwrap();
+    let store = connector.mirror("/app").request_timeout(HANG_TIMEOUT).connect().unwrap();
     let problems = store.settings::<service::DurationTimeout>("/app").dry_run().wait().unwrap();
     problems.iter().map(|problem| problem.key.to_string()).collect()
 }

@@ -11,8 +11,8 @@ use super::replica::{Release, Replica};
 use super::service::{Options, ReplicaState, Reply, Role, Schema};
 use super::writer::Writer;
 use crate::processes::cluster::{Cluster, call, json, url};
-use crate::support::addresses::{founders, free_addresses};
-use crate::support::{comes, directory, wait_until};
+use crate::support::addresses::{free_addresses, initial_members};
+use crate::support::{becomes_true, directory, wait_until};
 
 pub(super) const REPLICAS: usize = 3;
 
@@ -40,7 +40,7 @@ impl Deployment {
     /// Starts replicas that form a cluster of their own.
     pub(super) fn of_members(release: Release) -> Self {
         let files = directory();
-        let peers = founders(REPLICAS);
+        let peers = initial_members(REPLICAS);
         let mut roles = Vec::new();
         for ((name, listen), clients) in peers.iter().zip(free_addresses(REPLICAS)) {
             let data = files.path().join(name);
@@ -224,7 +224,7 @@ impl Deployment {
     #[track_caller]
     pub(super) fn wait_for_all(&self, what: &str, holds: impl Fn(&ReplicaState) -> bool) {
         for (number, replica) in &self.running {
-            let has_come = comes(|| holds(&replica.ask().unwrap()));
+            let has_come = becomes_true(|| holds(&replica.ask().unwrap()));
             assert!(has_come, "waited in vain until {what}: replica {number} has {:?}", replica.ask());
         }
     }

@@ -11,7 +11,7 @@ use spinney::{Live, Store};
 use tempfile::TempDir;
 
 use super::cluster::{Cluster, json, url};
-use crate::support::{comes, directory, quick_and_long, wait_until};
+use crate::support::{becomes_true, directory, quick_and_long, wait_until};
 use footprint::Footprint;
 use journal::{Event, Journal};
 use replica::{App, Options, Replica, connector, patiently};
@@ -133,7 +133,7 @@ impl Service {
     /// Waits until `holds` returns true. Fails as soon as a replica does.
     fn wait_until(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) {
         let has_failed = |service: &mut Self| service.replicas.iter_mut().any(Replica::has_failed);
-        let has_come = comes(|| {
+        let has_come = becomes_true(|| {
             // Most conditions cost a request or a system call for each replica.
             std::thread::sleep(std::time::Duration::from_millis(TURN_INTERVAL_MS));
             holds(self) || has_failed(self)
@@ -208,7 +208,7 @@ fn mirrors_come_and_go_and_leave_nothing_behind((many, rounds): (usize, u32)) {
     });
     reset(&cluster);
     let is_clean = || footprints(&cluster).iter().zip(&before).all(|(now, before)| now.is_as(before));
-    assert!(comes(is_clean), "{before:#?} has become {:#?}", footprints(&cluster));
+    assert!(becomes_true(is_clean), "{before:#?} has become {:#?}", footprints(&cluster));
 }
 
 quick_and_long!(mirrors_come_and_go_and_leave_nothing_behind, (9, 1), (100, 10));

@@ -6,8 +6,8 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use super::{Proxy, address_of, next_key};
 use crate::processes::cluster::{call, json, url};
 use crate::servers::Server;
-use crate::support::addresses::{free_address, own_host};
-use crate::support::http_client::{Client, FOREVER, Head};
+use crate::support::addresses::{free_address, unique_host};
+use crate::support::http_client::{Client, HANG_TIMEOUT, Head};
 use crate::support::wait_until;
 
 /// Sends a request without a body, and returns the head of the response. `headers` has whole lines, with `Host`.
@@ -33,7 +33,7 @@ fn accept(member: &TcpListener) -> (TcpStream, Vec<String>) {
     });
     let (stream, _) = accepted.unwrap();
     stream.set_nonblocking(false).unwrap();
-    stream.set_read_timeout(Some(FOREVER)).unwrap();
+    stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
     let lines = BufReader::new(&stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty());
     let lines = lines.collect();
     (stream, lines)
@@ -127,7 +127,7 @@ fn a_slow_request_suspends_no_member_that_answers_others() {
 
 #[test]
 fn a_member_that_advertises_the_address_of_the_proxy_is_reached_at_its_endpoint() {
-    let address = free_address(&own_host());
+    let address = free_address(&unique_host());
     let server = Server::spinney(&["--advertise-client-urls", &url(address)]);
     let proxy = Proxy::start_at(address, &[address_of(&server)], &[]);
     wait_until("the proxy has the list", || {
@@ -144,7 +144,7 @@ fn a_request_does_not_circle_between_proxies() {
     let flags = ["--proxy-refresh-interval", "0"];
     for has_member in [false, true] {
         let server = has_member.then(|| Server::spinney(&[]));
-        let address = free_address(&own_host());
+        let address = free_address(&unique_host());
         let endpoints: Vec<_> = [address].into_iter().chain(server.as_ref().map(address_of)).collect();
         let second = Proxy::start(&endpoints, &flags);
         let first = Proxy::start_at(address, &[second.address], &flags);
@@ -158,7 +158,7 @@ fn a_request_does_not_circle_between_proxies() {
 fn the_shared_watches_of_two_proxies_do_not_feed_each_other() {
     let flags = ["--proxy-refresh-interval", "0"];
     let server = Server::spinney(&[]);
-    let (member, address) = (address_of(&server), free_address(&own_host()));
+    let (member, address) = (address_of(&server), free_address(&unique_host()));
     let link = Proxy::start(&[member], &flags);
     let second = Proxy::start(&[link.address, address, member], &flags);
     let first = Proxy::start_at(address, &[second.address, member], &flags);

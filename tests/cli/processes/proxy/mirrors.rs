@@ -8,7 +8,7 @@ use spinney::{Connector, Error, Store};
 
 use super::{Proxy, address_of, url};
 use crate::servers::Server;
-use crate::support::http_client::{Client, FOREVER};
+use crate::support::http_client::{Client, HANG_TIMEOUT};
 use crate::support::wait_until;
 use crate::verdicts::{App, Fleet};
 
@@ -19,7 +19,7 @@ const FIXED: [&str; 2] = ["--proxy-refresh-interval", "0"];
 const HIDDEN: [&str; 2] = ["--advertise-client-urls", "https://127.0.0.1:9"];
 
 fn connector(proxy: SocketAddr) -> Connector {
-    Store::connector([url(proxy)]).request_timeout(FOREVER)
+    Store::connector([url(proxy)]).request_timeout(HANG_TIMEOUT)
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn a_mirror_reads_and_writes_through_two_proxies_and_outlives_one() {
     assert!(reader.get("/large").unwrap().value() == large.as_bytes());
 
     crate::servers::signal_process(&outer.child, "TERM");
-    assert!(super::ended(&mut outer.child).unwrap().success(), "{}", outer.said());
+    assert!(super::wait_for_exit(&mut outer.child).unwrap().success(), "{}", outer.said());
     server.request("PUT", "/v2/keys/missed", "value=1");
     let _outer = Proxy::start_at(outer.address, &[inner.address], &FIXED);
     wait_until("the mirror catches up", || reader.get("/missed").is_ok());

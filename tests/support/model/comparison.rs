@@ -5,7 +5,7 @@ use spinney::internals::tree::{Effect, Loader, NodeImages, Tree, TreeError};
 use spinney::{Node, Timestamp};
 
 use super::steps::{self, Step};
-use super::{Content, Entry, Event, Model, No};
+use super::{Content, Entry, Event, Model, Refusal};
 
 /// However many bytes there are, no more steps are played.
 const STEPS_MAX: usize = 500;
@@ -25,8 +25,8 @@ pub(crate) fn play(bytes: &[u8]) {
     let mut bytes = Unstructured::new(bytes);
     let (mut tree, mut model) = (Tree::new(), Model::default());
     let mut views: Vec<(Node, Content)> = Vec::new();
-    for number in 1..=steps::crowd(&mut bytes).unwrap_or(0) {
-        take(steps::join_crowd(number), &mut tree, &mut model);
+    for number in 1..=steps::initial_file_count(&mut bytes).unwrap_or(0) {
+        take(steps::create_initial_file(number), &mut tree, &mut model);
     }
     let mut played = Played::default();
     while !bytes.is_empty() && played.0.len() < STEPS_MAX {
@@ -63,7 +63,7 @@ fn take(step: Step, tree: &mut Tree, model: &mut Model) {
             let mut effects = Vec::new();
             let outcome = tree.apply(Timestamp::new(time), command.clone(), &mut effects);
             let (events, expected) = model.apply(time, command);
-            assert_eq!(outcome.map_err(|refused| no(&refused)), expected);
+            assert_eq!(outcome.map_err(|refused| refusal(&refused)), expected);
             assert_eq!(effects.iter().map(event).collect::<Vec<_>>(), events);
         }
         Step::Refine(now) => {
@@ -98,7 +98,10 @@ fn compare(tree: &Tree, model: &Model) {
     for (path, entry) in &model.content {
         assert_eq!(tree.get(path).map(self::entry).as_ref(), Ok(entry));
         for path in [format!("{path}/x"), format!("{path}/x/y"), format!("{path}x")] {
-            assert_eq!(tree.get(&path).map(self::entry).map_err(|refused| no(&refused)), model.get(&path));
+            assert_eq!(
+                tree.get(&path).map(self::entry).map_err(|refused| refusal(&refused)),
+                model.get(&path)
+            );
         }
     }
     let (wake, first) = (tree.next_wake().map(Timestamp::get), model.first_deadline());
@@ -150,7 +153,7 @@ pub(crate) fn event(effect: &Effect) -> Event {
     }
 }
 
-pub(crate) fn no(refused: &TreeError) -> No {
+pub(crate) fn refusal(refused: &TreeError) -> Refusal {
     let (code, path, index) = match refused {
         TreeError::KeyNotFound { key, index } => (100, key, index),
         TreeError::CompareFailed { key, index, .. } => (101, key, index),
@@ -165,5 +168,5 @@ pub(crate) fn no(refused: &TreeError) -> No {
         TreeError::CompareFailed { mismatch, current, .. } => (mismatch.cause(), current.as_ref().map(entry)),
         _ => (Vec::new(), None),
     };
-    No { code, path: path.to_string(), index: index.get(), mismatch, current }
+    Refusal { code, path: path.to_string(), index: index.get(), mismatch, current }
 }

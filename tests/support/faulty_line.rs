@@ -1,4 +1,4 @@
-//! The faults that a proxy injects. A [`Line`] carries the data that flows in one direction between two programs.
+//! The faults that a proxy injects. A [`FaultyLine`] carries the data that flows in one direction between two programs.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// One direction between two programs. Its faults affect all their connections, no matter which side opened them.
 #[derive(Default)]
-pub(crate) struct Line {
+pub(crate) struct FaultyLine {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -36,19 +36,19 @@ struct Faults {
     rate: u32,
 }
 
-impl Line {
+impl FaultyLine {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Closes all open connections, and refuses new ones until [`Line::mend`] is called.
+    /// Closes all open connections, and refuses new ones until [`FaultyLine::heal`] is called.
     pub(crate) fn cut(&self) {
         self.lock().is_cut = true;
-        self.cut_once();
+        self.close_connections();
     }
 
     /// Closes all open connections, but accepts new ones.
-    pub(crate) fn cut_once(&self) {
+    pub(crate) fn close_connections(&self) {
         let connections = std::mem::take(&mut self.lock().connections);
         connections.iter().filter_map(Weak::upgrade).for_each(|connection| connection.close());
     }
@@ -64,7 +64,7 @@ impl Line {
     }
 
     /// Limits the number of bytes per second.
-    pub(crate) fn narrow(&self, rate: u32) {
+    pub(crate) fn throttle(&self, rate: u32) {
         self.lock().faults.rate = rate;
     }
 
@@ -74,12 +74,12 @@ impl Line {
     }
 
     /// Passes on half of the next piece of data, and closes the connection.
-    pub(crate) fn halve_next(&self) {
+    pub(crate) fn truncate_next(&self) {
         self.lock().faults.halve_next = true;
     }
 
     /// Ends all faults. Data that was held back is passed on.
-    pub(crate) fn mend(&self) {
+    pub(crate) fn heal(&self) {
         let mut state = self.lock();
         state.faults = Faults::default();
         state.is_cut = false;
@@ -112,13 +112,17 @@ impl Line {
 /// Connection between two ends, with a line for each direction.
 pub(crate) struct Connection {
     ends: [TcpStream; 2],
-    lines: [Arc<Line>; 2],
+    lines: [Arc<FaultyLine>; 2],
     is_closed: AtomicBool,
 }
 
 impl Connection {
     /// Returns `None` if a line is cut.
-    pub(crate) fn new(caller: TcpStream, callee: TcpStream, lines: [Arc<Line>; 2]) -> Option<Arc<Self>> {
+    pub(crate) fn new(
+        caller: TcpStream,
+        callee: TcpStream,
+        lines: [Arc<FaultyLine>; 2],
+    ) -> Option<Arc<Self>> {
         let _ = (caller.set_nodelay(true), callee.set_nodelay(true));
         let connection = Arc::new(Self { ends: [caller, callee], lines, is_closed: AtomicBool::new(false) });
         connection.lines.iter().all(|line| line.join(&connection)).then_some(connection)
@@ -141,8 +145,9 @@ impl Connection {
     }
 
     /// Passes on the data of one direction, until either end closes.
-    pub(crate) fn pass_on(&self, way: usize) {
-        let (mut from, mut to, line) = (&self.ends[way], &self.ends[1 - way], &self.lines[way]);
+    pub(crate) fn pass_on(&self, direction: usize) {
+        let (mut from, mut to, line) =
+            (&self.ends[direction], &self.ends[1 - direction], &self.lines[direction]);
         let mut bytes = vec![0; 64 << 10];
         while let Ok(count @ 1..) = from.read(&mut bytes) {
             let faults = line.next_faults(self);

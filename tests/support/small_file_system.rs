@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// File system for a test. It is unmounted on drop.
-pub(crate) struct Mounted(PathBuf);
+pub(crate) struct SmallFileSystem(PathBuf);
 
-impl Mounted {
+impl SmallFileSystem {
     /// Mounts a file system. Returns `None` if this is not permitted.
-    pub(crate) fn with(bytes: u64, at: &Path) -> Option<Self> {
+    pub(crate) fn mount(bytes: u64, at: &Path) -> Option<Self> {
         let size = format!("size={bytes}");
         let mount = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(at).output();
         mount.is_ok_and(|output| output.status.success()).then(|| Self(at.to_owned()))
@@ -19,7 +19,7 @@ impl Mounted {
     }
 }
 
-impl Drop for Mounted {
+impl Drop for SmallFileSystem {
     fn drop(&mut self) {
         // A child process that another test starts has copies of the open files until it runs its own program.
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
