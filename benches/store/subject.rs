@@ -67,7 +67,7 @@ impl Store {
         ))
     }
 
-    /// Opens a store in `directory` with default settings.
+    /// Opens a store in `directory` with default options.
     pub(crate) fn open(directory: &Path, durability: Durability) -> Result<Self> {
         Ok(Self(spinney::Store::builder().dir(directory).durability(durability).open()?))
     }

@@ -11,7 +11,7 @@ use spinney::internals::codec;
 use spinney::internals::entry::Membership;
 use spinney::internals::joining::{JoinMessage, JoinQuestion, JoinResponse};
 use spinney::internals::lineage::{
-    Decision, JoinConfig, OwnState, Phase, Profile, Reply, decide, log_proves_fork,
+    Decision, JoinConfig, OwnState, Phase, Profile, Reply, decide, log_proves_divergence,
 };
 use spinney::internals::raft::{Change, InitialMemberReply, Request};
 use spinney::internals::replica::{ClockReading, Input, Output, Replica, ReplicaConfig, StartMode};
@@ -122,7 +122,8 @@ impl Member {
             is_bootstrapping: self.replica.raft().is_bootstrapping(),
             ..OwnState::default()
         };
-        let peer = Profile { is_log_disputed: log_proves_fork(&self.replica, &peer.data), ..peer.clone() };
+        let peer =
+            Profile { is_log_disputed: log_proves_divergence(&self.replica, &peer.data), ..peer.clone() };
         if let Decision::Retire(reason) = decide(&own, &config, &[Reply::told(peer)]) {
             assert!(!reason.to_string().contains('\n'), "a peer can forge lines in the log");
         }

@@ -85,7 +85,7 @@ pub(super) fn shadowed(program: &Command, path: &[String], words: &[OsString]) -
 }
 
 /// With `--config-file`, a server ignores the environment. Returns a warning for each variable of `arguments`
-/// that is set, unless the file specifies the same value. `words` are the file's settings, converted to
+/// that is set, unless the file specifies the same value. `words` are the file's options, converted to
 /// flags.
 pub(super) fn beside_config_file<'a>(
     arguments: impl Iterator<Item = &'a Arg>,

@@ -45,7 +45,7 @@ pub enum Conflict {
     /// The two members belong to unrelated stores, which were created independently.
     Strangers,
     /// The two members started from the same log, but have continued it with different entries.
-    Forked,
+    Diverged,
 }
 
 impl DataSummary {
@@ -76,15 +76,15 @@ impl DataSummary {
             Relation::Stranger => Some(Conflict::Strangers),
             Relation::Unknown if self.cluster != other.cluster => Some(Conflict::Strangers),
             Relation::Same | Relation::Unknown => {
-                let is_forked = self.has_term_with_two_leaders(other)
+                let has_diverged = self.has_term_with_two_leaders(other)
                     || self.lacks_committed_entry_of(other)
                     || other.lacks_committed_entry_of(self);
-                if is_forked { Some(Conflict::Forked) } else { None }
+                if has_diverged { Some(Conflict::Diverged) } else { None }
             }
         }
     }
 
-    /// Whether some term begins with different entries in the two logs. This is a fork even if the entries
+    /// Whether some term begins with different entries in the two logs. The logs have then diverged even if the entries
     /// are not committed, because Raft assumes that entries with the same term and index are equal, and would
     /// never repair them.
     fn has_term_with_two_leaders(&self, other: &Self) -> bool {
@@ -134,11 +134,11 @@ impl DataSummary {
 
 /// Whether the full log of `replica` proves that it has diverged from the log that `other` summarizes.
 ///
-/// This finds forks that a comparison of two summaries misses. If a leader's virtual machine is rolled back
+/// This finds cases that a comparison of two summaries misses. If a leader's virtual machine is rolled back
 /// to a memory snapshot, the leader continues in the same term, so only the timestamps of single entries
 /// differ. The log may also reach further back than the [`TermHistory`] in a summary.
 #[must_use]
-pub fn log_proves_fork(replica: &Replica, other: &DataSummary) -> bool {
+pub fn log_proves_divergence(replica: &Replica, other: &DataSummary) -> bool {
     let raft = replica.raft();
     if other.cluster != replica.identity().cluster {
         return false;

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::conflict::{DataSummary, log_proves_fork};
+use super::conflict::{DataSummary, log_proves_divergence};
 use super::profile::Profile;
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::{MemberId, Term};
@@ -165,9 +165,9 @@ impl Gate {
     ) -> Option<Profile> {
         let peer = self.peers.get_mut(&member)?;
 
-        // Remember a fork for as long as the connection lasts, because the entries that prove it may be
+        // Remember a divergence for as long as the connection lasts, because the entries that prove it may be
         // compacted later.
-        if !peer.is_log_disputed && log_proves_fork(replica, &greeting.profile.data) {
+        if !peer.is_log_disputed && log_proves_divergence(replica, &greeting.profile.data) {
             peer.is_log_disputed = true;
             peer.is_greeting_due = true;
         }

@@ -19,7 +19,7 @@
 //!
 //! - A *history* begins when a store is created, restored or recovered. The *lineage* of some data lists the
 //!   histories that led to it. Members whose lineages share no history are *strangers*.
-//! - Two logs of the same lineage have *forked* if they were continued with different entries, for example
+//! - Two logs of the same lineage have *diverged* if they were continued with different entries, for example
 //!   because a member was started from an old copy of its disk.
 //! - To *ask* an address means to send this member's profile there, and to receive the other member's
 //!   profile. A *greeting* is a profile that is sent over a Raft connection.
@@ -57,7 +57,7 @@ mod targets;
 mod tracker;
 mod wait_reason;
 
-pub use conflict::{Conflict, DataSummary, log_proves_fork};
+pub use conflict::{Conflict, DataSummary, log_proves_divergence};
 pub use decide::{Decision, decide};
 pub use first_start::FirstStart;
 pub use founders::{founder_replies, founder_reply};

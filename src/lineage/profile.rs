@@ -37,7 +37,7 @@ pub struct Profile {
     /// A summary of the member's data, to detect conflicts.
     pub data: DataSummary,
     /// True if the sender or the receiver of this profile has found, with
-    /// [`log_proves_fork`](super::log_proves_fork), that their logs have diverged.
+    /// [`log_proves_divergence`](super::log_proves_divergence), that their logs have diverged.
     pub is_log_disputed: bool,
     /// Ignored, and only here to keep the encoding. With this field, a member of 0.4 tells its peers to stop for a
     /// restored cluster.
@@ -122,7 +122,7 @@ impl Profile {
     #[must_use]
     pub fn conflict_for(&self, own: &DataSummary) -> Option<Conflict> {
         match own.conflict_with(&self.data) {
-            None if self.is_log_disputed => Some(Conflict::Forked),
+            None if self.is_log_disputed => Some(Conflict::Diverged),
             conflict => conflict,
         }
     }

@@ -39,7 +39,7 @@ pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply)
         Some(Conflict::Supersedes) => return None,
         Some(_) if keeps_serving(own, peer) => return None,
         Some(Conflict::Superseded) => StopKind::Superseded,
-        Some(Conflict::Forked) => StopKind::Forked,
+        Some(Conflict::Diverged) => StopKind::Forked,
         Some(Conflict::Strangers) if peer.data.cluster == data.cluster => StopKind::OtherCluster,
         Some(Conflict::Strangers) => match precedence_of_clusters(own, peer, reply) {
             Precedence::Own => return None,

@@ -42,8 +42,8 @@ pub enum StopKind {
     /// The member's cluster had no leader, and was replaced by one that was restored from a backup, or recovered.
     /// The member's data directory may hold the only copy of the newest writes.
     Superseded,
-    /// The cluster has lost writes that this member stores, and has continued without them. The member's data
-    /// directory may hold the only copy of those writes.
+    /// The logs have diverged: the cluster has lost writes that this member stores, and has continued without them.
+    /// The member's data directory may hold the only copy of those writes.
     Forked,
     /// Another process is, or has been, running as the same member.
     RunsElsewhere,

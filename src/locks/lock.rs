@@ -45,7 +45,7 @@ impl LockBuilder {
     }
 
     /// Time after which a holder that has crashed no longer blocks the others. Default: 10 s. The minimum is
-    /// three election timeouts, 1.8 s with default settings, and 3 s more on a mirror.
+    /// three election timeouts, 1.8 s with default options, and 3 s more on a mirror.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self

@@ -244,9 +244,9 @@ impl Store {
         #[cfg(feature = "cluster")]
         if let Some(engine) = self.engine().cluster() {
             let status = engine.status().get();
-            use crate::base::problem::ProblemKind::{PeerForked, SecondCluster};
+            use crate::base::problem::ProblemKind::{PeerDiverged, SecondCluster};
             let conflicts =
-                status.problems.iter().filter(|problem| matches!(problem.kind, PeerForked | SecondCluster));
+                status.problems.iter().filter(|problem| matches!(problem.kind, PeerDiverged | SecondCluster));
             return conflicts.cloned().chain(status.voter_problems()).map(|problem| problem.text).collect();
         }
         Vec::new()

@@ -96,7 +96,7 @@ struct MemberProcess {
 }
 
 impl Cluster {
-    /// Starts `members` members with default settings, and waits until they are connected and have a leader.
+    /// Starts `members` members with default options, and waits until they are connected and have a leader.
     ///
     /// # Errors
     ///

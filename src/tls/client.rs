@@ -14,7 +14,7 @@ use rustls::{ClientConfig, RootCertStore};
 use super::pem::{certificates, mismatched, private_key};
 use super::{provider, server_name, system_cas, verifier};
 
-/// TLS settings of a client.
+/// TLS options of a client.
 #[derive(Clone)]
 pub(crate) struct TlsClient(Arc<ClientConfig>);
 

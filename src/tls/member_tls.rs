@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::client::TlsClient;
 use super::reloading::{LoadedTls, Reloading, UsedFor};
 
-/// The proxy's TLS settings for connections to members. If the certificate files are replaced, new
+/// The proxy's TLS options for connections to members. If the certificate files are replaced, new
 /// connections use the new certificates.
 #[derive(Clone)]
 pub(crate) struct ProxyTls(Arc<Reloading<TlsClient>>);

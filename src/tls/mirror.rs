@@ -1,4 +1,4 @@
-//! TLS for a mirror (a store that follows a remote member): its settings, and a blocking stream that needs no
+//! TLS for a mirror (a store that follows a remote member): its options, and a blocking stream that needs no
 //! async runtime.
 
 use std::fmt;
@@ -20,7 +20,7 @@ use crate::base::options::{CLIENT_CERT, hint};
 /// Maximum number of bytes that are encrypted at once, so that a large frame is not copied as a whole.
 const WRITE_BYTES_MAX: usize = 64 << 10;
 
-/// TLS settings of a mirror, for members at `https://` URLs.
+/// TLS options of a mirror, for members at `https://` URLs.
 ///
 /// Each new connection reads the files again, so renewed certificates need no restart. While the files are invalid, the
 /// previous ones stay in use.
@@ -71,7 +71,7 @@ impl ClientTls {
         Self::from_files(ClientFiles { ca: Some(path::absolute(ca_file)?), own })
     }
 
-    /// Creates the settings from the command-line flags of `spinney`. The paths may stay relative, because
+    /// Creates the options from the command-line flags of `spinney`. The paths may stay relative, because
     /// that program never changes its working directory.
     #[cfg(feature = "client")]
     pub(crate) fn of_program(ca: Option<PathBuf>, own: Option<(PathBuf, PathBuf)>) -> io::Result<Self> {

@@ -34,7 +34,7 @@ const ED25519_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65
 /// without them.
 const ONE_CERTIFICATE: &str = "only one of the members has a certificate";
 
-/// TLS settings for the connections between members, for [`Builder::peer_tls`](crate::Builder::peer_tls).
+/// TLS options for the connections between members, for [`Builder::peer_tls`](crate::Builder::peer_tls).
 ///
 /// Either all members use TLS, or none does. If the certificate files are replaced, new connections use the
 /// new certificates.

@@ -61,7 +61,7 @@ fn limit_errors_name_data_size_and_setting() {
 }
 
 #[test]
-fn invalid_settings_are_refused() {
+fn invalid_options_are_refused() {
     let setting = |error: Error| match error {
         Error::InvalidSetting { setting, .. } => setting,
         other => panic!("{other:?}"),
@@ -292,8 +292,8 @@ fn buffers_and_comparisons_have_limits() {
 #[test]
 fn a_key_to_delete_must_fit_a_record() {
     let directory = tempfile::tempdir().unwrap();
-    let settings = Store::builder().segment_bytes(64 << 10).value_bytes(4096).transaction_bytes(4096);
-    let store = settings.dir(directory.path()).open().unwrap();
+    let options = Store::builder().segment_bytes(64 << 10).value_bytes(4096).transaction_bytes(4096);
+    let store = options.dir(directory.path()).open().unwrap();
     let long = |bytes: usize| format!("/{}", "x".repeat(bytes));
     assert!(matches!(store.delete(long(10_000)), Err(Error::KeyNotFound { .. })));
     for error in [

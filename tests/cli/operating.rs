@@ -104,7 +104,7 @@ fn the_client_shows_why_a_host_is_refused() {
 }
 
 #[test]
-fn a_missing_previous_secret_may_be_removed_from_the_settings() {
+fn a_missing_previous_secret_may_be_removed_from_the_options() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("secret"), "a secret of many words").unwrap();
     let mut command = spinney();

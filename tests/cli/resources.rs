@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use crate::servers::{Server, clear_settings, installed};
+use crate::servers::{Server, clear_variables, installed};
 use crate::support::http_client::{Client, Reply};
 use crate::support::quick_and_long;
 use crate::support::run::Run as _;
@@ -315,7 +315,7 @@ fn requests_are_answered_at_the_limit_of_threads() {
     let program = directory.path().join("spinney");
     assert!(Command::new("cp").arg(env!("CARGO_BIN_EXE_spinney")).arg(&program).run().status.success());
     let mut command = unprivileged(Command::new(program));
-    clear_settings(&mut command);
+    clear_variables(&mut command);
     let server = Server::serve(command, directory, &[]);
     server.enable_authentication("reader", "/*");
     let limit = ["--nproc=1:1", "--pid", &server.pid().to_string()];

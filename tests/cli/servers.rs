@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::support::addresses::free_addresses;
 use crate::support::launcher::{Launch as _, Process, clean_command, start_etcd};
-pub(crate) use crate::support::launcher::{PEER_URL, clear_settings, installed, signal_process, spinney};
+pub(crate) use crate::support::launcher::{PEER_URL, clear_variables, installed, signal_process, spinney};
 use crate::support::{QUICK_SEGMENT_BYTES, is_long_run};
 
 /// Flags of a client that wait long enough for a busy machine, where the hash of a password takes seconds.

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-use crate::servers::{LONG_TIMEOUTS, Server, clear_settings, spinney};
+use crate::servers::{LONG_TIMEOUTS, Server, clear_variables, spinney};
 use crate::serving::refused;
 use crate::support::run::Run as _;
 
@@ -60,7 +60,7 @@ fn the_umask_sets_who_may_connect() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("s");
     let mut command = Command::new("sh");
-    clear_settings(&mut command);
+    clear_variables(&mut command);
     command.args(["-c", r#"umask 007 && exec "$@""#, "sh", env!("CARGO_BIN_EXE_spinney")]);
     let _server =
         Server::serve(command, directory, &["--listen-client-urls", &format!("unix:{}", path.display())]);

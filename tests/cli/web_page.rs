@@ -16,11 +16,11 @@ fn status(url: &str, target: &str) -> u16 {
 fn a_flag_a_variable_or_the_config_file_turns_the_page_off() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let directory = tempfile::tempdir().unwrap();
-    let settings = format!(
+    let options = format!(
         "ui: false\nlisten-client-urls: http://127.0.0.1:0\ndata-dir: {}",
         directory.path().join("data").display()
     );
-    std::fs::write(file.path(), settings).unwrap();
+    std::fs::write(file.path(), options).unwrap();
     let mut with_variable = spinney();
     with_variable.env("ETCD_UI", "false");
     for (server, expected) in [

@@ -1,4 +1,4 @@
-//! Bootstrap: initial members with empty directories, that are opened together, late, with other settings, or
+//! Bootstrap: initial members with empty directories, that are opened together, late, with other options, or
 //! after a loss of the disk.
 
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ fn prepare(count: usize) -> Members {
     Members::prepare(count, |builder| with_small_sizes(builder).request_timeout(Duration::from_secs(1)))
 }
 
-/// Settings of the `n`th initial member of `peers`, with its directory at `path`.
+/// Options of the `n`th initial member of `peers`, with its directory at `path`.
 fn initial_member(path: &Path, peers: &Peers, n: usize) -> Builder {
     let (name, address) = peers[n].clone();
     let builder =
@@ -51,7 +51,7 @@ fn refused(builder: Builder) -> &'static str {
 fn an_initial_member_may_start_another_cluster_before_the_first_has_started() {
     let (directory, peers) = (directory(), initial_members(3));
     let first = open_alone(directory.path(), &peers, 0);
-    assert_eq!(open_alone(directory.path(), &peers, 0), first, "the settings are the same");
+    assert_eq!(open_alone(directory.path(), &peers, 0), first, "the options are the same");
 
     let with_token = || initial_member(directory.path(), &peers, 0).cluster_token("another");
     let second = cluster_of(&with_token().open().unwrap());
@@ -70,7 +70,7 @@ fn an_initial_member_may_start_another_cluster_before_the_first_has_started() {
     let third = cluster_of(&store);
     assert_ne!(third, second);
     drop(store);
-    // From now on the directory has entries, so the settings do not matter any more, not even an address
+    // From now on the directory has entries, so the options do not matter any more, not even an address
     // without a port, which the first version accepted.
     let mut peers = peers;
     peers[2].1 = "localhost".to_owned();
@@ -106,8 +106,8 @@ fn an_interrupted_creation_of_a_store_does_not_prevent_a_bootstrap() {
     let identity = Identity { cluster: ClusterId::new(7), member: MemberId::new(1) };
     let begin = || {
         let disk = Arc::new(FileDisk::open(directory.path(), true).unwrap());
-        let settings = WalConfig { segment_bytes: 64 << 10, salt_seed: 1 };
-        Wal::create(disk, settings, identity, None).unwrap().close().unwrap();
+        let options = WalConfig { segment_bytes: 64 << 10, salt_seed: 1 };
+        Wal::create(disk, options, identity, None).unwrap().close().unwrap();
     };
     begin();
     let cluster = open_alone(directory.path(), &peers, 0);
@@ -126,7 +126,7 @@ fn vote(path: &Path) {
 }
 
 #[test]
-fn an_initial_member_refuses_other_settings_after_its_cluster_has_started() {
+fn an_initial_member_refuses_other_options_after_its_cluster_has_started() {
     let (directories, peers) = ([directory(), directory()], initial_members(3));
     let (first, second) = (directories[0].path(), directories[1].path());
     let cluster = open_alone(first, &peers, 0);
@@ -167,7 +167,7 @@ fn an_initial_member_stays_in_the_cluster_that_it_has_learned_of() {
     assert_eq!(refused(alone), "dir");
     assert_eq!(refused(members.builder(0).cluster_token("another")), "dir");
     assert_eq!(refused(crate::support::small_builder().dir(members.path(0))), "listen");
-    // With the first settings, it waits as before.
+    // With the first options, it waits as before.
     let late = members.open(0);
     wait_until("the other members have replied again", || {
         late.cluster().unwrap().bootstrap_waiting_for() == ["n5"]

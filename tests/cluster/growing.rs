@@ -233,7 +233,7 @@ fn a_new_member_joins_with_a_longer_list_unless_its_token_or_secret_or_the_names
 }
 
 #[test]
-fn members_find_each_other_by_their_settings_after_all_have_moved() {
+fn members_find_each_other_by_their_options_after_all_have_moved() {
     let mut members = Members::prepare(3, with_small_sizes);
     members.start_all();
     wait_until("all members write", || members.running().all(|store| store.set("/a", 1).is_ok()));

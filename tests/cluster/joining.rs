@@ -15,7 +15,7 @@ use crate::support::{
 /// Timeout of requests that must succeed, also on a busy machine.
 const LONG: Duration = Duration::from_secs(60);
 
-/// Settings of a member with a directory of its own below `root`, which listens on any free port.
+/// Options of a member with a directory of its own below `root`, which listens on any free port.
 fn member(root: &Path, name: &str) -> Builder {
     small_builder().dir(root.join(name)).member(name).listen("127.0.0.1:0").request_timeout(LONG)
 }

@@ -37,7 +37,7 @@ mod wrong_address;
 use spinney::testing::Cluster;
 use spinney::{Builder, Store};
 
-/// Starts `members` members with the settings that `configure` adds.
+/// Starts `members` members with the options that `configure` adds.
 fn start_cluster(members: usize, configure: impl Fn(Builder) -> Builder + Send + Sync + 'static) -> Cluster {
     Cluster::start_with(members, move |builder| configure(support::with_quick_sizes(builder))).unwrap()
 }

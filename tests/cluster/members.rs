@@ -139,7 +139,7 @@ fn without_a_majority_writes_and_linearizable_reads_fail() {
     assert!(!store.status().problems.is_empty());
 }
 
-/// Settings of a new member `name`, which joins by way of the member at `address`.
+/// Options of a new member `name`, which joins by way of the member at `address`.
 fn joiner(directory: &TempDir, name: &str, address: &str) -> Builder {
     with_quick_sizes(Store::builder()).dir(directory.path()).member(name).listen("127.0.0.1:0").join(address)
 }
@@ -155,7 +155,7 @@ fn wait_for_voters(store: &Store, count: usize) {
 }
 
 /// The slow disk delays the commit of the first entry. Until then, the applied membership is the one in the
-/// settings, which has the name already.
+/// options, which has the name already.
 #[test]
 fn a_store_that_becomes_a_member_publishes_its_name() {
     let (directory, control) = (directory(), Arc::<DiskControl>::default());
@@ -327,9 +327,9 @@ fn messages_that_cannot_be_decoded_are_counted_and_ignored() {
 
     // In its place, this endpoint connects as the same member and sends messages that cannot be decoded.
     let identity = LocalIdentity { cluster, member: me, boot: BootId::new(u64::MAX) };
-    let settings = net::NetConfig::new(now);
+    let options = net::NetConfig::new(now);
     let (endpoint, _events) =
-        Endpoint::start(TcpListener::bind(place).unwrap(), identity, None, settings, || {}).unwrap();
+        Endpoint::start(TcpListener::bind(place).unwrap(), identity, None, options, || {}).unwrap();
     let to = MemberId::new(victim as u64 + 1);
     let address = trio.store(victim).cluster().unwrap().address().to_string();
     endpoint.set_peers(&[(to, vec![address])].into());

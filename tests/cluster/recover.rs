@@ -25,7 +25,7 @@ fn trio() -> Members {
     Members::prepare(3, |builder| with_small_sizes(builder).request_timeout(Duration::from_secs(2)))
 }
 
-/// Settings of a member that has run before, without the setting `peers`.
+/// Options of a member that has run before, without the setting `peers`.
 fn without_peers(members: &Members, n: usize) -> Builder {
     let (name, address) = &members.peers[n];
     let builder = with_small_sizes(Store::builder()).dir(members.path(n)).member(name).listen(address);
@@ -98,7 +98,7 @@ fn a_recovered_cluster_grows_again_and_refuses_the_lost_members() {
     assert!(ahead >= Index::new(index.get() + RESTORE_INDEX_JUMP));
     assert_ne!(cluster, lost);
 
-    // It opens with the same settings and the same name, in another cluster.
+    // It opens with the same options and the same name, in another cluster.
     let alone = trio.open(2);
     assert_eq!((content(&alone), alone.status().cluster), (before.clone(), cluster));
     assert!(alone.get("/short").unwrap().ttl_at(alone.now()).is_some());
@@ -110,7 +110,7 @@ fn a_recovered_cluster_grows_again_and_refuses_the_lost_members() {
         other => panic!("{other:?}"),
     }
 
-    // The others find the new cluster by their settings, or else by the members that they have stored.
+    // The others find the new cluster by their options, or else by the members that they have stored.
     assert!(matches!(trio.builder(0).open(), Err(Error::InvalidSetting { setting: "peers", .. })));
     assert!(matches!(without_peers(&trio, 1).open(), Err(Error::Stopped { .. })));
     let (from, to) = (found_ids[0], alone.status().member);

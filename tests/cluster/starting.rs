@@ -11,7 +11,7 @@ use crate::{start_cluster, start_three};
 
 const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Settings of a member that listens on any free port.
+/// Options of a member that listens on any free port.
 fn listening(directory: &tempfile::TempDir, name: &str) -> Builder {
     with_quick_sizes(Store::builder()).dir(directory.path()).member(name).listen("127.0.0.1:0")
 }

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between two checks of the certificate files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns the settings for the certificate `NAME.crt`.
+/// Returns the options for the certificate `NAME.crt`.
 fn tls(authority: &Authority, name: &str) -> PeerTls {
     let [certificate, key, ca] =
         [format!("{name}.crt"), format!("{name}.key"), "ca.crt".to_owned()].map(|name| authority.path(&name));
@@ -51,7 +51,7 @@ impl Place {
         builder.listen(self.address.to_string()).request_timeout(TIMEOUT)
     }
 
-    /// Settings of a member that joins by way of `other`.
+    /// Options of a member that joins by way of `other`.
     fn joining(&self, name: &str, other: &Self) -> Builder {
         self.builder(name).join(other.address.to_string())
     }
@@ -82,13 +82,13 @@ quick_and_long!(members_with_certificates_replicate_and_elect_leaders, 1, 5);
 
 fn members_with_certificates_replicate_and_elect_leaders(rounds: u32) {
     let authority = Authority::new("members");
-    let settings = Arc::new(OnceLock::new());
-    let shared = Arc::clone(&settings);
+    let options = Arc::new(OnceLock::new());
+    let shared = Arc::clone(&options);
     let mut trio = Members::prepare(3, move |builder| {
         builder.segment_bytes(8 << 20).value_bytes(1 << 20).peer_tls(PeerTls::clone(shared.get().unwrap()))
     });
     authority.sign_for("member", &trio.listening[0].ip().to_string());
-    settings.set(tls(&authority, "member")).unwrap();
+    options.set(tls(&authority, "member")).unwrap();
     trio.start_all();
     // Several frames, in both directions at the same time.
     let large = "0123456789abcdef".repeat(50_000);

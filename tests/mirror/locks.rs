@@ -8,7 +8,7 @@ use spinney::{Error, Lock};
 
 use crate::support::{now, wait_until, with_quick_sizes};
 
-/// Minimum TTL on a mirror with default settings.
+/// Minimum TTL on a mirror with default options.
 const TTL_MIN: Duration = Duration::from_millis(4_800);
 
 /// TTL that leaves a busy machine time for a change of the member.

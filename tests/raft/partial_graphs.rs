@@ -58,14 +58,14 @@ fn well_connected(graph: &Graph, count: u64) -> Vec<MemberId> {
 
 /// Starts a cluster whose connections are `graph`. Unless `is_cold`, member 1 has led and written before.
 fn broken(graph: &Graph, count: u64, is_cold: bool) -> Cluster {
-    let settings = RaftConfig {
+    let options = RaftConfig {
         heartbeat_ticks: 2,
         election_ticks_min: ELECTION as u32,
         election_ticks_max: 2 * ELECTION as u32,
         failover_ticks_max: 1,
         ..RaftConfig::default()
     };
-    let mut cluster = Cluster::initial(count, settings);
+    let mut cluster = Cluster::initial(count, options);
     let first = MemberId::new(1);
     if !is_cold {
         let mut events = Vec::new();

@@ -27,8 +27,8 @@ fn draws(count: usize) -> impl Strategy<Value = Vec<Draw>> {
     proptest::collection::vec(any::<Draw>(), 0..count)
 }
 
-/// Settings with limits so low that each of them is reached.
-fn settings(bits: u8) -> RaftConfig {
+/// Options with limits so low that each of them is reached.
+fn options(bits: u8) -> RaftConfig {
     RaftConfig {
         heartbeat_ticks: 1,
         election_ticks_min: 4,
@@ -177,7 +177,7 @@ fn agreement(cluster: &Cluster) -> Option<MemberId> {
 }
 
 fn play(bits: u8, members: u64, draws: &[Draw]) {
-    let mut cluster = Cluster::initial(members, settings(bits));
+    let mut cluster = Cluster::initial(members, options(bits));
     let mut events = Vec::new();
     for &draw in draws {
         random_step(&mut cluster, draw, &mut events);
@@ -223,7 +223,7 @@ quick_and_long!(impossible_messages_do_not_break_a_core, 60, 1_000);
 
 /// Sends impossible messages to one core of a correct cluster.
 fn attack(bits: u8, steps: Vec<Draw>, inputs: Vec<Draw>) {
-    let mut cluster = Cluster::initial(3, settings(bits));
+    let mut cluster = Cluster::initial(3, options(bits));
     let mut events = Vec::new();
     for draw in steps {
         random_step(&mut cluster, draw, &mut events);

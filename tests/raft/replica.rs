@@ -13,7 +13,7 @@ use spinney::{LogIndex, MemberId, Term};
 const LEADER: MemberId = MemberId::new(1);
 
 /// Small log segments, and snapshots in many parts.
-fn settings() -> ReplicaConfig {
+fn options() -> ReplicaConfig {
     ReplicaConfig {
         wal: WalConfig { segment_bytes: 16 << 10, ..WalConfig::default() },
         raft: raft::RaftConfig { chunk_bytes: 10_000, ..raft::RaftConfig::default() },
@@ -23,7 +23,7 @@ fn settings() -> ReplicaConfig {
 
 /// Creates a leader whose log begins with a snapshot, and a learner that needs the snapshot.
 fn far_behind() -> (Replicas, MemberId) {
-    let mut replicas = Replicas::alone(settings());
+    let mut replicas = Replicas::alone(options());
     replicas.write(LEADER, 30);
     replicas.save(LEADER);
     let learner = replicas.add_learner(LEADER);
@@ -106,7 +106,7 @@ fn a_read_that_waits_for_a_snapshot_is_refused_when_nothing_can_be_written() {
 
 #[test]
 fn a_read_that_waits_for_an_unreadable_entry_is_refused() {
-    let mut replicas = Replicas::alone(settings());
+    let mut replicas = Replicas::alone(options());
     let learner = replicas.add_learner(LEADER);
     replicas.pass(20);
     // The learner has the entry on its disk and no longer in memory before it is committed.
@@ -243,9 +243,9 @@ fn a_missing_snapshot_is_saved_again_and_not_requested_all_the_time() {
 #[test]
 fn a_leader_with_a_damaged_log_fails_and_sends_no_damaged_entry() {
     // The cache is small, so entries for other members are read from the disk.
-    let mut settings = settings();
-    settings.raft.cache_bytes = 1_000;
-    let mut replicas = Replicas::alone(settings);
+    let mut options = options();
+    options.raft.cache_bytes = 1_000;
+    let mut replicas = Replicas::alone(options);
     let learner = replicas.add_learner(LEADER);
     replicas.pass(20);
     let before = replicas.applied(learner);
@@ -273,9 +273,9 @@ fn a_leader_with_a_damaged_log_fails_and_sends_no_damaged_entry() {
 
 #[test]
 fn the_only_member_that_is_left_answers_each_caller_with_its_own_write() {
-    let mut settings = settings();
-    settings.raft.uncommitted_bytes = 13_000;
-    let mut replicas = Replicas::alone(settings);
+    let mut options = options();
+    options.raft.uncommitted_bytes = 13_000;
+    let mut replicas = Replicas::alone(options);
     let learner = replicas.add_learner(LEADER);
     replicas.pass(20);
 
@@ -304,13 +304,13 @@ fn the_only_member_that_is_left_answers_each_caller_with_its_own_write() {
 
 #[test]
 fn a_batch_of_proposals_may_be_larger_than_a_log_record() {
-    let mut replicas = Replicas::alone(settings());
+    let mut replicas = Replicas::alone(options());
     let followers = [(); 2].map(|()| replicas.add_voter(LEADER));
     let leader = replicas.member(LEADER).replica.raft();
     assert!(leader.membership().voters.len() == 3 && leader.can_hand_over());
 
     for member in [LEADER, followers[0]] {
-        let tokens = replicas.write_together(member, 3 * settings().wal.segment_bytes as usize / VALUE_BYTES);
+        let tokens = replicas.write_together(member, 3 * options().wal.segment_bytes as usize / VALUE_BYTES);
         replicas.pass(100);
         for token in tokens {
             let answer = replicas.member(member).answers.get(&token);
@@ -326,7 +326,7 @@ fn a_batch_of_proposals_may_be_larger_than_a_log_record() {
 fn a_member_that_loses_power_while_it_rejoins_is_the_old_one_or_the_new_one_with_its_data() {
     let new_id = MemberId::new(1 << 40);
     for operations in 0..1_000 {
-        let mut replicas = Replicas::alone(settings());
+        let mut replicas = Replicas::alone(options());
         replicas.write(LEADER, 10);
         replicas.save(LEADER);
         replicas.write(LEADER, 10);
@@ -337,7 +337,7 @@ fn a_member_that_loses_power_while_it_rejoins_is_the_old_one_or_the_new_one_with
         it.replica.rejoin(new_id, operations, &mut Vec::new());
         let disk: Arc<dyn Disk> = Arc::new(it.disk.power_loss(operations));
         let identity = Recovery::scan(Arc::clone(&disk)).unwrap().identity().unwrap();
-        let reopened = Replica::open(disk, settings(), identity, StartMode::Join, 1).unwrap();
+        let reopened = Replica::open(disk, options(), identity, StartMode::Join, 1).unwrap();
         assert_eq!(reopened.raft().last(), applied, "after {operations} operations");
         if identity.member == new_id {
             assert_eq!(reopened.state().tree().file_count(), 20);

@@ -44,7 +44,7 @@ pub(crate) struct Member {
 pub(crate) struct Replicas {
     pub(crate) members: BTreeMap<MemberId, Member>,
     pub(crate) wire: VecDeque<Envelope>,
-    settings: ReplicaConfig,
+    options: ReplicaConfig,
     /// Clock in milliseconds.
     now: u64,
     next_token: u64,
@@ -72,10 +72,10 @@ fn put_of(token: u64) -> Arc<[u8]> {
 
 impl Replicas {
     /// Creates member 1 as the leader of a cluster of its own.
-    pub(crate) fn alone(settings: ReplicaConfig) -> Self {
+    pub(crate) fn alone(options: ReplicaConfig) -> Self {
         let first = MemberId::new(1);
         let mut replicas =
-            Self { members: BTreeMap::new(), wire: VecDeque::new(), settings, now: 1_000, next_token: 1 };
+            Self { members: BTreeMap::new(), wire: VecDeque::new(), options, now: 1_000, next_token: 1 };
         replicas.open(first, StartMode::Found(Membership::initial([(first, contact("first"))])));
         replicas.step(first, Input::Campaign);
         replicas
@@ -89,7 +89,7 @@ impl Replicas {
         let identity = Identity { cluster: CLUSTER, member };
         let opened: Arc<dyn Disk> = Arc::new(disk.clone());
         let replica =
-            Replica::open(opened, self.settings.clone(), identity, start_mode, member.get()).unwrap();
+            Replica::open(opened, self.options.clone(), identity, start_mode, member.get()).unwrap();
         let it = Member {
             replica,
             disk,

@@ -4,7 +4,7 @@
 //! membership changes and transfers, `f` reads and proposals, `g` time.
 //!
 //! ```text
-//!   cluster N             start initial members 1 to N; settings: heartbeat=5 election=30 inflight=8
+//!   cluster N             start initial members 1 to N; options: heartbeat=5 election=30 inflight=8
 //!                         message=BYTES cache=BYTES uncommitted=BYTES chunk=BYTES lease=PERCENT
 //!   show messages|changes|all   print messages, neither messages nor writes (the default), or everything
 //!   elect M               member M campaigns, and all messages are delivered
@@ -154,7 +154,7 @@ fn lease(percent: u64) -> Lease {
     Lease { tick_ms: 10, drift_percent: percent as u8 }
 }
 
-fn settings(args: &mut ArgumentConsumer<'_>) -> Outcome<RaftConfig> {
+fn options(args: &mut ArgumentConsumer<'_>) -> Outcome<RaftConfig> {
     let default = RaftConfig::default();
     let election = key(args, "election")?.unwrap_or(30) as u32;
     Ok(RaftConfig {
@@ -182,7 +182,7 @@ impl goldenscript::Runner for Runner {
         match command.name.as_str() {
             "cluster" => {
                 let count = number(&mut args)?;
-                self.cluster = Cluster::initial(count, settings(&mut args)?);
+                self.cluster = Cluster::initial(count, options(&mut args)?);
             }
             "show" => {
                 let what = args.next_pos().ok_or("show which output?")?;
@@ -349,7 +349,7 @@ impl goldenscript::Runner for Runner {
             }
             "start" => self.cluster.start(member(&mut args)?),
             "join" => self.cluster.join(member(&mut args)?),
-            "lease" => self.cluster.settings.lease = Some(lease(number(&mut args)?)),
+            "lease" => self.cluster.options.lease = Some(lease(number(&mut args)?)),
             "snapshot" => {
                 let member = member(&mut args)?;
                 let is_full = args.take_key("full").is_some();

@@ -509,7 +509,7 @@ fn an_interrupted_restore_is_refused_until_it_is_repeated() {
     assert_eq!(open(&path).unwrap().get("/a").unwrap().parse(), Some(1));
 }
 
-fn settings_can_change_between_openings(rounds: usize) {
+fn options_can_change_between_openings(rounds: usize) {
     let directory = directory_on_disk();
     let mut expected = BTreeMap::new();
     let mut random = Random(5);
@@ -533,7 +533,7 @@ fn settings_can_change_between_openings(rounds: usize) {
     }
 }
 
-quick_and_long!(settings_can_change_between_openings, 12, 60);
+quick_and_long!(options_can_change_between_openings, 12, 60);
 
 /// A callback drops the last handle on the store's own thread. Later submitted writes are still written, and
 /// durable when they return.

@@ -32,7 +32,7 @@ fn all_scripts_play_as_written() {
 
 type Outcome<T = String> = Result<T, Box<dyn Error>>;
 
-const SETTINGS: WalConfig = WalConfig { segment_bytes: 16 << 10, salt_seed: 1 };
+const OPTIONS: WalConfig = WalConfig { segment_bytes: 16 << 10, salt_seed: 1 };
 
 /// Simulated disk, with its log while that is open.
 pub(crate) struct Runner {
@@ -117,7 +117,7 @@ impl Runner {
     fn open(&mut self) -> Outcome {
         self.wal = None;
         self.disk.restart();
-        Ok(match Recovery::scan(self.disk()).and_then(|recovery| recovery.into_wal(SETTINGS)) {
+        Ok(match Recovery::scan(self.disk()).and_then(|recovery| recovery.into_wal(OPTIONS)) {
             Ok(wal) => {
                 let last = wal.last();
                 self.wal = Some(wal);
@@ -148,7 +148,7 @@ impl goldenscript::Runner for Runner {
         let out = match command.name.as_str() {
             "create" => {
                 let identity = Identity { cluster: ClusterId::new(0xc1), member: MemberId::new(7) };
-                self.wal = Some(Wal::create(self.disk(), SETTINGS, identity, None)?);
+                self.wal = Some(Wal::create(self.disk(), OPTIONS, identity, None)?);
                 String::new()
             }
             "append" => {

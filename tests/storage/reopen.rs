@@ -1,4 +1,4 @@
-//! Reopened directories: with other settings, or with files that do not belong together.
+//! Reopened directories: with other options, or with files that do not belong together.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ fn snapshot_of(path: &Path) -> PathBuf {
 }
 
 #[test]
-fn a_larger_log_can_be_opened_with_smaller_settings() {
+fn a_larger_log_can_be_opened_with_smaller_options() {
     let directory = directory_on_disk();
     let store = Store::open(directory.path()).unwrap();
     (0..100).for_each(|n| drop(store.set(format!("/{n}"), "x".repeat(10_000)).unwrap()));

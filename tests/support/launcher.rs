@@ -116,8 +116,8 @@ pub(crate) fn installed(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&path).map(|directory| directory.join(program)).find(|path| path.is_file())
 }
 
-/// Hides the developer's own settings, such as `ETCDCTL_ENDPOINTS` or `HTTP_PROXY`, from `command`.
-pub(crate) fn clear_settings(command: &mut Command) {
+/// Hides the developer's own options, such as `ETCDCTL_ENDPOINTS` or `HTTP_PROXY`, from `command`.
+pub(crate) fn clear_variables(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy().to_ascii_lowercase();
         if text.starts_with("etcd")
@@ -130,10 +130,10 @@ pub(crate) fn clear_settings(command: &mut Command) {
     }
 }
 
-/// Returns a command that runs `program` without the settings that [`clear_settings`] hides.
+/// Returns a command that runs `program` without the options that [`clear_variables`] hides.
 pub(crate) fn clean_command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
-    clear_settings(&mut command);
+    clear_variables(&mut command);
     command
 }
 

@@ -1,4 +1,4 @@
-//! Initial members of a cluster that a test opens one by one, with any settings. Each has a directory and a loopback
+//! Initial members of a cluster that a test opens one by one, with any options. Each has a directory and a loopback
 //! address, and runs in this process or in a child. For a cluster that just runs, use `spinney::testing::Cluster`.
 
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use super::launcher::{Launch as _, Process, ignored_test};
 use super::links::Links;
 use super::{directory, wait_until, with_quick_sizes};
 
-/// Variable with the settings of a child process: number, directory, address and peers, each on a line.
+/// Variable with the options of a child process: number, directory, address and peers, each on a line.
 const CHILD_VARIABLE: &str = "SPINNEY_TEST_MEMBER";
 
 /// Initial members of a cluster, numbered from 0, and the stores of those that run.
@@ -29,7 +29,7 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// Prepares members with the settings that `configure` adds, and starts none.
+    /// Prepares members with the options that `configure` adds, and starts none.
     pub(crate) fn prepare(count: usize, configure: impl Fn(Builder) -> Builder + Sync + 'static) -> Self {
         let listening = free_addresses(count);
         let peers = (1..).zip(&listening).map(|(n, address)| (format!("n{n}"), address.to_string()));
@@ -113,12 +113,12 @@ impl Members {
     }
 
     /// Runs the ignored test `name` of this program in a child process, with pipes as its standard input and error.
-    /// That test opens member `n` with [`spawned_member`], and adds its own settings.
+    /// That test opens member `n` with [`spawned_member`], and adds its own options.
     pub(crate) fn spawn(&self, n: usize, name: &str) -> Process {
-        let mut settings = format!("{n}\n{}\n{}", self.path(n).display(), self.listening[n]);
-        self.peers.iter().for_each(|(name, address)| settings += &format!("\n{name}={address}"));
+        let mut options = format!("{n}\n{}\n{}", self.path(n).display(), self.listening[n]);
+        self.peers.iter().for_each(|(name, address)| options += &format!("\n{name}={address}"));
         let mut command = ignored_test(name);
-        command.env(CHILD_VARIABLE, settings);
+        command.env(CHILD_VARIABLE, options);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).launch()
     }
 
@@ -156,11 +156,11 @@ impl Members {
     }
 }
 
-/// Returns the number and the settings of the member, if [`Members::spawn`] has started this process.
+/// Returns the number and the options of the member, if [`Members::spawn`] has started this process.
 pub(crate) fn spawned_member() -> Option<(usize, Builder)> {
-    let settings = std::env::var(CHILD_VARIABLE).ok()?;
-    let lines: Vec<&str> = settings.lines().collect();
-    let [n, directory, address, ref peers @ ..] = lines[..] else { panic!("{settings}") };
+    let options = std::env::var(CHILD_VARIABLE).ok()?;
+    let lines: Vec<&str> = options.lines().collect();
+    let [n, directory, address, ref peers @ ..] = lines[..] else { panic!("{options}") };
     let peers: Vec<_> = peers.iter().filter_map(|peer| peer.split_once('=')).collect();
     let n: usize = n.parse().unwrap();
     Some((n, Store::builder().dir(directory).member(peers[n].0).listen(address).peers(peers)))

@@ -3,7 +3,7 @@
 //! | to do this | use |
 //! | --- | --- |
 //! | run a cluster in this process, and kill, isolate or slow down its members | `spinney::testing::Cluster` |
-//! | open members one by one, each with its own settings | `members` |
+//! | open members one by one, each with its own options | `members` |
 //! | keep a server or another process running beside the test | `launcher` |
 //! | run a command to its end | `run` |
 //! | corrupt, throttle or reset connections, or disturb only one direction | `proxy`, and `links` for a whole cluster |

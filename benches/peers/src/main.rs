@@ -18,7 +18,7 @@
 //! were active, and the benchmark should run again. It also has the medians of the ratios of each round: to
 //! `raw`, which is a file and a hash map, and to `spinney`.
 //!
-//! The files in `contestants/` describe the settings of each contestant, and why they are fair. RocksDB needs
+//! The files in `contestants/` describe the options of each contestant, and why they are fair. RocksDB needs
 //! `--features rocksdb` and libclang. Its C++ code takes many minutes to build, unless the system has the
 //! library, as Debian has in `librocksdb-dev`:
 //!

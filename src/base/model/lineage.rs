@@ -11,7 +11,7 @@
 //!                        C
 //! ```
 //! Most histories are identified by their cluster id alone, because that id is random. The exception is a
-//! cluster with several initial members. Its id is a hash of their settings, so it gets the same id again if
+//! cluster with several initial members. Its id is a hash of their options, so it gets the same id again if
 //! all its disks are wiped. To tell the two apart, its first leader adds a random number, the *stamp*.
 //!
 //! A store that was created before version 0.4 has no stamp, and its lineage consists of just its cluster id.

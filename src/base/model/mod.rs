@@ -24,7 +24,7 @@ pub(crate) mod ids;
 pub(crate) mod key;
 pub(crate) mod lineage;
 pub(crate) mod random;
-#[cfg(any(feature = "client", feature = "cluster", feature = "connect"))]
+#[cfg(any(feature = "client", feature = "cluster", feature = "connect", feature = "http"))]
 pub(crate) mod redact;
 pub(crate) mod rfc3339;
 #[cfg_attr(

@@ -25,7 +25,7 @@ impl<T> fmt::Debug for Redacted<T> {
 }
 
 /// Returns the URL `text` for messages, with `***` instead of its password.
-#[cfg(feature = "client")]
+#[cfg(any(feature = "client", feature = "http"))]
 pub(crate) fn without_password(text: &str) -> String {
     // An unescaped password may contain slashes and `@`, so everything up to the last `@` is hidden.
     let Some((before, host)) = text.rsplit_once('@') else { return text.to_owned() };

@@ -59,7 +59,7 @@ pub(crate) enum ProblemKind {
     PeerRefused,
     PeerLags,
     /// The peer has applied writes that this member lacks, and their logs can never agree again.
-    PeerForked,
+    PeerDiverged,
     /// The peer is configured with a different value for `voters` than this member.
     VotersDiffer,
     SnapshotUndeliverable,
@@ -147,7 +147,7 @@ impl ProblemKind {
             NotCaughtUp | Learner | PeerLags => "Wait. If it lasts, check the network and the member's disk.",
             MembershipChange | Rejoining => "Wait. If it lasts, check that the members reach each other.",
             SnapshotUndeliverable => "Restart that member with an address at which the others reach it.",
-            PeerForked => {
+            PeerDiverged => {
                 "Export the keys from that member's directory, write back what is missing, and replace it."
             }
             SecondCluster => "Stop the wrong cluster, and keep its directories.",

@@ -1,4 +1,4 @@
-//! TLS settings of the client, and messages for failed handshakes.
+//! TLS options of the client, and messages for failed handshakes.
 
 use std::fs::File;
 use std::io;

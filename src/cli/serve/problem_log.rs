@@ -81,7 +81,7 @@ fn has_ended_way_back(store: &Store) -> bool {
 /// which means that writes may be lost. That is never transient, and the problem disappears as soon as the
 /// operator replaces the peer, so a delayed check could miss it.
 fn is_urgent(kind: ProblemKind) -> bool {
-    matches!(kind, ProblemKind::PeerForked | ProblemKind::SecondCluster)
+    matches!(kind, ProblemKind::PeerDiverged | ProblemKind::SecondCluster)
 }
 
 /// Most problems are logged when a second check finds them. This keeps short disturbances, such as an election,

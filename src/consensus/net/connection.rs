@@ -133,7 +133,7 @@ mod without_tls {
     use std::io;
     use std::net::TcpStream;
 
-    /// TLS settings for the connections between members.
+    /// TLS options for the connections between members.
     #[derive(Clone, Debug)]
     pub enum PeerTls {}
 

@@ -235,7 +235,7 @@ fn dial_address(
 }
 
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "settings need a clock")]
+#[allow(clippy::disallowed_methods, reason = "connecting needs a clock")]
 mod tests {
     use super::*;
 

@@ -57,7 +57,7 @@ impl Endpoint {
     /// itself.
     ///
     /// Returns [`NetError::Insecure`] when the listener can be reached from other machines, and
-    /// [`NetConfig::may_listen_beyond_loopback`] is false; [`NetError::Setting`] when a setting is invalid;
+    /// [`NetConfig::may_listen_beyond_loopback`] is false; [`NetError::Setting`] when an option is invalid;
     /// [`NetError::Io`] when the system cannot start a thread or use the listener.
     pub fn start(
         listener: TcpListener,
@@ -90,7 +90,7 @@ impl Endpoint {
         self.address
     }
 
-    /// TLS settings of the connections, if members use TLS.
+    /// TLS options of the connections, if members use TLS.
     #[must_use]
     pub fn tls(&self) -> Option<&PeerTls> {
         self.shared.config.tls.as_ref()

@@ -22,9 +22,9 @@ pub enum NetError {
         /// Minimum length.
         min: usize,
     },
-    /// A setting is invalid.
+    /// An option is invalid.
     Setting {
-        /// Name of the setting, and its valid values.
+        /// Name of the option, and its valid values.
         problem: &'static str,
     },
     /// The message is larger than a frame may be.

@@ -1,4 +1,4 @@
-//! Settings of the core, in ticks and bytes.
+//! Options of the core, in ticks and bytes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -80,29 +80,29 @@ impl Default for RaftConfig {
     }
 }
 
-/// Error for an invalid setting.
+/// Error for an invalid option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BadSetting {
-    /// Name of the setting.
-    pub setting: &'static str,
-    /// What is wrong, worded to follow the name of the setting: "must be at least 1".
+pub struct BadOption {
+    /// Name of the option.
+    pub option: &'static str,
+    /// What is wrong, worded to follow the name of the option: "must be at least 1".
     pub reason: &'static str,
 }
 
-impl fmt::Display for BadSetting {
+impl fmt::Display for BadOption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`{}` {}", self.setting, self.reason)
+        write!(f, "`{}` {}", self.option, self.reason)
     }
 }
 
-impl std::error::Error for BadSetting {}
+impl std::error::Error for BadOption {}
 
 impl RaftConfig {
-    /// Checks that each setting is in range, and that the settings are consistent with each other.
+    /// Checks that each option is in range, and that the options are consistent with each other.
     ///
-    /// Returns [`BadSetting`] for the first invalid one.
-    pub fn check(&self) -> Result<(), BadSetting> {
-        let bad = |setting, reason| Err(BadSetting { setting, reason });
+    /// Returns [`BadOption`] for the first invalid one.
+    pub fn check(&self) -> Result<(), BadOption> {
+        let bad = |option, reason| Err(BadOption { option, reason });
         if self.heartbeat_ticks == 0 {
             return bad("heartbeat_ticks", "must be at least 1");
         }
@@ -157,11 +157,11 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_the_invalid_setting() {
+    fn an_error_names_the_invalid_option() {
         let rejected = |change: fn(&mut RaftConfig)| {
             let mut config = RaftConfig::default();
             change(&mut config);
-            config.check().unwrap_err().setting
+            config.check().unwrap_err().option
         };
         assert_eq!(rejected(|config| config.heartbeat_ticks = 0), "heartbeat_ticks");
         assert_eq!(rejected(|config| config.heartbeat_ticks = 16), "election_ticks_min");

@@ -56,7 +56,7 @@
 //! | How does another member take over the leadership? | `transfer` |
 //! | When is a snapshot sent? | `snapshots` |
 //! | Which messages are accepted, and which function handles each? | `receive` |
-//! | What are the messages, inputs, outputs and settings? | `message`, `interface`, `config` |
+//! | What are the messages, inputs, outputs and options? | `message`, `interface`, `config` |
 //!
 //! The remaining files are building blocks. `log` and `terms` hold the in-memory part of the log,
 //! `pending_syncs` tracks which appends are durable, `quorum` counts majorities, and `leader_requests`
@@ -110,7 +110,7 @@ use std::collections::BTreeMap;
 use bootstrap::BootstrapCheck;
 pub use bootstrap::InitialMemberReply;
 pub use commit::is_initial_member;
-pub use config::{BadSetting, Lease, RaftConfig};
+pub use config::{BadOption, Lease, RaftConfig};
 use election::ElectionTimer;
 pub use interface::{
     DeadlineClock, InitialState, Input, LogSpace, Output, Proposal, ProposalError, Role, StopReason,
@@ -224,7 +224,7 @@ impl Raft {
     /// If `config` is invalid (see [`RaftConfig::check`]), or `known` is inconsistent.
     #[must_use]
     pub fn new(id: MemberId, config: RaftConfig, known: InitialState, seed: u64) -> Self {
-        config.check().expect("the owner has checked the settings");
+        config.check().expect("the owner has checked the options");
         let bootstrap_check = if known.needs_bootstrap_check(id) {
             Some(BootstrapCheck::new(&known.membership(), id))
         } else {

@@ -25,7 +25,7 @@ pub(super) struct Standing {
     pub(super) is_forgotten: bool,
     pub(super) waiting: Option<WaitReason>,
     /// The members whose committed log entries contradict this member's. They are reported as a problem.
-    pub(super) forked_members: BTreeSet<MemberId>,
+    pub(super) diverged_members: BTreeSet<MemberId>,
     has_stopped: bool,
     stored_boot: Option<BootId>,
     first_start: FirstStart,
@@ -50,7 +50,7 @@ impl Standing {
             addresses: Vec::new(),
             is_forgotten: false,
             waiting: None,
-            forked_members: BTreeSet::new(),
+            diverged_members: BTreeSet::new(),
             has_stopped: false,
             stored_boot,
             first_start,

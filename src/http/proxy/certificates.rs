@@ -58,7 +58,7 @@ impl Certificates {
     }
 }
 
-/// Returns the TLS settings for a new connection to a member. First reloads the certificate files, unless
+/// Returns the TLS options for a new connection to a member. First reloads the certificate files, unless
 /// they were checked recently.
 pub(super) async fn renewed_client(tls: &ProxyTls) -> TlsClient {
     if tls.config().claim_check(CONNECTION_INTERVAL) {

@@ -69,13 +69,13 @@ use tunnel::Tunnel;
 /// of the body.
 const BODY_EXPANSION: usize = 1;
 
-/// Settings of a proxy.
+/// Options of a proxy.
 #[derive(Clone, Debug)]
 pub(crate) struct ProxyConfig {
     /// URLs of members, validated by [`parse_url`]. The proxy uses them until it has fetched the cluster's
     /// member list, and afterwards as a fallback if all listed members fail.
     pub(crate) endpoints: Vec<String>,
-    /// TLS settings for members with `https` URLs. `None` ignores these members.
+    /// TLS options for members with `https` URLs. `None` ignores these members.
     pub(crate) tls: Option<ProxyTls>,
     /// Hosts that requests without TLS may name.
     pub(crate) hosts: HostWhitelist,

@@ -37,7 +37,7 @@ pub(super) struct Upstream {
     /// Whether the last request has failed.
     is_failing: AtomicBool,
     dial_timeout: Duration,
-    /// The TLS settings for connecting to the member. `None` if its URL is plain `http`.
+    /// The TLS options for connecting to the member. `None` if its URL is plain `http`.
     tls: Option<ProxyTls>,
 }
 

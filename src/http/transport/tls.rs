@@ -46,7 +46,7 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 const PLAIN_HTTP_RESPONSE: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
-/// TLS settings of a listener, for [`Server::listen_tls`](crate::http::Server::listen_tls). TLS 1.2 and 1.3
+/// TLS options of a listener, for [`Server::listen_tls`](crate::http::Server::listen_tls). TLS 1.2 and 1.3
 /// are supported.
 ///
 /// If the certificate files are replaced, new connections use the new files, without a restart.

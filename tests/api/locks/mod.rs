@@ -22,7 +22,7 @@ use crate::support::{directory, quick_and_long, wait_until};
 /// Timeout of waits that must end earlier.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Shortest TTL with default settings.
+/// Shortest TTL with default options.
 const TTL_MIN: Duration = Duration::from_millis(1_800);
 
 /// Keys of the contenders for the lock at `key`.

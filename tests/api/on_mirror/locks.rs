@@ -12,7 +12,7 @@ use crate::support::jobs::{JobThread, LONG_TTL, YEARLY, completed_periods};
 use crate::support::proxy::{Direction, Proxy};
 use crate::support::wait_until;
 
-/// Shortest TTL on a mirror with default settings.
+/// Shortest TTL on a mirror with default options.
 const TTL_MIN: Duration = Duration::from_millis(4_800);
 
 /// Waits until `key` was renewed on the member.

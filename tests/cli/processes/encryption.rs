@@ -22,7 +22,7 @@ fn refused(flags: &[&str]) -> String {
 }
 
 #[test]
-fn invalid_settings_for_tls_between_members_are_reported() {
+fn invalid_options_for_tls_between_members_are_reported() {
     let authority = Authority::new("members");
     authority.sign("member");
     authority.sign("other");

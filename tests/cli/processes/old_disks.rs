@@ -113,7 +113,7 @@ fn assert_waits(cluster: &Cluster, member: usize, words: &str) {
 const LOST_DATA: &str = "has lost data that it had acknowledged";
 const SUPERSEDED: &str = "belongs to a cluster that a restore or a recovery has replaced";
 const STILL_RUNS: &str = "its former cluster still runs";
-const FORKED: &str = "has writes that its cluster has lost";
+const DIVERGED: &str = "has writes that its cluster has lost";
 
 #[test]
 #[ignore = "long"]
@@ -186,7 +186,7 @@ fn a_member_booted_from_an_old_copy() {
 }
 
 /// Returns a cluster in which n2 and n3 have continued without `/lost`, and n1 has stopped because it has that key.
-fn forked_cluster() -> Cluster {
+fn diverged_cluster() -> Cluster {
     let mut cluster = running_cluster();
     stop(&mut cluster, &[0, 1, 2]);
     take_copy(&cluster, 1);
@@ -197,14 +197,14 @@ fn forked_cluster() -> Cluster {
     start(&mut cluster, &[1, 2]);
     write(&cluster, 2, "/after");
     start(&mut cluster, &[0]);
-    exit_message(&mut cluster, 0, FORKED);
+    exit_message(&mut cluster, 0, DIVERGED);
     cluster
 }
 
 #[test]
 #[ignore = "long"]
 fn an_old_copy_continued_with_a_member_that_lagged() {
-    let mut cluster = forked_cluster();
+    let mut cluster = diverged_cluster();
     let loss = "acknowledged writes may be lost";
     assert_in_manual(loss);
     wait_until("the cluster reports the loss", || cluster.said(2).contains(loss));
@@ -213,7 +213,7 @@ fn an_old_copy_continued_with_a_member_that_lagged() {
             spinney().args(["--endpoints", &url(cluster.members[2].clients), "cluster-health"]).run();
         String::from_utf8_lossy(&health.stdout).contains(loss)
     });
-    refusal(&mut cluster, 0, FORKED);
+    refusal(&mut cluster, 0, DIVERGED);
 
     let exported = spinney().args(["export", "--all", "--data-dir"]).arg(cluster.data(0)).arg("/").run();
     assert!(String::from_utf8_lossy(&exported.stdout).contains("lost\""), "{exported:?}");
@@ -223,8 +223,8 @@ fn an_old_copy_continued_with_a_member_that_lagged() {
 
 #[test]
 #[ignore = "long"]
-fn the_forked_member_has_the_better_data() {
-    let mut cluster = forked_cluster();
+fn the_diverged_member_has_the_better_data() {
+    let mut cluster = diverged_cluster();
     stop(&mut cluster, &[1, 2]);
     recover(&cluster, 0);
     start(&mut cluster, &[0]);

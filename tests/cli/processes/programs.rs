@@ -13,7 +13,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::cluster::{Cluster, json};
-use crate::servers::{clear_settings, installed};
+use crate::servers::{clear_variables, installed};
 use crate::skipped;
 use crate::support::addresses::free_addresses;
 use crate::support::http_client::Client;
@@ -73,7 +73,7 @@ impl Host {
 
     fn shell(&self, command: &str) -> Command {
         let mut shell = Command::new("sh");
-        clear_settings(&mut shell);
+        clear_variables(&mut shell);
         shell.args(["-c", command]).envs(self.variables.iter().cloned()).current_dir(&self.directory);
         shell
     }

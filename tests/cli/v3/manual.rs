@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::client::{Client, Wire};
 use super::protobuf::base64;
-use crate::servers::{Server, clear_settings, installed};
+use crate::servers::{Server, clear_variables, installed};
 use crate::skipped;
 use crate::support::run::Run as _;
 use crate::support::transcripts::{Step, transcript};
@@ -83,7 +83,7 @@ impl<'a> Reader<'a> {
             etcdctl() { command etcdctl --endpoints 127.0.0.1:2379 --dial-timeout 1m --command-timeout 1m "$@"; }"#,
         );
         let mut shell = Command::new("bash");
-        clear_settings(&mut shell);
+        clear_variables(&mut shell);
         shell.env("PROGRAM", env!("CARGO_BIN_EXE_spinney"));
         shell.args(["-c", &format!("{functions}\n{}", self.here(command))]);
         shell

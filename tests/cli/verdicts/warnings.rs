@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use super::{App, Fleet, patient};
 use crate::own::run;
-use crate::servers::{clear_settings, installed};
+use crate::servers::{clear_variables, installed};
 use crate::skipped;
 use crate::support::transcripts::transcript;
 use crate::support::wait_until;
@@ -65,7 +65,7 @@ fn the_undo_command_can_be_pasted_into_a_shell() {
         assert!(arguments.starts_with(&format!("--endpoints {} revert ", fleet.url)), "{err}");
         let script = format!("\"$0\" {} {arguments}", patient(&[]).join(" "));
         let mut shell = Command::new(&bash);
-        clear_settings(&mut shell);
+        clear_variables(&mut shell);
         let (code, _, err) = run(shell, &["-c", &script, env!("CARGO_BIN_EXE_spinney")], "");
         assert_eq!((code, err.as_str()), (0, ""));
         assert_eq!(fleet.value(&key), "20");

@@ -22,7 +22,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use spinney::Store;
 
-use crate::servers::{Server, clear_settings};
+use crate::servers::{Server, clear_variables};
 use crate::support::launcher::{Launch as _, Process};
 use crate::support::run::{Run as _, wait_for_exit};
 use crate::support::transcripts::transcript;
@@ -64,7 +64,7 @@ impl Site {
     fn shell(&self, line: &str) -> Command {
         let programs = Path::new(env!("CARGO_BIN_EXE_spinney")).parent().unwrap();
         let mut shell = Command::new("sh");
-        clear_settings(&mut shell);
+        clear_variables(&mut shell);
         shell.env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").unwrap()));
         shell.env("ETCDCTL_ENDPOINTS", &self.server.url).current_dir(self.server.scratch());
         shell.arg("-c").arg(line.replace("spinney ", "spinney --total-timeout 60s --timeout 60s "));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use spinney::internals::net::{NetConfig, Priority, Rejection, SendError};
 
-use super::member::{Member, exchange_messages, id, identity, number, secret, settings};
+use super::member::{Member, exchange_messages, id, identity, number, options, secret};
 use crate::support::proxy::{Direction, Proxy};
 use crate::support::wait_until;
 
@@ -12,7 +12,7 @@ use crate::support::wait_until;
 fn a_cut_connection_is_reported_at_once_and_replaced() {
     // So long that neither a ping nor a timeout can detect the cut within this test.
     let hour = Duration::from_secs(3600);
-    let patient = NetConfig { ping_interval: hour, silence_timeout: 2 * hour, ..settings() };
+    let patient = NetConfig { ping_interval: hour, silence_timeout: 2 * hour, ..options() };
     let one = Member::start_as(identity(1, 1), None, patient.clone());
     let two = Member::start_as(identity(2, 1), None, patient);
     let proxy = Proxy::start(two.address());
@@ -41,8 +41,8 @@ fn a_cut_connection_is_reported_at_once_and_replaced() {
 #[test]
 fn a_damaged_connection_is_closed_and_replaced() {
     for secret in [None, secret("a secret of enough bytes")] {
-        let one = Member::start_as(identity(1, 1), secret.clone(), settings());
-        let two = Member::start_as(identity(2, 1), secret, settings());
+        let one = Member::start_as(identity(1, 1), secret.clone(), options());
+        let two = Member::start_as(identity(2, 1), secret, options());
         let proxy = Proxy::start(two.address());
         one.peers(&[(2, proxy.address())]);
         let mut sessions = (one.connected(2), two.connected(1));
@@ -80,7 +80,7 @@ fn a_silent_link_is_detected() {
         ping_interval: Duration::from_millis(50),
         silence_timeout: Duration::from_millis(800),
         handshake_timeout: Duration::from_millis(500),
-        ..settings()
+        ..options()
     };
     let one = Member::start_as(identity(1, 1), None, brief.clone());
     let two = Member::start_as(identity(2, 1), None, brief);

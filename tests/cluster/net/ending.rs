@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use spinney::internals::net::{NetConfig, Priority, SendError};
 
-use super::member::{Member, identity, nowhere, pair_with, settings};
+use super::member::{Member, identity, nowhere, options, pair_with};
 use crate::support::{in_own_process, now, quick_and_long, store_threads, wait_until};
 
 quick_and_long!(stopping_leaves_no_thread_and_waits_for_no_timeout, 2, 10);
@@ -26,7 +26,7 @@ fn stopping_leaves_no_thread_and_waits_for_no_timeout(rounds: u32) {
         reconnect_delay_min: hour,
         reconnect_delay_max: hour,
         join_timeout: hour,
-        ..settings()
+        ..options()
     };
     for round in 0..rounds {
         let (one, two) = pair_with(None, &patient);
@@ -60,7 +60,7 @@ fn the_end_of_a_process_is_reported_at_once() {
     }
     // So long that neither a ping nor a timeout can detect the end within this test.
     let hour = Duration::from_secs(3600);
-    let patient = NetConfig { ping_interval: hour, silence_timeout: 2 * hour, ..settings() };
+    let patient = NetConfig { ping_interval: hour, silence_timeout: 2 * hour, ..options() };
     let one = Member::start_as(identity(1, 1), None, patient);
     let mut command = std::process::Command::new(std::env::current_exe().unwrap());
     let name = "net::ending::the_end_of_a_process_is_reported_at_once";

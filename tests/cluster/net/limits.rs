@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use spinney::internals::net::{Event, NetConfig, Priority, SendError};
 
-use super::member::{Member, id, identity, nowhere, number, pair_with, secret, settings};
+use super::member::{Member, id, identity, nowhere, number, options, pair_with, secret};
 use crate::support::{now, wait_until};
 
 #[test]
@@ -13,7 +13,7 @@ fn a_slow_owner_receives_a_hundred_megabytes_in_limited_memory() {
         incoming_bytes_max: 4 << 20,
         outgoing_bytes_max: 2 << 20,
         write_timeout: Duration::from_secs(60),
-        ..settings()
+        ..options()
     };
     let (one, two) = pair_with(None, &small);
     let message_bytes = 100 << 10;
@@ -53,7 +53,7 @@ fn a_slow_owner_receives_a_hundred_megabytes_in_limited_memory() {
 
 #[test]
 fn urgent_messages_overtake_queued_data() {
-    let small = NetConfig { incoming_bytes_max: 1 << 20, outgoing_bytes_max: 4 << 20, ..settings() };
+    let small = NetConfig { incoming_bytes_max: 1 << 20, outgoing_bytes_max: 4 << 20, ..options() };
     let (one, two) = pair_with(None, &small);
     // The owner takes no events. When the sockets are full, data waits at the sender.
     let mut refused = 0;
@@ -85,7 +85,7 @@ fn bulk_messages_have_their_own_connection_a_rate_limit_and_backpressure() {
         outgoing_bytes_max: 1 << 20,
         bulk_idle_timeout: Duration::from_millis(300),
         ping_interval: Duration::from_millis(50),
-        ..settings()
+        ..options()
     };
     let (one, two) = pair_with(secret("a secret of enough bytes"), &limited);
     assert_eq!(one.send(3, Priority::Bulk, vec![1]), Err(SendError::Unknown));
@@ -135,7 +135,7 @@ fn bulk_messages_have_their_own_connection_a_rate_limit_and_backpressure() {
 
 #[test]
 fn bulk_messages_to_an_unreachable_peer_are_dropped_and_reported() {
-    let one = Member::start_as(identity(1, 1), None, NetConfig { outgoing_messages_max: 2, ..settings() });
+    let one = Member::start_as(identity(1, 1), None, NetConfig { outgoing_messages_max: 2, ..options() });
     one.peers(&[(2, nowhere())]);
     assert_eq!(one.send(2, Priority::Data, vec![1]), Err(SendError::NotConnected));
     for _ in 0..3 {
@@ -149,7 +149,7 @@ fn bulk_messages_to_an_unreachable_peer_are_dropped_and_reported() {
 
 #[test]
 fn a_frame_may_be_as_large_as_the_limit_and_no_larger() {
-    let limited = NetConfig { frame_bytes_max: 3 << 20, ..settings() };
+    let limited = NetConfig { frame_bytes_max: 3 << 20, ..options() };
     let (one, two) = pair_with(secret("a secret of enough bytes"), &limited);
     assert_eq!(one.send(2, Priority::Data, vec![0; (3 << 20) + 1]), Err(SendError::TooLarge));
     for bytes in [3 << 20, 0, 1, (3 << 20) - 1] {
@@ -160,7 +160,7 @@ fn a_frame_may_be_as_large_as_the_limit_and_no_larger() {
     let narrow = Member::start_as(
         identity(3, 1),
         secret("a secret of enough bytes"),
-        NetConfig { frame_bytes_max: 1000, ..settings() },
+        NetConfig { frame_bytes_max: 1000, ..options() },
     );
     narrow.peers(&[(1, one.address())]);
     narrow.connected(1);

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use spinney::internals::net::{Event, Priority, Refusal, SendError};
 
-use super::member::{Member, exchange_messages, id, identity, nowhere, number, pair_with, secret, settings};
+use super::member::{Member, exchange_messages, id, identity, nowhere, number, options, pair_with, secret};
 use crate::support::proxy::{Direction, Proxy};
 use crate::support::wait_until;
 
 #[test]
 fn messages_arrive_in_order_both_ways_with_and_without_a_secret() {
     for secret in [None, secret("a secret of enough bytes")] {
-        let (one, two) = pair_with(secret, &settings());
+        let (one, two) = pair_with(secret, &options());
         for n in 0..2000_u64 {
             let priority = if n % 3 == 0 { Priority::Urgent } else { Priority::Data };
             let filler = vec![n as u8; (n as usize * 7919) % 9000];
@@ -101,7 +101,7 @@ fn members_that_dial_each_other_keep_one_session() {
 fn a_later_life_replaces_an_earlier_one_and_nothing_of_that_comes_after() {
     let one = Member::start(1);
     let proxy = Proxy::start(one.address());
-    let earlier = Member::start_as(identity(2, 5), None, settings());
+    let earlier = Member::start_as(identity(2, 5), None, options());
     earlier.peers(&[(1, proxy.address())]);
     let first = one.connected(2);
     earlier.connected(1);
@@ -113,7 +113,7 @@ fn a_later_life_replaces_an_earlier_one_and_nothing_of_that_comes_after() {
     earlier.endpoint.send(id(1), Priority::Bulk, b"earlier, in bulk".to_vec()).unwrap();
     std::thread::sleep(Duration::from_millis(50));
 
-    let later = Member::start_as(identity(2, 6), None, settings());
+    let later = Member::start_as(identity(2, 6), None, options());
     later.peers(&[(1, one.address())]);
     let second = one.connected(2);
     assert!(second > first);
@@ -144,7 +144,7 @@ fn peers_can_be_added_removed_and_moved() {
 
     // The second member restarts at another address.
     drop(two);
-    let two = Member::start_as(identity(2, 2), None, settings());
+    let two = Member::start_as(identity(2, 2), None, options());
     one.peers(&[(2, two.address()), (3, three.address())]);
     exchange_messages(&one, 1, &two, 2);
 

@@ -28,7 +28,7 @@ pub(crate) fn identity(member: u64, boot: u64) -> LocalIdentity {
 
 /// Short delays, and timeouts that are too long even for a slow machine. So a session ends only when a test
 /// ends it.
-pub(crate) fn settings() -> NetConfig {
+pub(crate) fn options() -> NetConfig {
     NetConfig {
         reconnect_delay_max: Duration::from_millis(60),
         handshake_timeout: Duration::from_secs(60),
@@ -59,11 +59,11 @@ pub(crate) struct Member {
 
 impl Member {
     pub(crate) fn start(member: u64) -> Self {
-        Self::start_as(identity(member, 1), None, settings())
+        Self::start_as(identity(member, 1), None, options())
     }
 
-    pub(crate) fn start_as(identity: LocalIdentity, secret: Option<Secret>, settings: NetConfig) -> Self {
-        let (endpoint, events) = Endpoint::start(listener(), identity, secret, settings, || {}).unwrap();
+    pub(crate) fn start_as(identity: LocalIdentity, secret: Option<Secret>, options: NetConfig) -> Self {
+        let (endpoint, events) = Endpoint::start(listener(), identity, secret, options, || {}).unwrap();
         Self { endpoint, events }
     }
 
@@ -138,9 +138,9 @@ impl Member {
 }
 
 /// Connects two members. Only the first one dials.
-pub(crate) fn pair_with(secret: Option<Secret>, settings: &NetConfig) -> (Member, Member) {
-    let one = Member::start_as(identity(1, 1), secret.clone(), settings.clone());
-    let two = Member::start_as(identity(2, 1), secret, settings.clone());
+pub(crate) fn pair_with(secret: Option<Secret>, options: &NetConfig) -> (Member, Member) {
+    let one = Member::start_as(identity(1, 1), secret.clone(), options.clone());
+    let two = Member::start_as(identity(2, 1), secret, options.clone());
     one.peers(&[(2, two.address())]);
     exchange_messages(&one, 1, &two, 2);
     (one, two)

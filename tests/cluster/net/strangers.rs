@@ -12,7 +12,7 @@ use spinney::internals::net::{
 };
 
 use super::member::{
-    CLUSTER, LONG, Member, exchange_messages, id, identity, listener, nowhere, pair_with, secret, settings,
+    CLUSTER, LONG, Member, exchange_messages, id, identity, listener, nowhere, options, pair_with, secret,
 };
 use crate::support::{now, wait_until};
 
@@ -20,7 +20,7 @@ use crate::support::{now, wait_until};
 fn listening_beyond_loopback_needs_a_secret_or_a_setting() {
     let start = |secret, allow_insecure| {
         let listener = TcpListener::bind("0.0.0.0:0").unwrap();
-        Endpoint::start(listener, identity(1, 1), secret, NetConfig { allow_insecure, ..settings() }, || {})
+        Endpoint::start(listener, identity(1, 1), secret, NetConfig { allow_insecure, ..options() }, || {})
             .map(drop)
     };
     let Err(NetError::Insecure { address }) = start(None, false) else { panic!() };
@@ -29,7 +29,7 @@ fn listening_beyond_loopback_needs_a_secret_or_a_setting() {
     start(None, true).unwrap();
     let weak = Secret::new(b"too short").unwrap_err();
     assert_eq!(weak.to_string(), "the cluster's secret has 9 bytes, but needs at least 16");
-    let senseless = NetConfig { handshakes_max: 0, ..settings() };
+    let senseless = NetConfig { handshakes_max: 0, ..options() };
     let refused = Endpoint::start(listener(), identity(1, 1), None, senseless, || {});
     assert!(matches!(refused, Err(NetError::Setting { .. })));
 }
@@ -43,7 +43,7 @@ fn is_refused(
     secret: Option<Secret>,
 ) {
     let before = victim.refused(refusal);
-    let caller = Member::start_as(identity, secret, settings());
+    let caller = Member::start_as(identity, secret, options());
     caller.peers(&[(wanted, victim.address())]);
     wait_until("the refusal is counted", || victim.refused(refusal) > before);
     wait_until("the caller reports the refusal", || {
@@ -77,11 +77,11 @@ fn strangers_are_refused_with_the_reason_and_counted() {
     assert_eq!((refused.cluster, refused.from, refused.boot), (ClusterId::new(0), id(0), BootId::new(0)));
     assert!(open.events.is_empty(), "a refused connection causes no event");
 
-    let keyed = Member::start_as(identity(1, 1), secret("a secret of enough bytes"), settings());
+    let keyed = Member::start_as(identity(1, 1), secret("a secret of enough bytes"), options());
     is_refused(&keyed, Refusal::SecretMissing, identity(2, 1), 1, None);
     is_refused(&keyed, Refusal::SecretDiffers, identity(2, 1), 1, secret("another secret, as good"));
     assert!(keyed.events.is_empty());
-    let joined = join(&keyed.address().to_string(), b"please", None, &settings());
+    let joined = join(&keyed.address().to_string(), b"please", None, &options());
     assert!(matches!(joined, Err(NetError::Refused(Refusal::SecretMissing))), "{joined:?}");
 }
 
@@ -128,7 +128,7 @@ const SCANS: u64 = 6;
 
 #[test]
 fn scanners_and_slow_connections_do_not_disturb_sessions() {
-    let brief = NetConfig { handshake_timeout: Duration::from_millis(300), handshakes_max: 8, ..settings() };
+    let brief = NetConfig { handshake_timeout: Duration::from_millis(300), handshakes_max: 8, ..options() };
     let (one, two) = pair_with(None, &brief);
     let before = one.endpoint.stats();
 
@@ -183,10 +183,10 @@ fn scanners_and_slow_connections_do_not_disturb_sessions() {
 
 #[test]
 fn a_busy_member_refuses_connections_with_the_reason() {
-    let one = Member::start_as(identity(1, 1), None, NetConfig { handshakes_max: 2, ..settings() });
+    let one = Member::start_as(identity(1, 1), None, NetConfig { handshakes_max: 2, ..options() });
     let silent: Vec<_> = (0..2).map(|_| TcpStream::connect(one.address()).unwrap()).collect();
     for _ in 0..20 {
-        let joined = join(&one.address().to_string(), b"please", None, &settings());
+        let joined = join(&one.address().to_string(), b"please", None, &options());
         assert!(matches!(joined, Err(NetError::Refused(Refusal::Busy))), "{joined:?}");
     }
     drop(silent);
@@ -194,7 +194,7 @@ fn a_busy_member_refuses_connections_with_the_reason() {
 
 #[test]
 fn the_number_of_unlisted_members_is_limited() {
-    let one = Member::start_as(identity(1, 1), None, NetConfig { unlisted_members_max: 3, ..settings() });
+    let one = Member::start_as(identity(1, 1), None, NetConfig { unlisted_members_max: 3, ..options() });
     let strangers: Vec<_> = (10..13).map(Member::start).collect();
     for (member, stranger) in (10..).zip(&strangers) {
         stranger.peers(&[(1, one.address())]);
@@ -213,15 +213,15 @@ fn a_member_with_a_previous_secret_talks_to_those_that_have_either() {
     let (old, new) = (secret("the old secret of them all"), secret("the new secret of them all"));
     let both = new.clone().zip(old.clone()).map(|(new, old)| new.with_previous(old));
     for (caller, acceptor) in [(&both, &old), (&old, &both), (&both, &new), (&new, &both), (&both, &both)] {
-        let one = Member::start_as(identity(1, 1), caller.clone(), settings());
-        let two = Member::start_as(identity(2, 1), acceptor.clone(), settings());
+        let one = Member::start_as(identity(1, 1), caller.clone(), options());
+        let two = Member::start_as(identity(2, 1), acceptor.clone(), options());
         one.peers(&[(2, two.address())]);
         exchange_messages(&one, 1, &two, 2);
         one.send_when_possible(2, Priority::Bulk, b"a snapshot");
         while !two.messages(1).iter().any(|(_, _, message)| message == b"a snapshot") {}
         std::thread::scope(|scope| {
             let address = two.address().to_string();
-            let asking = scope.spawn(move || join(&address, b"please", caller.as_ref(), &settings()));
+            let asking = scope.spawn(move || join(&address, b"please", caller.as_ref(), &options()));
             let request = loop {
                 if let Event::Join(request) = two.event() {
                     break request;
@@ -231,7 +231,7 @@ fn a_member_with_a_previous_secret_talks_to_those_that_have_either() {
             assert_eq!(asking.join().unwrap().unwrap(), b"welcome");
         });
     }
-    let member = Member::start_as(identity(1, 1), both, settings());
+    let member = Member::start_as(identity(1, 1), both, options());
     is_refused(&member, Refusal::SecretDiffers, identity(2, 1), 1, secret("another secret, as good"));
     is_refused(&member, Refusal::SecretMissing, identity(2, 1), 1, None);
 }
@@ -239,18 +239,18 @@ fn a_member_with_a_previous_secret_talks_to_those_that_have_either() {
 #[test]
 fn a_join_request_gets_a_response() {
     for secret in [None, secret("a secret of enough bytes")] {
-        let member = Member::start_as(identity(1, 1), secret.clone(), settings());
+        let member = Member::start_as(identity(1, 1), secret.clone(), options());
         let address = member.address().to_string();
-        let brief = NetConfig { join_timeout: Duration::from_millis(200), ..settings() };
+        let brief = NetConfig { join_timeout: Duration::from_millis(200), ..options() };
         let large = vec![3; 1 << 20];
         std::thread::scope(|scope| {
-            let asking = scope.spawn(|| join(&address, &large, secret.as_ref(), &settings()));
+            let asking = scope.spawn(|| join(&address, &large, secret.as_ref(), &options()));
             let Event::Join(request) = member.event() else { panic!() };
             assert_eq!(request.bytes(), large);
             request.respond(b"welcome".to_vec());
             assert_eq!(asking.join().unwrap().unwrap(), b"welcome");
 
-            let asking = scope.spawn(|| join(&address, b"please", secret.as_ref(), &settings()));
+            let asking = scope.spawn(|| join(&address, b"please", secret.as_ref(), &options()));
             let Event::Join(request) = member.event() else { panic!() };
             drop(request);
             let answer = asking.join().unwrap();
@@ -268,7 +268,7 @@ fn a_join_request_gets_a_response() {
         let large = join(&address, &vec![0; (1 << 20) + 1], secret.as_ref(), &brief);
         assert!(matches!(large, Err(NetError::TooLarge { .. })));
     }
-    let unreachable = join(&nowhere().to_string(), b"please", None, &settings());
+    let unreachable = join(&nowhere().to_string(), b"please", None, &options());
     assert!(matches!(unreachable, Err(NetError::Io { .. })));
-    assert!(join("nonsense", b"please", None, &settings()).is_err());
+    assert!(join("nonsense", b"please", None, &options()).is_err());
 }

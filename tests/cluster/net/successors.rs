@@ -13,7 +13,7 @@ use spinney::internals::net::wire::{
 };
 use spinney::internals::net::{NetConfig, Priority, Refusal};
 
-use super::member::{CLUSTER, LONG, Member, id, identity, settings};
+use super::member::{CLUSTER, LONG, Member, id, identity, options};
 use crate::support::wait_until;
 
 /// A peer that connects to member 2 as member 1, which numbers the sessions of the pair, and reads its
@@ -87,12 +87,12 @@ impl FakePeer {
 
 /// The ping interval is so short that the writer thread takes the writer all the time.
 fn frequent_pings() -> NetConfig {
-    NetConfig { ping_interval: Duration::from_micros(50), ..settings() }
+    NetConfig { ping_interval: Duration::from_micros(50), ..options() }
 }
 
 #[test]
 fn only_a_newer_session_replaces_another() {
-    let member = Member::start_as(identity(2, 1), None, settings());
+    let member = Member::start_as(identity(2, 1), None, options());
     let mut first = FakePeer::connect(&member, 7, 5).ok().unwrap();
     let begun = member.connected(1);
     for (session, boot, refusal) in
@@ -116,11 +116,11 @@ fn only_a_newer_session_replaces_another() {
 
 #[test]
 fn the_dialler_reports_why_it_is_refused() {
-    let called = Member::start_as(identity(2, 1), None, settings());
-    let newer = Member::start_as(identity(1, 8), None, settings());
+    let called = Member::start_as(identity(2, 1), None, options());
+    let newer = Member::start_as(identity(1, 8), None, options());
     newer.peers(&[(2, called.address())]);
     newer.connected(2);
-    let older = Member::start_as(identity(1, 7), None, settings());
+    let older = Member::start_as(identity(1, 7), None, options());
     older.peers(&[(2, called.address())]);
     let refused = || older.endpoint.refused_connection(id(2));
     wait_until("the reason is reported", || {

@@ -1,4 +1,4 @@
-//! Members with settings of their own: addresses that change hands, several to join at, and numbers that differ.
+//! Members with options of their own: addresses that change hands, several to join at, and numbers that differ.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;

@@ -323,7 +323,7 @@ fn absent_voters_that_leave_no_failure_to_tolerate_are_a_problem_with_a_way_out(
 }
 
 #[test]
-fn invalid_settings_are_refused_with_a_way_out() {
+fn invalid_options_are_refused_with_a_way_out() {
     let root = directory();
     let member = || small_builder().dir(root.path()).listen("127.0.0.1:0");
     for (builder, expected) in [

@@ -18,7 +18,7 @@ use crate::support::launcher::{Launch as _, Process, ignored_test};
 use crate::support::run::wait_for_exit;
 use crate::support::{MALLOC_VARIABLES, becomes_true, directory, small_builder};
 
-/// Variable with the settings of a child process: directory, name, address and those to join at, each on a line.
+/// Variable with the options of a child process: directory, name, address and those to join at, each on a line.
 const CHILD_VARIABLE: &str = "SPINNEY_TEST_REPLICA";
 
 const REPLACEMENTS: usize = 30;
@@ -35,9 +35,9 @@ fn say(line: &str) {
 #[test]
 #[ignore = "runs in a child process"]
 fn replica() {
-    let Ok(settings) = std::env::var(CHILD_VARIABLE) else { return };
-    let lines: Vec<_> = settings.lines().collect();
-    let [directory, name, address, ref others @ ..] = lines[..] else { panic!("{settings}") };
+    let Ok(options) = std::env::var(CHILD_VARIABLE) else { return };
+    let lines: Vec<_> = options.lines().collect();
+    let [directory, name, address, ref others @ ..] = lines[..] else { panic!("{options}") };
     let builder = small_builder()
         .dir(directory)
         .member(name)
@@ -110,12 +110,12 @@ struct Service {
 impl Service {
     /// Starts a replica, and waits until its store is open. It asks at the address of one that has ended first.
     fn start(&self, name: &str, address: SocketAddr, ended: Option<SocketAddr>) -> Replica {
-        let mut settings = format!("{}\n{name}\n{address}", self.root.path().join(name).display());
+        let mut options = format!("{}\n{name}\n{address}", self.root.path().join(name).display());
         let others = ended.into_iter().chain(self.running.iter().map(|replica| replica.address));
-        others.for_each(|other| settings += &format!("\n{other}"));
+        others.for_each(|other| options += &format!("\n{other}"));
         let log = File::options().create(true).append(true).open(self.log()).unwrap();
         let mut command = ignored_test("voters::processes::replica");
-        command.env(CHILD_VARIABLE, settings).envs(MALLOC_VARIABLES);
+        command.env(CHILD_VARIABLE, options).envs(MALLOC_VARIABLES);
         let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log).launch();
         let replica = Replica { name: name.to_owned(), address, child };
         self.wait_until(name, |said| said.contains(&format!("acknowledged /writes/{name}/")));

@@ -1,8 +1,8 @@
 //! Random starts of three replicas, of which some have run alone before. A supervisor opens a replica again after each
 //! error. Meanwhile replicas are stopped, and servers with copied names try to join.
 //!
-//! - With any settings, two clusters never both accept writes or grant the lock, and no running member is dropped.
-//! - With the settings of the manual, the replicas end in one cluster that has the data, also after a lost disk.
+//! - With any options, two clusters never both accept writes or grant the lock, and no running member is dropped.
+//! - With the options of the manual, the replicas end in one cluster that has the data, also after a lost disk.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Time for which a member that starts waits for the response of a peer. After that, it may serve until it gets one.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Settings that all replicas have.
+/// Options that all replicas have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
     /// `peers` and `wait_for_peers`, as in the manual.

@@ -50,7 +50,7 @@ fn serve() -> (Store, Running, SocketAddr) {
     serve_store(Store::builder())
 }
 
-/// Does the same as [`serve`], for a store with these settings.
+/// Does the same as [`serve`], for a store with these options.
 fn serve_store(builder: Builder) -> (Store, Running, SocketAddr) {
     let store = retry_while_locked(|| builder.clone().open()).unwrap();
     store.enable_v3().unwrap();

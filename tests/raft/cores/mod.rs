@@ -45,7 +45,7 @@ pub(crate) enum Event {
 /// Members and the network between them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Cluster {
-    pub(crate) settings: RaftConfig,
+    pub(crate) options: RaftConfig,
     /// Shared with the clusters that branch from this one, until one of them changes.
     pub(crate) members: BTreeMap<MemberId, Arc<Machine>>,
     /// Messages in flight, oldest first.
@@ -111,10 +111,10 @@ pub(crate) fn contact(member: MemberId) -> MemberAddresses {
 
 impl Cluster {
     /// Starts a cluster of initial members 1 to `count`.
-    pub(crate) fn initial(count: u64, settings: RaftConfig) -> Self {
+    pub(crate) fn initial(count: u64, options: RaftConfig) -> Self {
         let members: Vec<_> = (1..=count).map(MemberId::new).collect();
         let membership = Membership::initial(members.iter().map(|&member| (member, contact(member))));
-        let mut cluster = Self::empty(settings);
+        let mut cluster = Self::empty(options);
         for member in members {
             cluster
                 .members
@@ -124,9 +124,9 @@ impl Cluster {
         cluster
     }
 
-    fn empty(settings: RaftConfig) -> Self {
+    fn empty(options: RaftConfig) -> Self {
         Self {
-            settings,
+            options,
             members: BTreeMap::new(),
             wire: Vec::new(),
             cuts: BTreeSet::new(),
@@ -146,7 +146,7 @@ impl Cluster {
 
     /// Starts a member from its disk.
     pub(crate) fn start(&mut self, member: MemberId) {
-        let settings = self.settings.clone();
+        let options = self.options.clone();
         let machine = self.machine(member);
         machine.starts += 1;
         let known = machine.disk.known();
@@ -159,7 +159,7 @@ impl Cluster {
         }
         // Each start of each member has its own seed. Ids of added members begin at 1 << 32.
         let seed = (member.get() << 32 | machine.starts) + (member.get() >> 32 << 20);
-        machine.raft = Some(Raft::new(member, settings, known, seed));
+        machine.raft = Some(Raft::new(member, options, known, seed));
     }
 
     /// Stops a member. Of its appends without a sync, the first `kept` survive.

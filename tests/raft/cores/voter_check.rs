@@ -38,7 +38,7 @@ impl Cluster {
             outcome: AppendOutcome::Matched(LogIndex::default()),
             round,
             lease_until: Timestamp::default(),
-            space: self.settings.uncommitted_bytes,
+            space: self.options.uncommitted_bytes,
         };
         let answer = Envelope { from: heartbeat.to, to: heartbeat.from, term: heartbeat.term, message };
         self.step(heartbeat.from, Input::Receive(answer), events);

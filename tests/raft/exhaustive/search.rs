@@ -98,7 +98,7 @@ pub(crate) fn explore(scope: &Scope) -> Findings {
     let deeper = std::env::var("SPINNEY_DEPTH").unwrap_or_default();
     let depth = scope.depth.filter(|_| deeper != "all").map(|depth| depth + deeper.parse().unwrap_or(0));
     // No member campaigns by itself: election timeouts are longer than any search.
-    let settings = RaftConfig {
+    let options = RaftConfig {
         heartbeat_ticks: 1,
         election_ticks_min: 2,
         election_ticks_max: 1_000,
@@ -106,7 +106,7 @@ pub(crate) fn explore(scope: &Scope) -> Findings {
         ..RaftConfig::default()
     };
     let leader = MemberId::new(1);
-    let mut cluster = Cluster::initial(scope.members, settings);
+    let mut cluster = Cluster::initial(scope.members, options);
     let mut events = Vec::new();
     cluster.step(leader, Input::Campaign, &mut events);
     cluster.settle(&mut events);

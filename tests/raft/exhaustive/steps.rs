@@ -158,7 +158,7 @@ fn next_member_id(cluster: &Cluster, leader: MemberId) -> MemberId {
 
 /// Gives a member ticks until the leases that it may have granted before its start are over.
 fn outlast_leases(cluster: &mut Cluster, member: MemberId, events: &mut Vec<Event>) {
-    for _ in 0..cluster.settings.election_ticks_min {
+    for _ in 0..cluster.options.election_ticks_min {
         cluster.step(member, Input::Tick, events);
     }
 }

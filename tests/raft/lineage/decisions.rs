@@ -1,4 +1,4 @@
-//! `decide` for each meeting of two members: all relations, phases and settings, and whichever of them asks.
+//! `decide` for each meeting of two members: all relations, phases and options, and whichever of them asks.
 
 use spinney::internals::BootId;
 use spinney::internals::entry::LogPosition;
@@ -48,7 +48,7 @@ fn all_data() -> Vec<Data> {
     let alone = |family, id| created(family, ClusterId::new(id), Lineage::of_cluster(ClusterId::new(id)), 10);
 
     let original = created('a', CONFIGURED, stamped(1), 10);
-    let fork = created('a', CONFIGURED, stamped(1), 11);
+    let diverged = created('a', CONFIGURED, stamped(1), 11);
     let child = restored(&original, 1);
     let second_child = restored(&original, 2);
     let grandchild = restored(&child, 3);
@@ -56,7 +56,7 @@ fn all_data() -> Vec<Data> {
     let restored_stranger = restored(&after_wipe, 4);
     vec![
         original,
-        fork,
+        diverged,
         child,
         second_child,
         grandchild,
@@ -68,7 +68,7 @@ fn all_data() -> Vec<Data> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Settings {
+enum Options {
     /// It names no other member.
     None,
     /// The setting `peers` names the members of its cluster.
@@ -86,20 +86,20 @@ struct Member {
 }
 
 impl Member {
-    fn new(id: u64, data: &Data, phase: Phase, settings: Settings) -> Self {
+    fn new(id: u64, data: &Data, phase: Phase, options: Options) -> Self {
         let member = MemberId::new(id);
         let mut profile = Profile {
             member,
             boot: BootId::new(id),
             addresses: vec![format!("m{id}")],
-            is_outside_options: matches!(settings, Settings::UnusedPeers | Settings::UnusedJoin),
+            is_outside_options: matches!(options, Options::UnusedPeers | Options::UnusedJoin),
             phase,
             running_time: RunningTime(1_000),
             data: data.summary.clone(),
             members: [(member, KnownMember::default())].into(),
             ..Profile::default()
         };
-        if matches!(settings, Settings::Peers | Settings::UnusedPeers) {
+        if matches!(options, Options::Peers | Options::UnusedPeers) {
             profile.configured = Some((CONFIGURED, member));
         }
         if phase == Phase::Empty {
@@ -151,12 +151,12 @@ impl Member {
 fn all_members(id: u64, phases: &[Phase]) -> Vec<Member> {
     let mut members = Vec::new();
     for data in all_data() {
-        let mut all_settings = vec![Settings::None, Settings::Peers];
+        let mut all_options = vec![Options::None, Options::Peers];
         if data.summary.cluster != CONFIGURED {
-            all_settings.extend([Settings::UnusedPeers, Settings::UnusedJoin]);
+            all_options.extend([Options::UnusedPeers, Options::UnusedJoin]);
         }
-        for settings in all_settings {
-            members.extend(phases.iter().map(|phase| Member::new(id, &data, *phase, settings)));
+        for options in all_options {
+            members.extend(phases.iter().map(|phase| Member::new(id, &data, *phase, options)));
         }
     }
     members
@@ -249,13 +249,10 @@ fn a_member_continues_if_it_has_a_leader_or_has_heard_of_one() {
 #[test]
 fn a_member_does_not_stop_on_the_word_of_a_peer() {
     let data = all_data();
-    let mut peer = Member::new(2, &data[0], Phase::Stopped, Settings::Peers);
+    let mut peer = Member::new(2, &data[0], Phase::Stopped, Options::Peers);
     peer.state.profile.successor = Some(data[2].summary.lineage.clone());
     for &phase in RUNNING {
-        assert_eq!(
-            Member::new(1, &data[0], phase, Settings::Peers).stop_for(&peer, &ReplySource::Told),
-            None
-        );
+        assert_eq!(Member::new(1, &data[0], phase, Options::Peers).stop_for(&peer, &ReplySource::Told), None);
     }
 }
 
@@ -293,7 +290,7 @@ fn a_forgotten_member_joins_only_a_serving_member_with_its_data() {
 
 #[test]
 fn an_empty_member_begins_no_cluster_beside_a_restored_one() {
-    let mut empty = Member::new(1, &all_data()[0], Phase::Empty, Settings::Peers).state;
+    let mut empty = Member::new(1, &all_data()[0], Phase::Empty, Options::Peers).state;
     empty.is_bootstrapping = true;
     empty.profile.addresses.clear();
     for restored in all_members(2, RUNNING).iter().filter(|member| member.data.generation > 0) {
@@ -316,11 +313,11 @@ fn an_empty_member_begins_no_cluster_beside_a_restored_one() {
 #[test]
 fn an_empty_member_does_not_choose_between_two_clusters() {
     let data = all_data();
-    let mut empty = Member::new(1, &data[0], Phase::Empty, Settings::Peers).state;
+    let mut empty = Member::new(1, &data[0], Phase::Empty, Options::Peers).state;
     empty.is_bootstrapping = true;
     empty.profile.addresses.clear();
     let replies = [2, 3]
-        .map(|n| Member::new(n as u64, &data[n], Phase::Serving, Settings::Peers).reply(&ReplySource::Told));
+        .map(|n| Member::new(n as u64, &data[n], Phase::Serving, Options::Peers).reply(&ReplySource::Told));
 
     let config = JoinConfig { waits_for_peers: true, ..JoinConfig::default() };
     assert!(matches!(decide(&empty, &config, &replies[0]), Decision::Join(_)));

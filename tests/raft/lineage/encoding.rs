@@ -55,7 +55,7 @@ fn profile() -> Profile {
 
 const PROFILE_BYTES: &[&[u8]] = &[
     &[1, 251, 44, 1, 1, b'n', 1, 1, b'a'], // member, boot, name, addresses
-    &[1, 3, 4, 1, 4, 24],                  // settings, phase, running time
+    &[1, 3, 4, 1, 4, 24],                  // options, phase, running time
     &[5, 1, 6, 5, 7, 8, 9, 1, 10, 11],     // data, up to the applied entry
     &[1, 12, 13, 14, 0, 1, 15, 16, 17],    // terms, newest entries
     &[0, 1, 1, 0, 18, 0],                  // dispute, successor

@@ -1,8 +1,8 @@
 //! The pure functions of `src/lineage`, for all small inputs. `operators` tests them together with replicas.
 
 mod decisions;
+mod divergence;
 mod encoding;
-mod forks;
 
 use spinney::internals::entry::EntryId;
 use spinney::internals::lineage::EntryMark;

@@ -38,7 +38,7 @@ use Action::*;
 
 const ORDINARY: &[Action] = &[Crash, LosePower, SwitchOff, Freeze, Partition, Heal, Compact, Remove];
 
-/// Each seed uses one of these lists. If all seeds mixed all actions, few clusters would live long enough to fork.
+/// Each seed uses one of these lists. If all seeds mixed all actions, few clusters would live long enough to diverge.
 const TAMPERING: [&[Action]; 4] = [
     &[Wipe, GoBack, CopyToSpare, Restore, Recover],
     &[GoBack, GoBack, GoBack, CopyToSpare],

@@ -13,7 +13,7 @@ const CREATED_AT: u64 = 1_000;
 enum Mistake {
     /// Something happens to the victim or its disk.
     Victim(Action),
-    /// A backup is restored on the spare machine, which gets the settings of a member.
+    /// A backup is restored on the spare machine, which gets the options of a member.
     Drill,
     /// The directory of any member is copied to the spare machine, and recovered there.
     RecoverCopy,
@@ -22,8 +22,8 @@ enum Mistake {
     /// The server of the spare machine moves to the victim's address.
     ReuseAddress,
     /// The victim gets a directory of this cluster that has continued elsewhere, and needs no other voter.
-    Fork,
-    /// The same, but from an older cluster with the same settings.
+    DivergedCopy,
+    /// The same, but from an older cluster with the same options.
     Stranger,
 }
 
@@ -37,7 +37,7 @@ const MISTAKES: &[Mistake] = &[
     Mistake::RecoverCopy,
     Mistake::StartCopy,
     Mistake::ReuseAddress,
-    Mistake::Fork,
+    Mistake::DivergedCopy,
     Mistake::Stranger,
 ];
 
@@ -47,10 +47,10 @@ pub(super) fn run(seed: u64) -> World {
     world.truth.healthy = world.members_except(victim);
     world.truth.has_tampered = true;
 
-    // A fork differs from this cluster only if both have continued.
+    // A diverged copy differs from this cluster only if both have continued.
     world.with_process(victim, |process, truth, _| process.write(truth));
     world.pass(20);
-    // Keys are named after ticks, so skip the ticks that a fork has used.
+    // Keys are named after ticks, so skip the ticks that a diverged copy has used.
     world.truth.now += CREATED_AT;
 
     for _ in 0..MISTAKES_PER_RUN {
@@ -109,9 +109,9 @@ impl World {
                 self.uninstall_spare();
                 return;
             }
-            Mistake::Fork => {
-                let fork = settled_cluster(self.seed, CREATED_AT).shrink_to(victim);
-                self.replace_directory(victim, fork);
+            Mistake::DivergedCopy => {
+                let diverged = settled_cluster(self.seed, CREATED_AT).shrink_to(victim);
+                self.replace_directory(victim, diverged);
             }
             Mistake::Stranger => {
                 let mut stranger = settled_cluster(self.seed, 0).shrink_to(victim);

@@ -12,7 +12,7 @@
 //! 3. Strangers exchange no entries, and a member with a leader does not stop for other data.
 //! 4. A member follows a leader only if their writes agree, even after it was forgotten and has joined again.
 //! 5. When members with different writes find each other, a side without a leader stops, or both report the other.
-//!    Lost writes are reported as a fork.
+//!    Lost writes are reported as a divergence.
 //! 6. A member that does not serve says why.
 //! 7. Nothing that is done to a minority of the disks, or to a copy, stops a healthy majority.
 //!

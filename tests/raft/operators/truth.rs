@@ -64,7 +64,7 @@ pub(super) enum Mark {
     Stopped(StopKind),
     /// A stored reason has prevented a start.
     StayedOut,
-    /// A member with writes that its cluster lacks has stopped for a fork.
+    /// A member with writes that its cluster lacks has stopped for a divergence.
     ReportedLoss,
     /// A restored directory was refused, because its former cluster serves.
     RefusedRestore,

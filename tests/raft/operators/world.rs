@@ -20,7 +20,7 @@ pub(super) const INITIAL_MEMBERS: usize = 3;
 pub(super) const SPARE: usize = 4;
 pub(super) const MACHINES: usize = 5;
 
-/// The id that the initial members derive from their settings, however often they are wiped.
+/// The id that the initial members derive from their options, however often they are wiped.
 const CONFIGURED_CLUSTER: ClusterId = ClusterId::new(7);
 
 pub(super) fn address_of(machine: usize) -> String {
@@ -45,13 +45,13 @@ pub(super) fn clock(machine: usize, tick: u64) -> ClockReading {
     ClockReading { wall: Timestamp::new(1_800_000_000_000 + ms), running: Duration::from_millis(ms) }
 }
 
-/// Returns the settings of a member that joins at any other machine.
+/// Returns the options of a member that joins at any other machine.
 pub(super) fn joining_config(machine: usize) -> JoinConfig {
     let join = (0..MACHINES).filter(|other| *other != machine).map(address_of).collect();
     JoinConfig { name: format!("n{machine}"), join, ..JoinConfig::default() }
 }
 
-/// Returns the settings with which `machine` was first set up.
+/// Returns the options with which `machine` was first set up.
 pub(super) fn first_config(machine: usize, waits_for_peers: bool) -> JoinConfig {
     if machine >= INITIAL_MEMBERS {
         return joining_config(machine);

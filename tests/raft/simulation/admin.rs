@@ -9,9 +9,9 @@ use spinney::{LogIndex, MemberId, Term};
 
 use super::machine::{Condition, Machine};
 use super::network::Place;
+use super::options::contact;
 use super::plan::{Fault, MS, Plan, SECOND};
 use super::random::Random;
-use super::settings::contact;
 use super::world::{Event, World};
 
 /// Maximum number of members of a cluster.

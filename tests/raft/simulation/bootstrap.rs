@@ -79,7 +79,7 @@ impl World {
         }
         if term > Term::new(1) || floor.last.index.get() > 0 {
             // The member may have granted a lease for this long.
-            machine.no_vote_until = machine.ticks + u64::from(machine.settings.raft.election_ticks_min);
+            machine.no_vote_until = machine.ticks + u64::from(machine.options.raft.election_ticks_min);
         }
         if floor.last.index.get() > 0 {
             self.coverage.reach("an initial member continued with an empty disk");

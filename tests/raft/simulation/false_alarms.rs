@@ -1,6 +1,6 @@
-//! Checks that members never take each other for forks, as long as no disk has lost anything.
+//! Checks that members never believe that their logs have diverged, as long as no disk has lost anything.
 
-use spinney::internals::lineage::{DataSummary, log_proves_fork};
+use spinney::internals::lineage::{DataSummary, log_proves_divergence};
 
 use super::machine::Condition;
 use super::network::Place;
@@ -27,8 +27,8 @@ impl World {
         let own = DataSummary::of(replica);
         for earlier in &self.summaries {
             let conflict = own.conflict_with(earlier).or(earlier.conflict_with(&own));
-            self.require(conflict.is_none() && !log_proves_fork(replica, earlier), || {
-                format!("{} finds a false fork between {own:?} and {earlier:?}", machine.member())
+            self.require(conflict.is_none() && !log_proves_divergence(replica, earlier), || {
+                format!("{} finds a false divergence between {own:?} and {earlier:?}", machine.member())
             });
         }
 

@@ -179,7 +179,7 @@ impl World {
 
     /// Returns a time that is longer than any timeout.
     fn timeout_max(&self) -> Time {
-        let ticks = self.machines.iter().map(|machine| machine.settings.raft.election_ticks_max).max();
+        let ticks = self.machines.iter().map(|machine| machine.options.raft.election_ticks_max).max();
         500 * MS + u64::from(ticks.unwrap_or(0)) * 11 * MS
     }
 
@@ -189,7 +189,7 @@ impl World {
         };
         let last = self.reference_log.last();
         self.require(last == entries, || format!("an idle log grew from {entries} to {last}"));
-        let heartbeat = u64::from(self.settings.raft.heartbeat_ticks) * 9 * MS;
+        let heartbeat = u64::from(self.options.raft.heartbeat_ticks) * 9 * MS;
         let beats = (listened / heartbeat + 2) * (membership.members().count() as u64 - 1);
         let is_usual =
             |(kind, times): (&&str, &u64)| [HEARTBEAT, HEARTBEAT_ANSWER].contains(kind) && *times <= beats;

@@ -45,7 +45,7 @@ impl World {
             return;
         }
         let lasts = now - *machine.full_leader_since.get_or_insert(now);
-        let timeout = u64::from(machine.settings.raft.election_ticks_max) * machine.tick();
+        let timeout = u64::from(machine.options.raft.election_ticks_max) * machine.tick();
         let member = machine.member();
         self.require(lasts <= TIMEOUTS_MAX * timeout, || {
             format!("{member} has led with a full log for {lasts} us, although others have space")

@@ -73,8 +73,8 @@ pub struct Machine {
     pub has_lost_disk: bool,
     /// Newest boot id on a lost disk.
     pub lost_boot: BootId,
-    /// Settings of the replica.
-    pub settings: ReplicaConfig,
+    /// Options of the replica.
+    pub options: ReplicaConfig,
     /// Disk, which survives the process.
     pub disk: SimulatedDisk,
     /// Size of the disk while it is too small. Independent of the process.
@@ -138,7 +138,7 @@ pub struct Machine {
 impl Machine {
     /// Creates a machine with an empty disk and no process.
     #[must_use]
-    pub fn new(place: Place, identity: Identity, start_mode: StartMode, settings: ReplicaConfig) -> Self {
+    pub fn new(place: Place, identity: Identity, start_mode: StartMode, options: ReplicaConfig) -> Self {
         let is_initial_member = matches!(start_mode, StartMode::Bootstrap(_));
         Self {
             place,
@@ -146,7 +146,7 @@ impl Machine {
             start_mode,
             has_lost_disk: false,
             lost_boot: BootId::default(),
-            settings,
+            options,
             disk: SimulatedDisk::new(),
             capacity: None,
             kept: Kept::default(),
@@ -238,12 +238,12 @@ impl Machine {
         self.dies_after = None;
         self.sync_since = None;
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
-        let mut settings = self.settings.clone();
-        settings.wal.salt_seed = seed;
-        let replica = Replica::open(disk, settings, self.identity, self.start_mode.clone(), seed)?;
+        let mut options = self.options.clone();
+        options.wal.salt_seed = seed;
+        let replica = Replica::open(disk, options, self.identity, self.start_mode.clone(), seed)?;
         // A member without a term has granted no lease.
         let is_new = replica.raft().hard_state().term == Term::default();
-        self.no_vote_until = if is_new { 0 } else { u64::from(self.settings.raft.election_ticks_min) };
+        self.no_vote_until = if is_new { 0 } else { u64::from(self.options.raft.election_ticks_min) };
         (self.ticks, self.burst, self.heard, self.lease_granted_at) = (0, 0, None, None);
         self.replica = Some(replica);
         Ok(())

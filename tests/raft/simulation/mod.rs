@@ -34,6 +34,7 @@ mod log_time;
 mod machine;
 mod nemesis;
 mod network;
+mod options;
 pub mod plan;
 mod process;
 mod promise_checker;
@@ -45,7 +46,6 @@ mod replacement;
 pub mod report;
 #[cfg(test)]
 mod scenarios;
-mod settings;
 mod steps;
 pub mod sweep;
 mod v3;

@@ -202,7 +202,7 @@ impl World {
         let mean = *self.faults.pick(&[50 * MS, SECOND]);
         let lasts = self.faults.exponential(mean);
         let machine = &mut self.machines[place.0];
-        if machine.settings.raft.lease.is_some() {
+        if machine.options.raft.lease.is_some() {
             return false;
         }
         machine.suspend(self.now, self.now + lasts);
@@ -215,7 +215,7 @@ impl World {
         let Some(place) = self.running_place() else { return false };
         let lasts = self.faults.exponential(400 * MS);
         let machine = &mut self.machines[place.0];
-        if machine.settings.raft.lease.is_some() {
+        if machine.options.raft.lease.is_some() {
             return false;
         }
         machine.pause(self.now + lasts);
@@ -348,7 +348,7 @@ impl World {
         let disk: std::sync::Arc<dyn spinney::internals::wal::Disk> =
             std::sync::Arc::new(machine.disk.clone());
         let vouched = spinney::internals::wal::Recovery::scan(disk)
-            .and_then(|recovery| recovery.into_wal(machine.settings.wal))
+            .and_then(|recovery| recovery.into_wal(machine.options.wal))
             .map(drop);
         vouched.ok()?;
         let names: Vec<String> = spinney::internals::wal::Disk::names(&machine.disk).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Plan of a run: size of the cluster, settings and faults, all from the seed.
+//! Plan of a run: size of the cluster, options and faults, all from the seed.
 //!
 //! Each seed draws some of the faults and its own rates ("swarm testing"). So some runs have one fault at a
 //! high rate, and others have many at once. Faults that are always on together would hide each other's
@@ -102,15 +102,15 @@ faults! {
     Transfer = "transfer" in "admin",
     /// Replicas close, leave or are killed for good, new ones join, and the cluster chooses its voters by itself.
     Replacement = "replacement" in "admin",
-    /// Settings have extreme values: for example, one entry in a message.
-    Degenerate = "degenerate" in "settings",
+    /// Options have extreme values: for example, one entry in a message.
+    Degenerate = "degenerate" in "options",
     /// The log is very short, so that members that are behind need snapshots.
-    Compaction = "compaction" in "settings",
+    Compaction = "compaction" in "options",
 }
 
 impl Fault {
     /// Whether the fault has its own random intervals. Others happen with a frame or a sync, on an occasion,
-    /// or by settings.
+    /// or by options.
     #[must_use]
     pub const fn comes_by_itself(self) -> bool {
         !matches!(
@@ -215,7 +215,7 @@ pub struct Plan {
     pub restarts: bool,
     /// Whether clients continue during the recovery.
     pub is_busy: bool,
-    /// Settings of automatic voters, with [`Fault::Replacement`].
+    /// Options of automatic voters, with [`Fault::Replacement`].
     pub voters: Option<VotersConfig>,
 }
 
@@ -272,7 +272,7 @@ impl Plan {
     }
 }
 
-/// Returns the settings of automatic voters, for one seed in five. They replace the administrator's part, which the other
+/// Returns the options of automatic voters, for one seed in five. They replace the administrator's part, which the other
 /// seeds test.
 fn voters_of(seed: u64) -> Option<VotersConfig> {
     let mut random = Random::stream(seed, "voters");

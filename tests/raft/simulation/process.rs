@@ -8,10 +8,10 @@ use spinney::{Identity, MemberId, WalError};
 
 use super::machine::{Condition, Machine};
 use super::network::Place;
+use super::options;
 use super::plan::{Fault, MS, SECOND, Time};
 use super::random::Random;
 use super::replacement::Policy;
-use super::settings;
 use super::world::{CLUSTER, Event, World};
 
 /// Maximum time until both ends notice that their connection is broken.
@@ -22,8 +22,8 @@ impl World {
     pub(super) fn add_machine(&mut self, member: MemberId, start_mode: StartMode) {
         let place = Place(self.machines.len());
         let identity = Identity { cluster: CLUSTER, member };
-        let settings = settings::of_one(&self.settings, &self.plan, place);
-        let mut machine = Machine::new(place, identity, start_mode, settings);
+        let options = options::of_one(&self.options, &self.plan, place);
+        let mut machine = Machine::new(place, identity, start_mode, options);
         if self.plan.has(Fault::Drift) {
             machine.speed = 1_000 + self.faults.between(0, 2 * self.plan.drift) - self.plan.drift;
         }

@@ -29,8 +29,8 @@ impl World {
         if has_taken {
             machine.heard = Some((term, machine.ticks));
             machine.has_followed = true;
-            // A leader relies on each lease that it receives, whatever the follower's settings are.
-            if self.has_granted_lease || machine.settings.raft.lease.is_some() {
+            // A leader relies on each lease that it receives, whatever the follower's options are.
+            if self.has_granted_lease || machine.options.raft.lease.is_some() {
                 machine.lease_granted_at = Some(machine.ticks);
             }
         }
@@ -60,7 +60,7 @@ impl World {
     fn check_pre_vote(&self, place: Place) {
         let machine = &self.machines[place.0];
         let Some(replica) = &machine.replica else { return };
-        let timeout = u64::from(machine.settings.raft.election_ticks_min);
+        let timeout = u64::from(machine.options.raft.election_ticks_min);
         let is_recent = |ticks: u64| machine.ticks - ticks < timeout;
         let has_heard = machine
             .heard

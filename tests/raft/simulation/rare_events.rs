@@ -95,7 +95,7 @@ impl World {
         if replica.raft().hard_state().term != before.term {
             return;
         }
-        let timeout = u64::from(machine.settings.raft.election_ticks_max);
+        let timeout = u64::from(machine.options.raft.election_ticks_max);
         let is_stalled = machine.sync_since.is_some_and(|since| machine.ticks - since > timeout);
         self.coverage.reach(match is_stalled {
             true => "a leader with a stalled disk stepped down",
@@ -107,7 +107,7 @@ impl World {
     fn note_loaded(&mut self, place: Place, outputs: &[Output]) {
         let machine = &self.machines[place.0];
         let Some(replica) = &machine.replica else { return };
-        let (applied, kept) = (replica.applied().index.get(), machine.settings.raft.cache_bytes);
+        let (applied, kept) = (replica.applied().index.get(), machine.options.raft.cache_bytes);
         let firsts = sent(outputs).filter_map(|message| match message {
             Message::Append { entries, .. } => entries.first().map(|entry| entry.id.index.get()),
             _ => None,
@@ -138,7 +138,7 @@ impl World {
         };
         self.admin.transfer = Some((term, to));
         let Some(place) = self.places.get(&leader).copied() else { return };
-        let ticks = u64::from(self.machines[place.0].settings.raft.election_ticks_max);
+        let ticks = u64::from(self.machines[place.0].options.raft.election_ticks_max);
         self.after(ticks * 11 * MS, Event::TransferDeadline { place, term });
     }
 

@@ -186,7 +186,7 @@ impl World {
     }
 
     pub(super) fn describe_members(&self) -> String {
-        let mut why = format!("{} calls in progress; {:?}", self.clients.waiting(), self.settings);
+        let mut why = format!("{} calls in progress; {:?}", self.clients.waiting(), self.options);
         for machine in &self.machines {
             let state = match &machine.replica {
                 None => format!("down, {:?}, stopped {}", machine.condition, machine.stopped),
@@ -221,7 +221,7 @@ impl World {
             let Some(replica) = &machine.replica else { continue };
             let (applied, last) = (replica.applied().index, self.reference_log.last());
             self.require(applied == last, || format!("{member} is at {applied}, and the log ends at {last}"));
-            let limit = self.settings.log_bytes + 8 * u64::from(self.settings.wal.segment_bytes);
+            let limit = self.options.log_bytes + 8 * u64::from(self.options.wal.segment_bytes);
             let bytes = replica.log_bytes();
             // A segment with overwritten entries is removed only when the log is beyond their positions.
             let is_beyond = replica.last_snapshot().index >= machine.highest;

@@ -8,8 +8,8 @@ use spinney::internals::replica::Input;
 use spinney::internals::voters::VotersConfig;
 
 use super::network::Place;
+use super::options::contact;
 use super::plan::{Faults, MS, Plan, SECOND};
-use super::settings::contact;
 use super::world::{Event, World};
 
 /// Creates three voters without faults, clients or an administrator. Returns their places, the leader's first.

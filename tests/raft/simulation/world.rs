@@ -12,12 +12,12 @@ use super::clients::Clients;
 use super::coverage::Coverage;
 use super::machine::Machine;
 use super::network::{Frame, Network, Place};
+use super::options;
 use super::plan::{Fault, MS, Plan, SECOND, Time};
 use super::promise_checker::Statements;
 use super::random::{Random, mix};
 use super::reference_log::ReferenceLog;
 use super::report::Report;
-use super::settings;
 use super::voter_changes::FreshAnswers;
 
 /// Cluster id of every world.
@@ -105,7 +105,7 @@ pub struct World {
     pub(super) disks: Random,
     pub(super) faults: Random,
     pub(super) admin: super::admin::Admin,
-    pub(super) settings: ReplicaConfig,
+    pub(super) options: ReplicaConfig,
     /// Broken connections, with the time at which each opens again.
     pub(super) broken: BTreeMap<(Place, Place), Time>,
     /// Old copies of disks.
@@ -129,10 +129,10 @@ impl World {
     /// Creates the world of `plan`.
     #[must_use]
     pub fn new(plan: Plan) -> Self {
-        let settings = settings::of(&plan);
+        let options = options::of(&plan);
         let initial_members: BTreeSet<MemberId> = (1..=plan.initial_members).map(MemberId::new).collect();
         let membership =
-            Membership::initial(initial_members.iter().map(|member| (*member, settings::contact(*member))));
+            Membership::initial(initial_members.iter().map(|member| (*member, options::contact(*member))));
         let mut world = Self {
             now: SECOND,
             events: BTreeMap::new(),
@@ -143,7 +143,7 @@ impl World {
             machines: Vec::new(),
             places: BTreeMap::new(),
             reference_log: ReferenceLog::new(super::v3::is_enabled_by(plan.seed)),
-            clients: Clients::new(&plan, settings::value_bytes_max(&settings)),
+            clients: Clients::new(&plan, options::value_bytes_max(&options)),
             coverage: Coverage::default(),
             report: Report::default(),
             leaders: BTreeMap::new(),
@@ -157,7 +157,7 @@ impl World {
             disks: Random::stream(plan.seed, "disks"),
             faults: Random::stream(plan.seed, "faults"),
             admin: super::admin::Admin::new(&plan),
-            settings,
+            options,
             broken: BTreeMap::new(),
             images: BTreeMap::new(),
             noticing_leaders: BTreeMap::new(),

@@ -1,4 +1,4 @@
-//! fjall with default settings. A durable write is an insert and `persist(SyncData)`, as the manual
+//! fjall with default options. A durable write is an insert and `persist(SyncData)`, as the manual
 //! recommends. Without that call, the operating system has the data when an insert returns.
 
 use std::path::Path;

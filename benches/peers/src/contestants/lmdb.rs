@@ -1,4 +1,4 @@
-//! LMDB with the crate `heed`. Durable writes use the default settings. Others use `MDB_NOSYNC` with
+//! LMDB with the crate `heed`. Durable writes use the default options. Others use `MDB_NOSYNC` with
 //! `MDB_WRITEMAP`, the fastest mode that survives the end of the process.
 //!
 //! Each read is a read transaction of its own, because only a new one sees the latest write. This is cheap,

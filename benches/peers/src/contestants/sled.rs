@@ -1,4 +1,4 @@
-//! sled 0.34 with default settings. A durable write is an insert and `flush()`, as the manual recommends. On
+//! sled 0.34 with default options. A durable write is an insert and `flush()`, as the manual recommends. On
 //! Linux, `flush()` calls `sync_file_range`, which never flushes the device. So the durable rows are printed,
 //! but are not comparable. Without `flush()`, a thread of sled flushes twice a second.
 

@@ -1,4 +1,4 @@
-//! Spinney with default settings. Durable writes use `Durability::Disk`. Others use `Durability::Process`,
+//! Spinney with default options. Durable writes use `Durability::Disk`. Others use `Durability::Process`,
 //! which survives the end of the process.
 
 use std::collections::VecDeque;

@@ -21,14 +21,14 @@ pub(super) fn read(text: &str, number: Option<NonZeroUsize>) -> Result<Option<Do
     let lines: Vec<_> = text.lines().enumerate().collect();
     let documents = lines.split(|(_, line)| has_documents && matches!(line.trim_end(), "#---" | "!---"));
     let parts = documents.filter_map(|content| {
-        let (number, _) = content.iter().find(|(_, line)| setting(line).is_some())?;
+        let (number, _) = content.iter().find(|(_, line)| property(line).is_some())?;
         Some(FilePart { line: number + 1, content })
     });
     choose(parts.collect(), number)?.map(|lines| document(lines.iter().copied())).transpose()
 }
 
 /// Returns a line without its indentation. `None` for a comment or an empty line.
-fn setting(line: &str) -> Option<&str> {
+fn property(line: &str) -> Option<&str> {
     // A byte order mark can occur in the middle of a file that was joined from several with `cat`.
     let line = line.trim_start_matches('\u{feff}').trim_start();
     if line.is_empty() || line.starts_with(['#', '!']) { None } else { Some(line) }
@@ -38,7 +38,7 @@ fn setting(line: &str) -> Option<&str> {
 fn document<'a>(mut lines: impl Iterator<Item = (usize, &'a str)>) -> Result<Document, FormatError> {
     let mut children = Children::new();
     while let Some((number, line)) = lines.next() {
-        let Some(mut line) = setting(line).map(str::to_owned) else { continue };
+        let Some(mut line) = property(line).map(str::to_owned) else { continue };
         // After an unescaped backslash, the next line continues this one.
         while line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1 {
             line.pop();

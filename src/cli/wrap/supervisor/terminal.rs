@@ -27,7 +27,7 @@ pub(super) struct Terminal {
 
 impl Terminal {
     /// Opens the controlling terminal, if there is one. This also makes the process ignore SIGTTOU, so call
-    /// it only after spawning the command, which would otherwise inherit that setting.
+    /// it only after spawning the command, which would otherwise inherit that.
     pub(super) fn open(wrapper: i32, command: Pid) -> Option<Self> {
         // The supervisor is a background process, so SIGTTOU would suspend it when it changes the foreground
         // group.

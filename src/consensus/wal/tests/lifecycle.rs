@@ -417,7 +417,7 @@ fn a_failed_sync_poisons_the_log() {
 }
 
 #[test]
-fn a_settings_change_takes_effect_with_the_next_segment() {
+fn a_change_of_options_takes_effect_with_the_next_segment() {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
     for index in 1..=40 {

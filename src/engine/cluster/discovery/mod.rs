@@ -29,7 +29,7 @@ use crate::engine::clock::Clock;
 use crate::engine::ids::random;
 use crate::lineage::{
     Conflict, DataSummary, Decision, Profile, Reply, Response, StopKind, Target, WaitReason, decide,
-    log_proves_fork,
+    log_proves_divergence,
 };
 use crate::state::replica::Input;
 pub(super) use founder_memory::InitialMemberMemory;
@@ -212,7 +212,7 @@ impl Discovery {
                         self.founders.review(local.replica.identity().cluster, &mut reply, Clock::instant());
                     }
                     if let Response::Member(peer) = &mut reply.response {
-                        peer.is_log_disputed |= log_proves_fork(&local.replica, &peer.data);
+                        peer.is_log_disputed |= log_proves_divergence(&local.replica, &peer.data);
                         dial_members_of(local, peer);
                         self.consider(local, &reply);
                     }
@@ -245,7 +245,7 @@ impl Discovery {
         }
         let own = local.own_state();
         local.standing.phases.note_reply(&own.profile, reply);
-        note_fork(local, &own.profile.data, reply);
+        note_divergence(local, &own.profile.data, reply);
         let decision = decide(&own, &local.standing.config, std::slice::from_ref(reply));
         if let Some(peer) = reply.profile()
             && !matches!(decision, Decision::Wait(WaitReason::Contested { .. }))
@@ -270,7 +270,7 @@ impl Discovery {
     /// the response. We compare the two first, so that if a conflict makes this member stop, the response
     /// already says so.
     pub(super) fn answer_introduction(&mut self, local: &mut LocalMember, mut peer: Profile) -> JoinResponse {
-        let is_log_disputed = log_proves_fork(&local.replica, &peer.data);
+        let is_log_disputed = log_proves_divergence(&local.replica, &peer.data);
         peer.is_log_disputed = is_log_disputed;
         self.consider(local, &Reply::told(peer));
         JoinResponse::Profile(Box::new(Profile { is_log_disputed, ..local.profile() }))
@@ -315,14 +315,14 @@ fn dial_members_of(local: &mut LocalMember, peer: &Profile) {
 /// Records whether the member that sent `reply` has committed log entries that contradict ours, which means
 /// that it stores writes that we lack. That member may exit, so this one has to warn the operator about the
 /// lost writes.
-fn note_fork(local: &mut LocalMember, own: &DataSummary, reply: &Reply) {
+fn note_divergence(local: &mut LocalMember, own: &DataSummary, reply: &Reply) {
     let Some(peer) = reply.profile() else { return };
     match peer.conflict_for(own) {
-        Some(Conflict::Forked) if peer.data.lineage.is_known() && own.lineage.is_known() => {
-            local.standing.forked_members.insert(peer.member);
+        Some(Conflict::Diverged) if peer.data.lineage.is_known() && own.lineage.is_known() => {
+            local.standing.diverged_members.insert(peer.member);
         }
         None => {
-            local.standing.forked_members.remove(&peer.member);
+            local.standing.diverged_members.remove(&peer.member);
         }
         Some(_) => {}
     }

@@ -82,7 +82,7 @@ impl Publisher {
             local.health.forget_clocks();
         }
         let raft = local.replica.raft();
-        local.standing.forked_members.retain(|member| raft.membership().contains(*member));
+        local.standing.diverged_members.retain(|member| raft.membership().contains(*member));
         let has_new_leader = new.leader.is_some() && has_leader_changed;
 
         // Collect the new values first, so that the status is locked only briefly.
@@ -92,7 +92,7 @@ impl Publisher {
             problems.push(HealthProblem::new(ProblemKind::LaterBoot, LATER_BOOT));
         }
         problems.extend(snapshot_problems(local));
-        problems.extend(fork_problems(local));
+        problems.extend(divergence_problems(local));
         for second in local.standing.phases.second_clusters() {
             problems
                 .push(HealthProblem::new(ProblemKind::SecondCluster, second.to_string()).about(second.id));
@@ -141,7 +141,7 @@ impl Publisher {
 
 /// Returns a problem for each member whose log has diverged from ours, because the writes that only it stores
 /// may be lost. The problem is reported until that member is replaced or removed.
-fn fork_problems(local: &LocalMember) -> Vec<HealthProblem> {
+fn divergence_problems(local: &LocalMember) -> Vec<HealthProblem> {
     if local.has_stopped() {
         return Vec::new();
     }
@@ -152,9 +152,9 @@ fn fork_problems(local: &LocalMember) -> Vec<HealthProblem> {
             "acknowledged writes may be lost: member {name} has writes that this member lacks, because a member went back \
              to an old copy of its disk; read them there with `spinney export --all --data-dir DIR /`, then replace {name}"
         );
-        Some(HealthProblem::new(ProblemKind::PeerForked, text).about(member))
+        Some(HealthProblem::new(ProblemKind::PeerDiverged, text).about(member))
     };
-    local.standing.forked_members.iter().filter_map(problem_of).collect()
+    local.standing.diverged_members.iter().filter_map(problem_of).collect()
 }
 
 /// Problems of members that need a snapshot, and have published an address where they cannot be reached.

@@ -62,8 +62,8 @@ impl Provenance {
         // Refuse different data at the same index, because there would be no new index at which to notify
         // watchers.
         let own = self.position;
-        let has_forked = own.newest.zip(position.newest).is_some_and(|(own, other)| own != other);
-        if own.index == position.index && (has_forked || own.cluster != position.cluster) {
+        let has_diverged = own.newest.zip(position.newest).is_some_and(|(own, other)| own != other);
+        if own.index == position.index && (has_diverged || own.cluster != position.cluster) {
             let why = format!("it is at index {}, but has other changes than this mirror", own.index);
             return Err(ConnectError::Foreign(why));
         }

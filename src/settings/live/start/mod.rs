@@ -175,7 +175,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 }
 
 /// Brings the local store up to date with a linearizable read. Returns `false` if no leader answers, in which
-/// case its content may be stale. Fails if the store is closed or stopped, or its history has forked.
+/// case its content may be stale. Fails if the store is closed or stopped, or if this is a forked process.
 async fn catch_up(store: &Store) -> Result<bool, Error> {
     if store.engine().has_only_old_content() {
         return Ok(false);

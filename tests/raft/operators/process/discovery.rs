@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use spinney::MemberId;
 use spinney::internals::lineage::{
-    DataSummary, Decision, Profile, Reply, Response, Target, WaitReason, decide, log_proves_fork,
+    DataSummary, Decision, Profile, Reply, Response, Target, WaitReason, decide, log_proves_divergence,
 };
 use spinney::internals::replica::Input;
 use spinney::internals::wal::Identity;
@@ -101,7 +101,7 @@ impl Process {
 
     fn receive_reply(&mut self, (mut reply, sender): TracedReply, truth: &mut Truth) {
         if let Response::Member(peer) = &mut reply.response {
-            peer.is_log_disputed |= log_proves_fork(&self.replica, &peer.data);
+            peer.is_log_disputed |= log_proves_divergence(&self.replica, &peer.data);
             let raft = self.replica.raft();
             let is_searching = self.standing.rejoins && raft.leader().is_none() && !raft.is_bootstrapping();
             if is_searching
@@ -164,7 +164,7 @@ impl Process {
 
     /// Answers a member that has sent its profile.
     pub(crate) fn answer(&mut self, mut peer: Profile, sender: &Facts, truth: &mut Truth) -> Profile {
-        let is_log_disputed = log_proves_fork(&self.replica, &peer.data);
+        let is_log_disputed = log_proves_divergence(&self.replica, &peer.data);
         peer.is_log_disputed = is_log_disputed;
         self.consider(&Reply::told(peer), sender, truth);
         Profile { is_log_disputed, ..self.own_state().profile }

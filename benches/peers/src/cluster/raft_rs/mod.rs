@@ -10,7 +10,7 @@
 //! The state of a member is a `HashMap`, or a store of Spinney in memory. The second one shows how much of the
 //! difference is the tree with its indexes, history and events.
 //!
-//! The settings are those of Spinney, where raft-rs has them: ticks of 10 ms, a heartbeat every 5 ticks,
+//! The options are those of Spinney, where raft-rs has them: ticks of 10 ms, a heartbeat every 5 ticks,
 //! election timeouts from 30 to 60 ticks, pre-vote, check quorum, and immediate messages about commits.
 
 mod inbox;

@@ -1,4 +1,4 @@
-//! Summaries of two logs show a fork exactly if a comparison of the whole logs does.
+//! Summaries of two logs show a divergence exactly if a comparison of the whole logs does.
 
 use spinney::Term;
 use spinney::internals::lineage::{Conflict, DataSummary, EntryMark, TermHistory};
@@ -44,7 +44,7 @@ impl Member {
         self.log[..self.applied].iter().zip(committed).any(|(own, theirs)| own != theirs)
     }
 
-    fn has_forked_from(&self, other: &Self) -> bool {
+    fn has_diverged_from(&self, other: &Self) -> bool {
         let has_other_leader = |own: &EntryMark| {
             other.log.iter().any(|theirs| own.id.term == theirs.id.term && own.time != theirs.time)
         };
@@ -93,11 +93,11 @@ fn summaries_agree_with_whole_logs(length: u64) {
     let summaries: Vec<_> = members.iter().map(|member| [member.summary(0), member.summary(1)]).collect();
     for (one, [own, own_shortened]) in members.iter().zip(&summaries) {
         for (other, [theirs, theirs_shortened]) in members.iter().zip(&summaries) {
-            if one.has_forked_from(other) {
-                assert_eq!(own.conflict_with(theirs), Some(Conflict::Forked), "{one:?} and {other:?}");
+            if one.has_diverged_from(other) {
+                assert_eq!(own.conflict_with(theirs), Some(Conflict::Diverged), "{one:?} and {other:?}");
                 continue;
             }
-            // Members that have forgotten terms may miss a fork, but must not invent one.
+            // Members that have forgotten terms may miss a divergence, but must not invent one.
             for (own, theirs) in [(own, theirs), (own_shortened, theirs), (own_shortened, theirs_shortened)] {
                 assert_eq!(own.conflict_with(theirs), None, "{one:?} and {other:?}");
             }

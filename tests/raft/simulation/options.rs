@@ -1,4 +1,4 @@
-//! Settings of the replicas, and addresses of the members.
+//! Options of the replicas, and addresses of the members.
 
 use spinney::MemberId;
 use spinney::internals::BootId;
@@ -21,29 +21,29 @@ pub fn contact(member: MemberId) -> MemberAddresses {
     }
 }
 
-/// Returns the settings of one replica. Some grant no leases or shorter ones, so a leader must not rely on
-/// its own settings.
+/// Returns the options of one replica. Some grant no leases or shorter ones, so a leader must not rely on
+/// its own options.
 pub(super) fn of_one(all: &ReplicaConfig, plan: &Plan, place: Place) -> ReplicaConfig {
-    let mut random = Random::stream(plan.seed, &format!("settings of {}", place.0));
-    let mut settings = all.clone();
-    if settings.raft.lease.is_some() {
+    let mut random = Random::stream(plan.seed, &format!("options of {}", place.0));
+    let mut options = all.clone();
+    if options.raft.lease.is_some() {
         match random.below(4) {
-            0 => settings.raft.lease = None,
+            0 => options.raft.lease = None,
             1 => {
-                settings.raft.election_ticks_min *= 2;
-                settings.raft.election_ticks_max *= 2;
+                options.raft.election_ticks_min *= 2;
+                options.raft.election_ticks_max *= 2;
             }
             _ => {}
         }
     }
     // Members differ in the number of edits that they keep.
-    settings.edits.edits = *random.pick(&[0, 3, 20]);
-    settings
+    options.edits.edits = *random.pick(&[0, 3, 20]);
+    options
 }
 
-/// Returns the common settings of all replicas of a plan.
+/// Returns the common options of all replicas of a plan.
 pub(super) fn of(plan: &Plan) -> ReplicaConfig {
-    let mut random = Random::stream(plan.seed, "settings");
+    let mut random = Random::stream(plan.seed, "options");
     let ends = plan.has(Fault::Degenerate);
     // The clocks' speeds differ by a tenth at most.
     let lease = random.one_in(3).then_some(raft::Lease { tick_ms: 10, drift_percent: 15 });
@@ -84,6 +84,6 @@ pub(super) fn of(plan: &Plan) -> ReplicaConfig {
 }
 
 /// Returns the maximum size of a value, so that each entry fits into a segment.
-pub(super) fn value_bytes_max(settings: &ReplicaConfig) -> usize {
-    settings.wal.segment_bytes as usize / 8
+pub(super) fn value_bytes_max(options: &ReplicaConfig) -> usize {
+    options.wal.segment_bytes as usize / 8
 }
