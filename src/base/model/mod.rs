@@ -24,7 +24,11 @@ pub(crate) mod ids;
 pub(crate) mod key;
 pub(crate) mod lineage;
 pub(crate) mod random;
-#[cfg(any(feature = "client", feature = "cluster", feature = "connect", feature = "http"))]
+#[cfg(any(feature = "cluster", feature = "connect", feature = "http"))]
+#[cfg_attr(
+    not(any(feature = "cluster", feature = "connect")),
+    allow(dead_code, reason = "a server alone hides only passwords in URLs")
+)]
 pub(crate) mod redact;
 pub(crate) mod rfc3339;
 #[cfg_attr(

@@ -144,7 +144,8 @@ impl<'a> Backend<'a> {
             let hint = match error {
                 Error::Log(WalError::InUse { .. }) => "; to reach a running server, use --endpoints",
                 Error::InvalidSetting { setting: "listen", .. } => {
-                    "; to import into a cluster, name a running member with --endpoints"
+                    let why = "it belongs to a cluster; to import into a cluster, name a running member with --endpoints";
+                    return CommandFailure::plain(format_args!("cannot open {}: {why}", path.display()));
                 }
                 _ => "",
             };
