@@ -17,8 +17,8 @@ pub(crate) mod addresses;
 #[cfg(feature = "tls")]
 pub(crate) mod certificates;
 pub(crate) mod directories;
-// The client is that of hyper, which `ui` adds.
 pub(crate) mod faulty_line;
+// The client is that of hyper, which `ui` adds.
 #[cfg(all(feature = "v3", feature = "ui"))]
 pub(crate) mod grpc;
 pub(crate) mod http_client;
