@@ -155,7 +155,7 @@ impl StoreConfig {
             return refuse(TRANSACTION_BYTES, fits);
         }
         if self.value_bytes.saturating_add(self.key_bytes) > max {
-            return refuse(VALUE_BYTES, format!("with {KEY_BYTES} {fits}"));
+            return refuse(VALUE_BYTES, format!("plus {KEY_BYTES} {fits}"));
         }
         if self.log_bytes < u64::from(self.segment_bytes) {
             return refuse(LOG_BYTES, format!("must be at least the size of a segment ({SEGMENT_BYTES})"));

@@ -143,7 +143,7 @@ const ELECTION_TIMEOUT_DEFAULT: Duration = Duration::from_millis(600);
 /// | [Enable etcd's v3 API](#enable-etcds-v3-api) | [`enable_v3`](Self::enable_v3) |
 /// | [Open a mirror](#open-a-mirror) | `connect` |
 /// | [Open with options](#open-with-options) | [`builder`](Self::builder), [`open_url`](Self::open_url) |
-/// | [Forms that can be awaited](#forms-that-can-be-awaited) | the name of a blocking call, with `_async` |
+/// | [Forms that can be awaited](#forms-that-can-be-awaited) | await `put`, `remove` or `txn`; rarer calls have a twin that ends in `_async` |
 #[derive(Clone)]
 pub struct Store(Arc<Handle>);
 

@@ -83,6 +83,10 @@ fn invalid_urls_are_refused_with_the_part_and_a_way_out() {
         ("dir:d?serve=a:1&ca_file=c", "needs `cert_file`"),
         ("dir:d?key_file=-----BEGIN PRIVATE KEY", "not its content"),
         ("member:d?listen=a:1", "does not say where the cluster is"),
+        (
+            "member:d?election_timeout=1s",
+            "cannot set `election_timeout`: open the store with `Store::builder`",
+        ),
         ("dir:d?sevre=a:1", "`sevre`: did you mean `serve`?"),
         ("member:d?peer=a=a:1", "`peer`: did you mean `peers`?"),
         ("member:d?secret-file=s", "`secret-file`: did you mean `secret_file`?"),

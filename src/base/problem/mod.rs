@@ -13,7 +13,7 @@
 //! layers above it, such as jobs and settings, post theirs.
 //!
 //! To add a problem, add its kind in `kind.rs`. Then return it from the engine's `log_status`, or post it. All
-//! reports pick it up from there.
+//! reports pick it up from there. Print a [notice](notices) as well only if the program's own work has silently stopped.
 
 mod kind;
 pub(crate) mod notices;
