@@ -84,7 +84,8 @@ impl Store {
     /// Validates each write to the directory `dir` that is made through this member. `check` receives the
     /// directory as it would be after the write, or `None` if it would not exist. This covers all calls,
     /// transactions and HTTP requests. A rejected write fails with [`Error::Refused`], or with status 400
-    /// over HTTP.
+    /// over HTTP. For a directory of typed settings, use
+    /// [`SettingsBuilder::guard`](crate::settings::SettingsBuilder::guard) instead.
     ///
     /// - The result of `check` must depend only on the directory. It runs on the writer's thread or on one of
     ///   the store's threads, and must not write to the directory. A panic counts as a refusal.

@@ -107,7 +107,7 @@ fn the_alerts_of_the_manual_read_metrics_that_exist() {
     let manual =
         fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operations/monitoring.md")).unwrap();
     let rules: Vec<_> = manual.lines().filter_map(|line| line.trim().strip_prefix("expr: ")).collect();
-    assert_eq!(rules.len(), 10);
+    assert_eq!(rules.len(), 11);
     let metrics = cluster.ask(leader, "GET", "/metrics", None).unwrap().text();
     let words = rules.iter().flat_map(|rule| rule.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
     for name in words.filter(|word| word.starts_with("spinney_") || word.starts_with("etcd_")) {
