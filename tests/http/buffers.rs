@@ -161,6 +161,8 @@ fn a_slow_reader_does_not_keep_the_last_buffers_for_bodies() {
     (limits.buffer_bytes, limits.write_timeout) = (0, Duration::from_secs(2));
     let (_running, address) = start(Server::new(store).limits(limits));
     let mut slow = Client::new(address).unwrap();
+    // Otherwise the system may enlarge this buffer until the whole response fits.
+    socket2::SockRef::from(slow.stream()).set_recv_buffer_size(256 << 10).unwrap();
     let headers = [("Content-Type", "application/x-www-form-urlencoded"), ("Connection", "close")];
     slow.send("PUT", "/v2/keys/a", &headers, Some(format!("value={value}").as_bytes())).unwrap();
     assert_eq!(slow.head().unwrap().status, 200);
