@@ -39,7 +39,8 @@ use world::World;
 const PERIODS: usize = 4;
 
 /// Situations that only a long sweep has to reach.
-const RARE_MARKS: [Mark; 4] = [Mark::Revived, Mark::Rejoined, Mark::ReportedLoss, Mark::Contested];
+const RARE_MARKS: [Mark; 5] =
+    [Mark::Revived, Mark::Rejoined, Mark::ReportedLoss, Mark::Contested, Mark::InstalledSnapshot];
 const SEEDS_FOR_RARE_MARKS: u64 = 100;
 
 fn run(seed: u64, operator: Operator) -> World {
