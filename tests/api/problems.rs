@@ -153,3 +153,13 @@ fn the_library_writes_to_stderr_in_one_place() {
         .map(|(file, _)| file.replace('\\', "/"));
     assert_eq!(files.collect::<Vec<_>>(), ["base/problem/notices.rs"]);
 }
+
+#[test]
+fn a_status_can_be_logged_as_json_with_ids_as_text() {
+    let store = Store::builder().tree_bytes(1).open().unwrap();
+    store.set("/a", "1").unwrap();
+    let status = store.status();
+    let json = serde_json::to_value(&status).unwrap();
+    assert_eq!(json["cluster"], status.cluster.to_string());
+    assert!(json["problems"][0].as_str().unwrap().starts_with("the tree is full"), "{json}");
+}

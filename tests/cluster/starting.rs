@@ -118,3 +118,22 @@ fn a_member_is_reached_at_each_address_where_it_listens() {
     }
     assert_eq!(first.cluster().unwrap().members().len(), 3);
 }
+
+#[test]
+fn a_member_cannot_both_create_a_cluster_and_join_one() {
+    let scratch = directory();
+    let addresses: Vec<String> = free_addresses(2).iter().map(ToString::to_string).collect();
+    let builder =
+        listening(&scratch, "n1").peers([("n1", addresses[0].as_str())]).join(addresses[1].as_str());
+    let error = builder.open().unwrap_err();
+    assert!(error.to_string().contains("option `join` cannot be combined with option `peers`"), "{error}");
+}
+
+#[test]
+fn the_former_names_of_calls_give_the_same_results() {
+    let scratch = directory();
+    let store = listening(&scratch, "n1").leases().open().unwrap();
+    let cluster = store.cluster().unwrap();
+    assert_eq!(cluster.this(), cluster.member_id());
+    assert!(cluster.waits_for().is_empty() && cluster.turned_away().is_empty() && !cluster.is_forgotten());
+}

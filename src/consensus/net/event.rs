@@ -17,14 +17,6 @@ use crate::base::model::ids::{BootId, MemberId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub(super) u64);
 
-impl SessionId {
-    /// The plain number.
-    #[must_use]
-    pub const fn get(self) -> u64 {
-        self.0
-    }
-}
-
 /// Something that happened on the network, as reported by an [`Endpoint`](super::Endpoint).
 ///
 /// The events of a peer have this order: `Connected`, the `Messages` of that session, and `Disconnected`. If

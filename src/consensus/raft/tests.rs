@@ -260,3 +260,35 @@ fn commits_in_memory_only_while_it_is_idle() {
     step(&mut raft, 21, Input::Propose(vec![command("b").into()]));
     assert_eq!(raft.commit_in_memory(Timestamp::new(22), command("c")), Err(command("c")));
 }
+
+#[test]
+fn an_acknowledgement_of_entries_that_were_never_sent_is_a_fault() {
+    let mut raft = leader_of_another();
+    let outputs = step(&mut raft, 20, matched(7));
+    assert!(matches!(outputs[..], [Output::Fault { member: OTHER, .. }]), "{outputs:?}");
+    assert_eq!(raft.matched(OTHER), Some(LogIndex::default()));
+}
+
+#[test]
+fn no_leader_can_overwrite_a_committed_entry() {
+    let mut raft = leader_of_another();
+    let committed = raft.last();
+    assert_eq!(raft.committed(), committed.index);
+
+    let id = EntryId { term: Term::new(2), ..committed };
+    let message = Message::Append {
+        prev: EntryId::default(),
+        entries: vec![Entry { id, time: Timestamp::new(20), proposal_id: None, payload: Payload::Noop }],
+        committed: id.index,
+        matched: LogIndex::default(),
+        round: 0,
+        clock: Timestamp::new(20),
+    };
+    let outputs =
+        step(&mut raft, 20, Input::Receive(Envelope { from: OTHER, to: ME, term: id.term, message }));
+    assert!(
+        outputs.iter().any(|output| matches!(output, Output::Fault { member: OTHER, .. })),
+        "{outputs:?}"
+    );
+    assert_eq!(raft.last(), committed);
+}

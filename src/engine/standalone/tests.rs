@@ -1,4 +1,4 @@
-//! The scheduling of expiry, with a controlled clock.
+//! The standalone engine with a controlled clock, and on a disk that fails.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,5 +34,31 @@ fn keys_that_become_due_during_an_expiry_are_not_postponed() {
     assert!(engine.tree().get("/1").is_err(), "the first key has expired");
     let next_timer = engine.tree().next_wake().unwrap();
     assert_eq!(engine.next_expiry(), Some(engine.shared.clock.instant_of(next_timer)));
+    engine.close();
+}
+
+#[test]
+fn a_store_whose_first_sync_fails_does_not_open_and_loses_nothing() {
+    let disk = SimulatedDisk::new();
+    let open = || StandaloneEngine::open_on(Arc::new(disk.clone()), StoreConfig::default());
+    let key = Key::parse("/a").unwrap();
+    let put =
+        Put { key, mode: PutMode::Set, value: Value::default(), ttl_ms: None, dir: false, refresh: false };
+    let engine = open().unwrap();
+    engine.write(Command::Put(put)).unwrap();
+    engine.close();
+
+    // Each round lets one more sync succeed, until the store opens.
+    let mut failures = 0;
+    let engine = loop {
+        assert!(failures < 100);
+        disk.restart();
+        disk.fail_sync(failures);
+        match open() {
+            Ok(engine) => break engine,
+            Err(_) => failures += 1,
+        }
+    };
+    assert!(failures > 0 && engine.tree().get("/a").is_ok());
     engine.close();
 }

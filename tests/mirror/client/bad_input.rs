@@ -175,6 +175,23 @@ fn a_server_that_serves_no_mirrors_is_told_apart() {
 }
 
 #[test]
+fn a_status_that_will_not_change_ends_the_search_with_advice() {
+    assert_says(&connect_to(|_| b"HTTP/1.1 400 Bad Request\r\n\r\n"), &["status 400", "https://"]);
+    assert_says(&connect_to(|_| b"HTTP/1.1 501 Not Implemented\r\n\r\n"), &["proxy", "--readonly"]);
+    assert_says(&connect_to(|_| b"HTTP/1.1 302 Found\r\n\r\n"), &["status 302", "check that the URL"]);
+}
+
+#[test]
+fn a_mirror_enforces_limits_of_its_own() {
+    let member = Member::start();
+    let mirror = member.connector().key_bytes(10).transaction_bytes(500).connect().unwrap();
+    let error = mirror.set("/longer/than/ten", "1").unwrap_err();
+    assert!(matches!(error, Error::TooLarge { setting: "key_bytes", .. }), "{error}");
+    let error = mirror.txn().set("/a", "x".repeat(300)).set("/b", "x".repeat(300)).commit().unwrap_err();
+    assert!(matches!(error, Error::TooLarge { setting: "transaction_bytes", .. }), "{error}");
+}
+
+#[test]
 fn an_unreachable_member_is_skipped_and_is_an_error_if_it_is_the_only_one() {
     let (member, cut) = (Member::start(), Member::start());
     cut.link.cut();
