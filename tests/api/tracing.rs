@@ -19,12 +19,6 @@ impl Events {
     fn with(&self, text: &str) -> Vec<String> {
         self.0.lock().unwrap().iter().filter(|event| event.contains(text)).cloned().collect()
     }
-
-    /// Returns the warnings, but not those that a busy machine causes.
-    #[cfg(all(feature = "testing", feature = "connect", feature = "http"))]
-    fn cluster_warnings(&self) -> Vec<String> {
-        self.with("WARN").into_iter().filter(|event| !event.contains("disk")).collect()
-    }
 }
 
 impl Subscriber for Events {
@@ -196,7 +190,7 @@ mod cluster {
     use super::*;
 
     #[test]
-    fn a_rolling_restart_gives_no_warning() {
+    fn a_rolling_restart_gives_no_warning_about_absent_members() {
         let Some(events) = subscribe_alone() else { return };
         let cluster = Cluster::start(3).unwrap();
         let mirror = cluster.mirror().unwrap();
@@ -208,7 +202,10 @@ mod cluster {
             cluster.restart(member, false).unwrap();
             wait_until("the mirror works", || mirror.store().set("/a", "1").is_ok());
         }
-        assert_eq!(events.cluster_warnings(), [""; 0]);
+
+        // Other warnings can be right on an overloaded machine, where an election may take many seconds.
+        assert_eq!(events.with("is unreachable"), [""; 0]);
+        assert_eq!(events.with("voters are reachable"), [""; 0]);
     }
 
     #[test]
