@@ -46,6 +46,13 @@
 //! 4. a file, with `SettingsBuilder::file` or `optional_file` and the feature `settings-file`;
 //! 5. the default of the type, such as `#[serde(default)]`.
 //!
+//! The fields of a struct and the entries of a map are looked up one by one, so they can come from different
+//! sources. For an enum, the first source chooses the variant, and later sources with the same variant supply
+//! its missing keys. An untagged enum becomes the first variant that fits the keys of all sources together.
+//!
+//! A field must not appear under its name in one source and under its `alias` in another. [`Live::update`]
+//! writes the current name, so rename an alias in the file or in a variable first.
+//!
 //! # Other calls
 //!
 //! | to | use |

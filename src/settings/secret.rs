@@ -23,6 +23,14 @@ pub(super) const REDACTED_ERROR: &str = "[secret] stands for a value that was hi
 ///
 /// Errors name the key of a secret, but not its value.
 ///
+/// Running settings tell the store which keys are secret, so that the command line and the web page can mask
+/// them. This normally covers keys that have no value yet, such as future entries of a map. But a secret is
+/// known only while it has a value if it is:
+///
+/// - in a tuple, or in a deeper level of a recursive type;
+/// - in a map whose keys are neither text nor numbers;
+/// - under `flatten`, `tag` or `untagged`, where the fields that serde reads together with it are masked too.
+///
 /// ```
 /// use spinney::{Secret, Store};
 ///

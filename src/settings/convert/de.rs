@@ -46,6 +46,21 @@ impl Node {
     /// Hidden nodes are ignored. A map key that cannot be a name is percent-encoded: `a/b` is `a%2Fb`, `_x` is
     /// `%5Fx`, and the empty key is `%`.
     ///
+    /// A few types need care:
+    ///
+    /// - Tuples and arrays are lists. Extra items are an error, except that settings report extra items in the
+    ///   store as [unknown](crate::Live::unknown).
+    /// - `serde_json::Value` is read as text and maps only. So [`Live::update`](crate::Live::update) and
+    ///   [`write_checked`](crate::Transaction::write_checked) refuse numbers, bools and lists in it.
+    /// - With `flatten`, `tag` or `untagged`, the items of a list must be named `0`, `1`, `2` and so on. Each
+    ///   number or list costs one more pass over the type, so keep maps with thousands of entries out of `flatten`.
+    /// - Under `flatten` or `tag`, a `bool` inside a [`Secret`](crate::Secret) or a JSON list must be `true` or
+    ///   `false`.
+    /// - A flattened `Option` is `None` if one of its required keys is missing. A value that does not fit is an
+    ///   error.
+    /// - An untagged enum becomes the first variant that fits. If it is flattened, a value that one variant
+    ///   refuses and no other reads is an error.
+    ///
     /// # Errors
     ///
     /// [`Error::Unreadable`] with the key that does not fit, and the reason.

@@ -35,12 +35,23 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// conflicts are detected only for the keys that `edit` changes. A panic in `edit` reaches the caller,
     /// and nothing is written.
     ///
+    /// The call needs a leader even if `edit` changes nothing. It finishes within one
+    /// [`request_timeout`](crate::Builder::request_timeout), including its retries.
+    ///
+    /// A key that is written loses its TTL. Defaults are written only into a directory that the edit creates.
+    /// If you edit a list that comes from the file or from environment defaults, the whole list is copied to
+    /// the store.
+    ///
     /// # Errors
     ///
     /// - [`Error::Refused`] if a key would not read back as its edited value, because of an environment
-    ///   variable, the file, a default, or another variant of an untagged enum. Also if the result does not
-    ///   pass the check, or if it would copy a [`Secret`](crate::Secret) from the file to the store. Nothing
-    ///   is written then.
+    ///   variable, the file, a default, or another variant of an untagged enum. The values are compared through
+    ///   `Serialize`, so fields with `skip` do not count. Nothing is written after a refusal.
+    /// - [`Error::Refused`] also if the result does not pass the check, or if the edit would:
+    ///   - store `Some(None)`, or `None` in a list or map;
+    ///   - copy a [`Secret`](crate::Secret) from the file or the environment to the store;
+    ///   - copy a list and lose a part of it, such as an unknown key or a field with `skip_serializing`;
+    ///   - delete the key of a lock, lease or registration.
     /// - [`Error::Busy`] if the update loses the race against writers on other members a thousand times.
     /// - Any error of [`Store::latest`] or [`Transaction::commit`](crate::Transaction::commit).
     ///

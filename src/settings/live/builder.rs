@@ -45,6 +45,11 @@ impl Store {
     ///
     /// A missing directory is treated as an empty one, which is enough if `T` has defaults for everything.
     ///
+    /// To discover the keys of `T`, the settings also deserialize it from input that ends in an error. If you
+    /// implement `Deserialize` by hand, return that error instead of panicking. A program that is built with
+    /// `panic = "abort"` skips this step. `spinney settings` then shows no defaults and no suggestions for it,
+    /// and a [`Secret`](crate::Secret) is known only while it has a value.
+    ///
     /// ```
     /// #[derive(serde::Deserialize)]
     /// struct App {
@@ -102,7 +107,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// must come from an operator or the environment.
     ///
     /// `start` fails if the values are invalid, or cannot be written. But a process that reaches no leader, or
-    /// that may only read, still starts if it can read its settings without them.
+    /// that may only read, still starts if it can read its settings without them, and leaves the write to a
+    /// later start. A member needs a leader if the directory is new.
     ///
     /// ```
     /// #[derive(serde::Serialize, serde::Deserialize)]
@@ -117,6 +123,18 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// assert_eq!((app.load().workers, app.load().retries), (8, 3));
     /// # Ok::<(), spinney::Error>(())
     /// ```
+    ///
+    /// # Special cases
+    ///
+    /// - The fields are those of the structs in `values`, at any depth. A list is a single value. A new field
+    ///   does not bring back an optional struct, an entry of a map or a variant that the store lacks.
+    /// - A field that got no key, for example because its first value was `None`, stays without one until a
+    ///   version has a first value for it and cannot be read without it.
+    /// - If programs with different types share a directory, pass first values in only one of them.
+    /// - If replicas have used the directory without `_first_values`, it gets only the keys without which the
+    ///   type cannot be read. Any unknown key without a TTL then counts as a possible old name of such a key.
+    /// - A directory that was deleted gets nothing, as long as the store remembers its edits or its last good
+    ///   values.
     pub fn first_values(mut self, values: T) -> Self
     where
         T: Serialize + DeserializeOwned,
@@ -129,6 +147,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 
     /// Adds a validation function, to reject values that deserialize correctly but make no sense. Its result
     /// must depend only on the value. If `check` panics, the value is rejected.
+    ///
+    /// Operators and other replicas see the message of the error as it is, so keep secrets out of it.
     ///
     /// ```
     /// # let store = spinney::Store::in_memory();
@@ -160,7 +180,10 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// variables are read once, by [`SettingsBuilder::start`]. An empty variable counts as unset. A variable
     /// for an item of a list, such as `APP__HOSTS__0`, replaces the whole list.
     ///
-    /// Names are matched case-insensitively, and a `_` in a variable's name also matches a `-` in a key.
+    /// Names are matched case-insensitively, and a `_` in a variable's name also matches a `-` in a key. With
+    /// `flatten`, `tag` and `untagged`, serde does not reveal the names of the fields, so each spelling that
+    /// `rename_all` can produce is tried. Camel case works there only for names of up to four words and 25
+    /// letters.
     pub fn environment(mut self, prefix: &str) -> Self {
         self.environment = Some(prefix.to_owned());
         self
@@ -177,14 +200,27 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     }
 
     /// Lets a file supply the values of keys that the store does not contain. `parse` turns the file's text
-    /// into a map or struct. A list in the store replaces the file's whole list if its items are numbered
-    /// from `0` without a gap.
+    /// into a map or struct. A `null` sets no value, and is an error in a list. `start` fails if the file is
+    /// missing or invalid.
     ///
-    /// The file is reloaded when it changes. If it becomes invalid or is deleted, the previous values stay
-    /// active, and [`Live::problem`](crate::settings::Live::problem) returns the reason.
+    /// A list in the store replaces the file's whole list if its items are numbered from `0` without a gap, if
+    /// it is empty, or if it is written as JSON. Otherwise, each stored item replaces the file's item with the
+    /// same number, so `hosts/1` alone replaces the second host. If the file has too few items to fill the
+    /// gaps, only the stored items count.
+    ///
+    /// The file is reloaded when it changes, or when a symbolic link or a directory in its path is replaced. If
+    /// it becomes invalid or is deleted, the previous values stay active, and
+    /// [`Live::problem`](crate::settings::Live::problem) returns the reason.
     ///
     /// The reason contains the first line of the error from `parse`, and all members can see it. So this line
     /// must not contain secrets.
+    ///
+    /// Renaming a new file over the old one is safe on all systems. If the file is written in place, the
+    /// settings have to work out when it is complete:
+    ///
+    /// - On Linux, they wait until the writer closes it, and report a problem if that takes more than 1.5 s.
+    /// - On other systems, they wait for 0.2 s without a write, and never accept an empty file.
+    /// - `start` does not wait, and reads the file as it is.
     ///
     /// ```
     /// # let directory = tempfile::tempdir().unwrap();
@@ -224,9 +260,9 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 
     /// Adds a file as [`SettingsBuilder::file`] does, except that the file may be missing.
     ///
-    /// The file's values become active when it appears, and are dropped when it is deleted. A file that
-    /// exists but cannot be read or parsed is still an error. Only one file is supported, so each call
-    /// replaces any file set earlier.
+    /// The file's values become active when it appears. They are dropped 1.5 s after it is deleted, unless the
+    /// settings would be invalid without them. A file that exists but cannot be read or parsed is still an
+    /// error. Only one file is supported, so each call replaces any file set earlier.
     #[cfg(feature = "settings-file")]
     pub fn optional_file<V: Serialize, E: Display>(
         self,

@@ -263,7 +263,10 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// misspelt ones. [`Live::origin`] tells you where each is set.
     ///
     /// Unknown keys are not an error, because during an upgrade old replicas see keys meant for the new
-    /// version. serde does not report unknown keys for a struct that uses `flatten`.
+    /// version. With the feature `tracing`, they are logged as warnings.
+    ///
+    /// serde does not reveal which keys it ignores under `flatten`, `tag` and `untagged`. A variable with a
+    /// misspelt prefix, or with only one underscore after it, is not listed either.
     #[must_use]
     pub fn unknown(&self) -> Vec<Key> {
         self.load().0.unknown.clone()

@@ -2,7 +2,10 @@
 //!
 //! A report contains no values and no indexes. So editing a value does not change it, and replicas of the
 //! same program produce identical reports. A member stores the report in its record, and a mirror sends it to
-//! its member.
+//! its member when it connects, and whenever the report changes.
+//!
+//! A report is encoded as the byte [`FORMAT`], followed by the fields of [`KeyReport`]. Its lists are limited
+//! in size. If the patterns of secrets do not fit, or may be incomplete, the whole directory counts as secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 

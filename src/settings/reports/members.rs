@@ -85,6 +85,8 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// five times per second, so a mirror is missed just after it has started, and while it switches to
     /// another member.
     ///
+    /// If a program follows the directory several times, all those settings must have applied the change.
+    ///
     /// # Errors
     ///
     /// [`Error::Refused`] as soon as a member refuses the change. The error contains the member's name and

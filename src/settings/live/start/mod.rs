@@ -118,7 +118,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// Returns the keys that the type cannot read, up to 32, or else the problem that a
     /// [check](SettingsBuilder::check) finds. If the list is empty, [`start`](SettingsBuilder::start) would
     /// take the current values. serde reports only the first missing field of a struct, so check again after
-    /// a correction. The first values that `start` would add are taken into account, but not written.
+    /// a correction. The first values that `start` would add are taken into account, but not written. So this
+    /// does not test the permission to write them.
     ///
     /// # Errors
     ///
