@@ -165,7 +165,7 @@ fn the_transcript_about_origins_is_correct() {
     let mut terminal = spinney();
     terminal.env("NO_COLOR", "1");
     let plain = |text: &str| without_numbers(&text.replace("web-", "n"));
-    for (command, printed) in transcript("docs/operations/settings-admin.md", "Origins and unknown keys") {
+    for (command, printed) in transcript("docs/operations/editing-settings.md", "Origins and unknown keys") {
         let words: Vec<_> =
             ["--no-sync", "--endpoints", &url].into_iter().chain(command.split(' ').skip(1)).collect();
         wait_until(format!("`{command}` prints\n{printed}"), || {
