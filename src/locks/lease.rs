@@ -23,6 +23,8 @@ use crate::store::{IntoValue, Store, Waiter};
 /// A background thread renews the lease after each third of its TTL. Cloning gives another handle of the same
 /// lease. Dropping the last handle deletes the keys without waiting. A lease keeps the store open.
 ///
+/// Neither a full tree, nor a [guard](Store::guard), nor a problem with another lease prevents a renewal.
+///
 /// ```
 /// use std::time::Duration;
 ///
@@ -66,10 +68,14 @@ impl Lease {
     /// the puts that were already queued when it was sent fail too. If the waiter is dropped before the write
     /// is done, the key may still be written.
     ///
+    /// Each put also renews the lease's other keys, so that all have the same deadline. That would be too expensive
+    /// beyond 32 keys, so a further key gets the lease's remaining TTL instead. Until the next renewal, such a key
+    /// can outlive the others by the time that its write took.
+    ///
     /// # Errors
     ///
     /// - [`Error::LeaseLost`] if the lease has ended.
-    /// - [`Error::TooLarge`] if the value and the names of all the lease's keys together exceed
+    /// - [`Error::TooLarge`] if the value and the names of all the lease's keys, plus 40 bytes per key, exceed
     ///   [`Builder::transaction_bytes`](crate::Builder::transaction_bytes). The lease keeps its other keys.
     /// - [`Error::NotMirrored`] if the store is a mirror that does not follow `key`.
     /// - Any error of [`Store::set`].

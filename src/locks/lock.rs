@@ -272,6 +272,9 @@ impl Lock {
 
     /// Returns true if the lock is certain to be held now, according to this machine's clocks and the local
     /// copy of the data. Once this is false, it stays false.
+    ///
+    /// If the wall clock jumps forward by more than the TTL, the lock counts as lost, because the jump looks the
+    /// same as a machine that was suspended for that long.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.loss().is_none()
@@ -311,6 +314,9 @@ impl Lock {
     /// Releases the lock and waits until the next contender can hold it. Dropping the waiter releases it without
     /// waiting.
     ///
+    /// A release also deletes the lock's directory if it is empty, and empty directories above it that were
+    /// created for locks. An empty directory can be left behind after a crash, or if several processes shared it.
+    ///
     /// # Errors
     ///
     /// Any error of [`Store::delete`]. If the store was busy or unavailable, the release is retried in the
@@ -332,6 +338,7 @@ impl Transaction<'_> {
     /// holder uses a different key.
     ///
     /// Once [`Lock::is_held`] is false, the condition fails whatever is written to the lock's key.
+    /// Before that, if the key was deleted unnoticed, only an exact copy of it can pass.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();

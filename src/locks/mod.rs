@@ -92,7 +92,7 @@ const TTL_DEFAULT: Duration = Duration::from_secs(10);
 /// These calls write keys that last as long as their process. The module [`locks`](crate::locks) compares them.
 impl Store {
     /// Returns the lock at `key`, exclusive by default. Contenders queue in the directory `key`. See
-    /// [`Lock`].
+    /// [`Lock`]. Locks do not nest: `/leader/shard-1` is independent of `/leader`.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();

@@ -17,6 +17,9 @@ use crate::store::{IntoValue, Store, Waiter};
 /// it, the registration waits until that client's key is gone. Dropping the registration deletes its own key
 /// without waiting.
 ///
+/// A registration looks at its key after each third of the TTL, and whenever you call `problem`. After an outage
+/// of the store, the key gets its TTL plus 10 s to be renewed, so the outage does not remove it.
+///
 /// ```
 /// use std::time::Duration;
 ///

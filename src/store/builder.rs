@@ -91,7 +91,13 @@ impl Builder {
 
     /// Maximum number of [edits](Store::edits), the writes to keys without a TTL, that the store remembers.
     /// Default: 10,000. Edits also have a memory limit of their own, which is half of
-    /// [`Builder::history_bytes`].
+    /// [`Builder::history_bytes`]. It covers old and new values, notes, and about 200 bytes per node.
+    ///
+    /// A deleted directory that needs more than half of that memory is recorded without its content, so it
+    /// cannot be restored. If one transaction needs more than all of it, all edits are dropped.
+    ///
+    /// Snapshots and backups contain the edits, but a snapshot taken on a full disk leaves them out. A member
+    /// with smaller limits keeps fewer edits, and so does any member that receives a snapshot from it.
     pub fn edits(self, edits: usize) -> Self {
         self.with_option(options::EDITS, &edits.into())
     }
@@ -116,11 +122,13 @@ impl Builder {
     /// is charged for its full key, its value, and 192 bytes of overhead.
     ///
     /// A write fails with [`Error::NoSpace`] if it does not fit together with the writes in progress. It is
-    /// charged for all nodes that it creates, even if it also deletes some.
+    /// charged for all nodes that it creates, including the directories above its key, even if it also deletes
+    /// some. Dry runs and the checks of guards need the same space, and large ones can fail with
+    /// [`Error::Busy`] if they run at the same time.
     ///
     /// The write that fills the tree may overshoot the limit by a margin: an eighth of the limit, but at
     /// least 4 KiB and at most 1 MiB. A full tree accepts only deletes and renewals of TTLs. In a cluster,
-    /// the leader's limit applies, too.
+    /// the leader's limit applies, too, so give every member the same one.
     pub fn tree_bytes(self, bytes: usize) -> Self {
         self.with_option(options::TREE_BYTES, &bytes.into())
     }

@@ -321,6 +321,9 @@ impl Builder {
 
     /// Maximum time that a write, a [`get_latest`](super::Store::get_latest) or a change of the members waits
     /// for the cluster. Default: 5 s.
+    ///
+    /// The time counts from the call. It includes queues and the checks of [guards](super::Store::guard), although
+    /// a check that is already running is not interrupted.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.cluster.request_timeout = timeout;
         self

@@ -27,12 +27,15 @@ use crate::tls::mirror::ClientTls;
 /// | --- | --- |
 /// | `get`, `list`, `view`, `watch` | read local memory; [`Error::NotMirrored`] outside the prefixes |
 /// | `edits` | asks the member |
-/// | `get_at` | blocks to ask the member if the local history is too short; the key must be mirrored |
+/// | `get_at` | blocks to ask the member if the local history is too short and it is connected; the key must be mirrored |
 /// | writes, transactions, `revert` | go to the member, for any key that the user may write; otherwise [`Error::Unauthorized`] |
 /// | `latest` | one round trip, then a local view |
 /// | `get_latest` | the member sends the node, also outside the prefixes |
 /// | locks, leases, settings, guards, `dry_run` | as on a member; their keys must be mirrored |
-/// | `backup`, `snapshot` | refused |
+/// | `backup`, `snapshot`, `http::Server` | refused |
+///
+/// A directory above a prefix is not mirrored, and neither is `/_spinney`, which contains the password hashes.
+/// Settings and guards therefore need a directory below the root.
 ///
 /// A mirror does not receive renewals of TTLs. So [`Store::get`] shows a stale deadline and `modified` index
 /// for a renewed key, while [`Store::get_latest`] shows the current ones. A key expires only when the member
@@ -120,7 +123,8 @@ impl Store {
     ///
     /// Each URL points to a member or a proxy, in the form `http://HOST:PORT`, `https://HOST:PORT` or
     /// `unix:PATH`. The mirror tries them in random order, and then the client URLs that the members
-    /// advertise.
+    /// advertise, if they have the same scheme. A host name may stand for several members, and is resolved
+    /// again for each attempt.
     pub fn connector(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Connector {
         Connector {
             addresses: urls.into_iter().map(|url| url.as_ref().trim().parse()).collect(),
@@ -161,12 +165,15 @@ impl Connector {
 
     /// Logs in as this user of the HTTP API. The user's roles decide what the mirror may read and write.
     /// Without TLS, the password is sent in the clear. Default: the mirror connects as a guest.
+    ///
+    /// A condition in a transaction requires the right to read or to write its key. If the password or the right to
+    /// read a prefix is revoked, the member disconnects the mirror, which keeps its content and keeps trying.
     pub fn user(mut self, name: impl Into<String>, password: impl Into<String>) -> Self {
         self.credentials.user = Some((name.into(), Redacted(password.into())));
         self
     }
 
-    /// Certificates for TLS. The URLs must then begin with `https:`. Default: none.
+    /// Certificates for TLS. The URLs must then begin with `https:` or `unix:`. Default: none.
     #[cfg(feature = "connect-tls")]
     pub fn tls(mut self, tls: ClientTls) -> Self {
         self.credentials.tls = Some(tls);
@@ -193,7 +200,9 @@ impl Connector {
     }
 
     /// Maximum time that [`connect`](Connector::connect), a write or a linearizable read waits for the
-    /// cluster. Default: 5 s.
+    /// cluster. Default: 5 s. Content that is still arriving when this time ends gets another 60 s.
+    ///
+    /// The member's own timeout applies, too, and a member never gets more than 5 minutes for a write.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
@@ -230,8 +239,8 @@ impl Connector {
 
     /// Maximum memory for the mirrored keys and values: see
     /// [`Builder::tree_bytes`](super::Builder::tree_bytes). This mirror's own writes are refused beyond the
-    /// limit. Together with `history_bytes`, it also limits the size of a full copy that the mirror accepts
-    /// from a member.
+    /// limit, but those of other clients can exceed it. Together with `history_bytes`, it also limits the size
+    /// of a full copy that the mirror accepts from a member.
     pub fn tree_bytes(self, bytes: usize) -> Self {
         self.with_option(options::TREE_BYTES, &bytes.into())
     }
@@ -253,8 +262,8 @@ impl Connector {
     ///
     /// If no member has a leader within `request_timeout`, the mirror starts with content that may be stale,
     /// and [`Status::problems`](super::Status::problems) says so. It takes that content from a member, or
-    /// from the [cache](Connector::cache) if the cache is newer or no member answers. Once it is open, a
-    /// mirror never stops trying to reach a member.
+    /// from the [cache](Connector::cache) if the cache is newer, or if no member with the same data answers.
+    /// Once it is open, a mirror never stops trying to reach a member.
     ///
     /// # Errors
     ///

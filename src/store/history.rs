@@ -46,6 +46,11 @@ impl Store {
     /// keys without a TTL. [`Builder::edits`](crate::Builder::edits) sets how many the store remembers. As in a
     /// recursive watch, deletions of directories above `key` are included, while hidden keys are not.
     ///
+    /// It also counts as an edit if a permanent key gets a TTL, if a key with a TTL becomes permanent, or if a
+    /// directory with permanent keys expires. It does not count if an empty directory is deleted with a condition
+    /// on its index and without a note, because this is how locks clean up. Nor do users, roles and the store's
+    /// own records of settings count.
+    ///
     /// For the recent changes of keys with a TTL, start a watch [at an earlier index](crate::WatchBuilder::since).
     ///
     /// # Errors
@@ -155,7 +160,8 @@ impl Store {
     ///
     /// If `index` is older than the [recent changes](crate::Builder::history), the node is rebuilt from the
     /// [edits](Store::edits), and lacks all files with a TTL. In that case, a mirror blocks while it asks its
-    /// member.
+    /// member. After a restart, the recent changes lack the content of deleted directories, so only the edits
+    /// reach back before such a deletion.
     ///
     /// Renewals of TTLs are not recorded, so a node that was renewed since `index` shows its current TTL. But
     /// a refresh that gave a permanent key a TTL counts as an edit, so the result shows such a key as
@@ -254,9 +260,11 @@ impl Store {
     ///
     /// A key that had a TTL is restored with its original deadline, or deleted if that deadline has passed.
     /// But if `dir` itself is a directory that has expired with permanent files in it, it returns without a TTL.
+    /// Its files then stay for good, even if the client that renewed the directory is gone.
     ///
     /// A revert that exceeds [`Builder::transaction_bytes`](crate::Builder::transaction_bytes) takes several
     /// transactions, and readers can see the states between them. Dropping the waiter can leave it unfinished.
+    /// Guards and the limit on space check the whole revert first, and guards check each part, too.
     ///
     /// Some keys belong to a process that keeps them alive: the keys of locks, registrations and leases
     /// (including those of etcd's v3 API), and any other file whose TTL was renewed. A revert does not
@@ -265,7 +273,8 @@ impl Store {
     /// TTL.
     ///
     /// [Guards](Store::guard) check the result like any other edit. A mirror asks its member to run the
-    /// revert. The mirror's own guards check it first, which requires `dir` to be mirrored.
+    /// revert. The mirror's own guards check it first, which requires `dir` to be mirrored. If the revert outlasts
+    /// the mirror's `request_timeout`, or its changes exceed 60 MiB, it fails with `may_have_applied`.
     ///
     /// If another client changes the directory during the revert, the revert starts over. If that keeps
     /// happening, it stops checking, so a concurrent write may survive.

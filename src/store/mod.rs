@@ -106,6 +106,8 @@ const ELECTION_TIMEOUT_DEFAULT: Duration = Duration::from_millis(600);
 /// tasks can share the store. Dropping the last handle completes submitted writes, ends all watches, stops
 /// the store's threads and closes its directory.
 ///
+/// If your program forks, open the store after the fork: see [`Error::Forked`].
+///
 /// Keys are text: `/a/b`, `a/b` and `/a/b/` are the same key. Values are bytes: see [`IntoValue`].
 ///
 /// ```

@@ -95,6 +95,8 @@ impl Store {
     /// Afterwards, waiting calls return, and further writes fail with [`Error::Closed`]. If a lock was just being
     /// acquired, its key can remain until its TTL ends.
     ///
+    /// A member that cannot reach a majority waits at most two seconds for its writes, which then fail.
+    ///
     /// ```
     /// use std::time::Duration;
     /// use spinney::locks::Schedule;

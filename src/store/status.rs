@@ -11,6 +11,8 @@ use crate::state::watch::WatchStats;
 /// # Status and cluster
 impl Store {
     /// Returns statistics and problems of the store.
+    ///
+    /// Without a cluster, this waits for a write in progress, but for no longer than 0.1 s.
     #[must_use]
     pub fn status(&self) -> Status {
         Status::of(self.engine())

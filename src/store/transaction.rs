@@ -127,7 +127,8 @@ impl<'a> Transaction<'a> {
     ///
     /// Renewing the TTL of a file counts as a change, while a new TTL on a directory does not. A mirror does
     /// not receive renewals, so take the view from [`Store::latest`] there if `dir` contains keys of locks or
-    /// leases. In a cluster, all members must support this condition: see [`Error::NotUpgraded`].
+    /// leases. On a mirror, `dir` cannot be the root. In a cluster, all members must support this condition:
+    /// see [`Error::NotUpgraded`].
     ///
     /// ```
     /// use spinney::Error;

@@ -36,7 +36,7 @@
 //! 5. Keep the request away from older members, as described below.
 //! 6. Test the call in `tests/mirror/client/calls.rs`, its bytes in `tests/mirror/client/golden.rs`, and its
 //!    rights in `tests/mirror/member/permissions.rs`.
-//! 7. Add the call to `docs/reference/mirrors.md` and `CHANGELOG.md`.
+//! 7. Add the call to the table in the comment of `Connector`, and to `CHANGELOG.md`.
 //!
 //! ## Older members
 //!

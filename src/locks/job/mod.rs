@@ -57,6 +57,20 @@ type ErrorCallback = Box<dyn Fn(&str) + Send + Sync>;
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # The record
+///
+/// The hidden key `_done` in the job's directory is its *record*: the start of the last period that needs no run.
+/// It has a TTL of ten years, so it adds nothing to the [edits](Store::edits), and a revert leaves it alone.
+///
+/// | situation | what happens |
+/// | --- | --- |
+/// | A run fails | That replica pauses for 1 s, and twice as long after each further failure, up to 5 minutes. The next period ends the pause |
+/// | A run outlasts its period | It completes the period in which it began. Then the current period runs at once |
+/// | Replicas have different schedules, as during a deploy | Each runs its current period if that began after the recorded one. So both schedules apply, but runs never overlap |
+/// | A deploy changes the time of a daily job | A replica that starts makes up for its current period only if that began at least 12 hours after the recorded one |
+/// | The record is deleted, unreadable, or more than 5 minutes in the future | A running replica writes back the last value that it saw, so the current period may run again. If it saw none, the job starts as a new one |
+/// | A backup is restored | The record goes back together with the job's results, so the current period runs unless the backup contains it |
 #[must_use = "call `run` or `run_blocking` to take part in the job"]
 pub struct Job {
     store: Store,
@@ -118,6 +132,8 @@ impl Job {
     /// be dropped, so `close` can leave the lock to expire.
     ///
     /// Each run uses a clone of `work`. If the closure owns a value that cannot be cloned, put it into an [`Arc`].
+    /// Give your helper functions the error type `Box<dyn Error + Send + Sync>`, because `?` cannot convert a plain
+    /// `Box<dyn Error>` into it.
     ///
     /// # Errors
     ///

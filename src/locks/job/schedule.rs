@@ -16,7 +16,11 @@ const PERIOD_MIN: Duration = Duration::from_millis(1);
 /// A period must be much shorter than the TTL of the key that records its completion.
 const PERIOD_MAX: Duration = DAY.saturating_mul(366);
 
-/// When the periods of a [`Job`](super::Job) begin, by the cluster's clock.
+/// When the periods of a [`Job`](super::Job) begin, by the cluster's clock. That clock never goes back, and stops
+/// while the leader's machine is suspended.
+///
+/// In each period, each replica joins the queue of the job's lock and leaves it again. So choose periods that are
+/// much longer than those writes take.
 ///
 /// A schedule can also be parsed from text:
 ///
