@@ -38,7 +38,7 @@ impl Builder {
 
     /// Address for connections from other members, such as `127.0.0.1:7001`. Port 0 selects a free port.
     /// Default: none, the store is not a member of a cluster. If the address is in use, opening waits up to a
-    /// second before it fails.
+    /// second before it fails. A member that listens on `0.0.0.0` also accepts IPv6 connections.
     ///
     /// Without [`peers`](Self::peers) and [`join`](Self::join), the store becomes the first member of a new
     /// cluster, which others can join. An address beyond loopback needs a [`secret`](Self::secret),
@@ -95,6 +95,9 @@ impl Builder {
     /// If a member was still waiting when it was closed, you can reopen its directory with other `peers`, or
     /// with none, to start a different cluster. This is refused if the member has heard that the first
     /// cluster has started.
+    ///
+    /// If one program runs several members, open each on its own thread. Otherwise, after a restart, the first
+    /// [`open`](Self::open) waits for members that the program has not opened yet.
     pub fn peers<N: Into<String>, A: Into<String>>(
         mut self,
         members: impl IntoIterator<Item = (N, A)>,
@@ -111,6 +114,10 @@ impl Builder {
     /// With this option, one configuration works in three situations: starting a new cluster, adding members
     /// to a store that has run alone, and bringing back a member that has lost its disk. The members can
     /// start in any order. A member whose directory contains data never waits.
+    ///
+    /// The list of peers may be longer or newer than the one that formed the cluster. The member then joins
+    /// through a peer that has the listed name, the same secret and the same
+    /// [`cluster_token`](Self::cluster_token).
     ///
     /// After `timeout`, opening fails with [`Error::NotJoined`](crate::Error::NotJoined), which names the
     /// peers that are missing.
@@ -156,7 +163,7 @@ impl Builder {
     ///
     /// A new member replaces an old one with the same name, so that a member that has lost its disk can
     /// return. While the old member is still running, the new one is refused. A cluster is limited to 128
-    /// members, including learners. A member that never connects after it was added is removed again.
+    /// members, including learners. A new member that does not connect within 20 s is removed again.
     ///
     /// Only an empty directory can join. A store that has run alone fails to open if the member at `address`
     /// runs in another cluster.
@@ -196,9 +203,9 @@ impl Builder {
     }
 
     /// Lets the cluster choose `count` voters among its running members automatically. The other members are
-    /// *standbys*: they receive all data, and are promoted when a voter is missing. `count` must be odd, and
-    /// should be the same on all members. Default: each member that joins becomes a voter, and stays one
-    /// until it is removed.
+    /// *standbys*: they receive all data, and are promoted when a voter is missing. `count` must be odd and
+    /// at most 9, and should be the same on all members. Default: each member that joins becomes a voter, and
+    /// stays one until it is removed.
     ///
     /// This allows rolling deployments, in which replicas are replaced one at a time by others with new
     /// names, addresses and directories:
@@ -239,6 +246,10 @@ impl Builder {
     /// When a removed member reconnects or is opened again, it rejoins automatically with a new id. Its store
     /// and its watches keep working. It looks for the cluster at the addresses in [`join`](Self::join) and
     /// [`peers`](Self::peers), and at the voters that it knew.
+    ///
+    /// A running member that an operator removes, or that another one replaces, does not rejoin until it is
+    /// opened again. The others remember the last 64 such removals, and only in memory. So a member that is
+    /// cut off during 64 further removals, or while all others are down at once, rejoins after all.
     pub fn forget_after(mut self, absence: Duration) -> Self {
         self.cluster.forget_after = Some(absence);
         self
