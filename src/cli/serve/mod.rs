@@ -31,7 +31,8 @@
 //! 4. Pass the value on: to the HTTP server in [`run`], to the store in [`open`], or to
 //!    the cluster in `peers.rs`. Choose a default that works beside older members, which lack the flag.
 //! 5. Add a test to `tests/cli/serving.rs`, and a line to `CHANGELOG.md`. Describe the flag in
-//!    `docs/reference/server.md`: `tests/cli/manual.rs` fails until the manual names it.
+//!    `docs/reference/options.md`, or in `docs/reference/etcd-differences.md` if it comes from etcd:
+//!    `tests/cli/manual.rs` fails until the manual names it.
 
 mod client_options;
 mod config;
