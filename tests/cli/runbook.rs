@@ -1,4 +1,4 @@
-//! Runs the commands in docs/operations/migrating-from-etcd.md as they are printed, and compares their output.
+//! Runs the commands for v2 in docs/guides/coming-from-etcd.md as they are printed, and compares their output.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::support::run::Run as _;
 use crate::support::transcripts::{Step, transcript};
 use crate::support::{now, wait_until};
 
-const PAGE: &str = "docs/operations/migrating-from-etcd.md";
+const PAGE: &str = "docs/guides/coming-from-etcd.md";
 
 /// Maximum time during which writes may fail. The page has the time for an idle machine.
 const LOCKED_MAX: Duration = Duration::from_secs(10);
@@ -113,14 +113,14 @@ fn there_and_back(old: Server, is_from_etcd: bool) {
     let moved = Migration::new(old, is_from_etcd);
     let (old, new) = (&moved.old, &moved.new);
     let [copy, prepare, lock, _proxy] =
-        parts("The move", ["export --all", "user add root", "auth enable", "proxy"]);
+        parts("v2: move the keys", ["export --all", "user add root", "auth enable", "proxy"]);
     moved.play(&copy);
 
     good(old, &["role", "add", "editor"]);
     good(old, &["role", "grant", "editor", "--path", "/app/*", "--readwrite"]);
     good(old, &["set", "/_coreos.com/machine", "1"]);
     if installed("curl").is_some() {
-        moved.play(&transcript(PAGE, "Users, roles and hidden keys"));
+        moved.play(&transcript(PAGE, "v2: users, roles and hidden keys"));
     } else {
         skipped("curl");
     }
@@ -136,7 +136,7 @@ fn there_and_back(old: Server, is_from_etcd: bool) {
     assert!(order.is_sorted(), "{jobs}");
 
     (0..30).for_each(|n| drop(good(new, &["set", "/app/port", &n.to_string()])));
-    let [copy, lock] = parts("The way back", ["export --all", "auth enable"]);
+    let [copy, lock] = parts("v2: return to etcd", ["export --all", "auth enable"]);
     moved.play(&copy);
     good(new, &["set", "/app/port", "the last value"]);
     moved.play(&lock);
@@ -165,7 +165,7 @@ fn clients_can_write_again_at_the_address_of_etcd() {
     fs::write(moved.new.scratch().join("many.env"), many).unwrap();
     let fill = "spinney --endpoints $OLD import --one-by-one --yes /many many.env";
     assert!(moved.shell(fill).run().status.success());
-    let [copy, lock, proxy] = parts("The move", ["export --all", "auth enable", "proxy"]);
+    let [copy, lock, proxy] = parts("v2: move the keys", ["export --all", "auth enable", "proxy"]);
     for step in &copy {
         assert!(moved.shell(&step.0).run().status.success(), "{}", step.0);
     }

@@ -21,7 +21,7 @@
 //!    `download`. If `refused.rs` lists the method, remove it there. If its gRPC package is new, add the
 //!    prefix to [`has_path`]. Update `tests/surface/v3_methods.txt` as its failing test says.
 //! 4. Add a test to `tests/http/v3/`. Also list a write or a linearizable read in `lagging_rights.rs` there.
-//! 5. List the method in `docs/reference/etcd-v3.md`, and add a line to `CHANGELOG.md`.
+//! 5. Update `docs/reference/etcd-differences.md`, and add a line to `CHANGELOG.md`.
 //!
 //! If the method needs a new kind of command in the log, read "Compatibility" in `CONTRIBUTING.md` first.
 

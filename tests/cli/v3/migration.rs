@@ -1,4 +1,4 @@
-//! Follows docs/operations/migrating-from-etcd-v3.md with a real etcd that has users, leases and a watching client.
+//! Follows docs/guides/coming-from-etcd.md with a real etcd that has users, leases and a watching client.
 
 use serde_json::{Value, json};
 
@@ -11,7 +11,7 @@ use crate::support::directory;
 use crate::support::launcher::start_etcd;
 use crate::tutorial::shell::Shell;
 
-const PAGE: &str = "docs/operations/migrating-from-etcd-v3.md";
+const PAGE: &str = "docs/guides/coming-from-etcd.md";
 
 const AS_ROOT: &str = "etcdctl --endpoints $OLD --user root:PASSWORD";
 const AS_ANNA: &str = "etcdctl --endpoints $OLD --user anna:PASSWORD";
@@ -64,7 +64,7 @@ fn keys_users_and_a_watching_client_move_from_etcd_as_described() {
     let mut etcd = start_etcd(&data.path().join("etcd"), address, free_address(shell.host())).unwrap();
     fill(&format!("http://{address}"));
 
-    shell.follow(PAGE, "Prepare a private copy");
+    shell.follow(PAGE, "v3, step 1: prepare a private copy");
     for words in [
         "user add root:PASSWORD",
         "role add app",
@@ -77,16 +77,16 @@ fn keys_users_and_a_watching_client_move_from_etcd_as_described() {
     }
     shell.run(&format!("controller {AS_ANNA} 2> controller-errors.log & true"));
 
-    shell.follow(PAGE, "Copy the keys");
+    shell.follow(PAGE, "v3, step 2: copy the keys");
     shell.expect("ls -l copy.sock", "srwx------…");
     shell.expect(&format!("{AS_ROOT} del --prefix /gone/"), "130");
     shell.expect(&format!("{AS_ANNA} put /app/during 1"), "OK");
     shell.expect("grep -o -m 1 /app/during controller.log", "/app/during");
 
-    shell.follow(PAGE, "Stop the writers");
+    shell.follow(PAGE, "v3, step 3: stop the writers");
     shell.run(&format!("SEEN=$({AS_ANNA} get /app/ -w fields | sed -n 's/^.Revision. : //p')"));
     etcd.kill_and_wait();
-    shell.follow(PAGE, "Switch");
+    shell.follow(PAGE, "v3, step 4: switch");
 
     // No watcher misses a change in silence.
     shell.expect("grep -o -m 1 /app/port controller.log", "/app/port");
@@ -102,5 +102,5 @@ fn keys_users_and_a_watching_client_move_from_etcd_as_described() {
     shell.expect(&format!("{AS_ROOT} get --prefix '' --limit 1 -w fields | grep Count"), r#""Count" : 41"#);
 
     shell.run(&format!("BACK={}", back.url));
-    shell.follow(PAGE, "The way back");
+    shell.follow(PAGE, "v3: return to etcd");
 }

@@ -1,7 +1,7 @@
 //! Random requests of etcd's v3 API, with odd keys of every kind.
 //!
-//! A comment marks each request that is left out because `docs/reference/etcd-v3.md` lists it as a difference, or because
-//! etcd's own answer is not determined.
+//! A comment marks each request that is left out because `docs/reference/etcd-differences.md` lists it as a difference,
+//! or because etcd's own answer is not determined.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,5 @@
-// Relates the keys of etcd's v3 API to paths in the tree. The rules are in `docs/reference/etcd-v3.md`.
+// Relates the keys of etcd's v3 API to paths in the tree. The rules are in
+// `docs/reference/etcd-differences.md`.
 
 import { bytesOf, toHex } from "./bytes.js";
 
