@@ -1,7 +1,8 @@
 //! Serves the web page at `/ui/`. Its files are in `page/`, and are embedded in the binary unchanged.
 //!
 //! The files contain no data from the store, so anyone may fetch them. The page loads its data from the API
-//! through relative URLs. [`browse`] contains the routes that exist for this purpose.
+//! through relative URLs. [`browse`] contains the routes that exist for this purpose. `README.md` in this folder
+//! describes them, and explains how to work on the page.
 
 pub(super) mod browse;
 

@@ -1,4 +1,4 @@
-//! The web page's files, and the routes of `docs/reference/browsing-api.md`.
+//! The web page's files, and the routes of `src/http/ui/README.md`.
 
 mod changes;
 mod cluster;

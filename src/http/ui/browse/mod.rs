@@ -1,4 +1,4 @@
-//! The routes from which the web page loads its data. `docs/reference/browsing-api.md` documents their
+//! The routes from which the web page loads its data. `src/http/ui/README.md` documents their
 //! parameters and responses. Start reading at [`handle`].
 //!
 //! ```text

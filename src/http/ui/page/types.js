@@ -1,8 +1,8 @@
 // The types that all modules share. They are global, because this file contains no import or export
 // statement. Only the type checker reads it.
 //
-// Most types describe the JSON of the API. `docs/reference/browsing-api.md` and `docs/reference/http-api.md`
-// explain every field. An index is the value of a counter that the store increases with each change.
+// Most types describe the JSON of the API. `src/http/ui/README.md` and `docs/reference/http-api.md`
+// explain their fields. An index is the value of a counter that the store increases with each change.
 
 /**
  * A value. The server sends `value` if it is valid UTF-8, and otherwise `base64`.

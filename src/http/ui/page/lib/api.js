@@ -1,5 +1,5 @@
 // Sends requests to the server that serves the page. The routes are described in
-// `docs/reference/browsing-api.md` and `docs/reference/http-api.md`.
+// `src/http/ui/README.md` and `docs/reference/http-api.md`.
 
 import { toBase64 } from "./bytes.js";
 import { encodeKey } from "./keys.js";
