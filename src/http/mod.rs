@@ -1,4 +1,5 @@
-//! etcd's v2 HTTP API for a [`Store`](crate::Store). curl, etcdctl and existing scripts work unchanged.
+//! Serves a [`Store`](crate::Store) over HTTP: etcd's v2 and v3 APIs, Spinney's own routes, connections of
+//! mirrors, and the web page. curl, etcdctl and etcd's client libraries work unchanged.
 //!
 //! ```no_run
 //! use std::net::TcpListener;
@@ -10,18 +11,13 @@
 //! ```
 //!
 //! With the feature `v3`, the same listeners serve etcd's v3 API by gRPC and JSON, once
-//! [`Store::enable_v3`](crate::Store::enable_v3) has been called. `docs/reference/etcd-v3.md` describes it.
+//! [`Store::enable_v3`](crate::Store::enable_v3) has been called. The web page needs the feature `ui`.
 //!
 //! As in etcd, any client that can reach the server may read and change everything until authentication is
 //! enabled with `spinney auth enable` or `/v2/auth/enable`.
 //!
-//! Statuses, headers and bodies match etcd 3.4 byte for byte, except for the differences listed in
-//! `docs/reference/etcd-v2.md`. The most noticeable ones are:
-//!
-//! - `stream=true` with an old `waitIndex` sends all events in the history, then new ones. etcd sends one
-//!   event.
-//! - A watch that falls behind the history ends with error 401. etcd skips events silently.
-//! - Listings are always sorted, and keys expire at their deadline.
+//! In the manual, `docs/reference/http-api.md` describes the routes, and `docs/reference/etcd-differences.md`
+//! lists where the responses differ from those of etcd 3.4.
 
 // A request travels through this folder as follows. Start reading at `router.rs`.
 //

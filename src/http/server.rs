@@ -30,9 +30,9 @@ use crate::store::{Store, Waiter};
 /// member).
 const NO_MIRROR: &str = "a mirror cannot serve the HTTP API, because it has no users and would serve all clients: use a member or a proxy";
 
-/// Server of etcd's v2 API for a [`Store`]. [`start`](Server::start) runs it on threads of its own, and
-/// [`run`](Server::run) on the caller's runtime. [`router`](Server::router) returns the API for an existing
-/// server.
+/// HTTP server for a [`Store`], with etcd's APIs and Spinney's own routes. [`start`](Server::start) runs it on
+/// threads of its own, and [`run`](Server::run) on the caller's runtime. [`router`](Server::router) returns the
+/// API for an existing server.
 ///
 /// ```
 /// use std::net::TcpListener;
@@ -87,28 +87,27 @@ impl Server {
         }
     }
 
-    /// Adds a listener for HTTP/1.1.
+    /// Adds a listener without TLS.
     pub fn listen(mut self, listener: TcpListener) -> Self {
         self.listeners.push(Listener::tcp(listener, Protocol::Plain));
         self
     }
 
-    /// Adds a listener for HTTP/1.1 over TLS.
+    /// Adds a listener with TLS.
     #[cfg(feature = "tls")]
     pub fn listen_tls(mut self, listener: TcpListener, tls: super::Tls) -> Self {
         self.listeners.push(Listener::tcp(listener, Protocol::Tls(tls)));
         self
     }
 
-    /// Adds a listener that accepts both TLS and plain HTTP/1.1 on one port, for use while clients migrate to
-    /// TLS.
+    /// Adds a listener that accepts both TLS and plain HTTP on one port, for use while clients migrate to TLS.
     #[cfg(feature = "tls")]
     pub fn listen_both(mut self, listener: TcpListener, tls: super::Tls) -> Self {
         self.listeners.push(Listener::tcp(listener, Protocol::Either(tls)));
         self
     }
 
-    /// Listens for HTTP/1.1 on a Unix socket, for other processes on this host. The socket serves the whole
+    /// Listens on a Unix socket, for other processes on this host. The socket serves the whole
     /// API, with the same authentication as TCP. Its URL is `unix:PATH`, which is not advertised among the
     /// [`client_urls`](Self::client_urls).
     ///
@@ -256,7 +255,7 @@ impl Server {
 
     /// Returns the API as an axum router, to nest or merge into another application. The API is installed as
     /// the fallback, so it receives every path that no other route matches. The listeners and the limits for
-    /// connections are ignored.
+    /// connections are ignored. Mirrors can connect only if your server supports HTTP upgrades, as `axum::serve` does.
     ///
     /// axum's graceful shutdown waits for clients that watch a key. [`Store::close`] ends their watches. If the
     /// store has to stay open, serve the API by [`start`](Self::start) or [`run`](Self::run), which abort watches,
