@@ -47,14 +47,13 @@ impl Store {
     ///
     /// Limits have the names of their [`Builder`] methods, as in `dir:data?tree_bytes=8G`.
     /// With the option `serve=HOST:PORT`, a store that is not a mirror serves the HTTP API and the web page
-    /// until it closes. The manual lists [all options][options].
+    /// until it closes. The port is bound at once, but requests are answered only when the store is open.
+    /// In the manual, `docs/reference/options.md` lists all options.
     ///
     /// Members can start in any order, because a new one waits for the others, by default for ten minutes.
     /// Meanwhile, it prints the reason to stderr.
     ///
     /// If you drop the waiter, the attempt ends in the background, and frees its directory and its ports.
-    ///
-    /// [options]: https://docs.rs/crate/spinney/latest/source/docs/reference/options.md
     ///
     /// # Errors
     ///
