@@ -91,23 +91,13 @@
 //! # Ok::<(), spinney::Error>(())
 //! ```
 //!
-//! Replicas that come and go need not be members. `Store::connect` opens a [mirror][mirrors]: a `Store` that
-//! reads from its own memory and forwards its writes to a member. It needs no disk and no port.
+//! Replicas that come and go need not be members. `Store::connect` opens a mirror: a `Store` that reads from
+//! its own memory and forwards its writes to a member. It needs no disk and no port.
 //!
 //! # The manual
 //!
-//! The manual is in the folder [`docs/`][manual] of the package. Begin with [the tutorial][tutorial], and continue
-//! with [the library][library], [settings][typed], [locks][locking] or [clusters][clusters].
-//! [Guarantees][guarantees] lists each promise with the test that checks it.
-//!
-//! [manual]: https://docs.rs/crate/spinney/latest/source/docs/
-//! [tutorial]: https://docs.rs/crate/spinney/latest/source/docs/tutorial.md
-//! [library]: https://docs.rs/crate/spinney/latest/source/docs/guides/library.md
-//! [typed]: https://docs.rs/crate/spinney/latest/source/docs/guides/settings.md
-//! [locking]: https://docs.rs/crate/spinney/latest/source/docs/guides/locks.md
-//! [clusters]: https://docs.rs/crate/spinney/latest/source/docs/guides/cluster.md
-//! [mirrors]: https://docs.rs/crate/spinney/latest/source/docs/guides/mirrors.md
-//! [guarantees]: https://docs.rs/crate/spinney/latest/source/docs/reference/guarantees.md
+//! The manual is in the folder `docs/` of the repository and of the package, and `docs/README.md` is its index.
+//! Begin with `docs/tutorial.md`. `docs/reference/guarantees.md` lists each promise with the test that checks it.
 //!
 //! # Waiting
 //!
@@ -156,22 +146,22 @@
 //!
 //! # Features
 //!
-//! Only the HTTP server (`http`) needs an async runtime. The crate opens only the sockets that your program
-//! asks for.
+//! Only the HTTP server (`http`) needs an async runtime. The features `v3`, `tls` and `ui` include that server. The
+//! crate opens only the sockets that your program asks for.
 //!
 //! | feature | adds |
 //! | --- | --- |
 //! | `cluster` (default) | clusters: `Builder::listen`, `Store::cluster` |
 //! | `connect` (default) | mirrors, in processes that are not members: `Store::connect` |
 //! | `connect-tls` | TLS for mirrors, without an async runtime |
-//! | `http` | the `http` module: a server on axum and tokio, for mirrors, monitoring, Spinney's own routes and etcd's v2 API |
+//! | `http` | the `http` module and the URL option `serve`: a server on axum and tokio, for mirrors, the program `spinney`, monitoring, Spinney's own routes and etcd's v2 API |
 //! | `v3` | etcd's v3 API on that server, by gRPC and JSON, once [`Store::enable_v3`] was called |
 //! | `tls` | TLS for that server, and between members |
 //! | `ui` | a web page for keys, history, locks and the cluster: `http::Server::ui` |
 //! | `settings-file` | a file as a layer of settings: `SettingsBuilder::file` |
 //! | `stream` | `Watch`, `Updates`, `Problems` and `Leaders` as streams of `futures_core` |
 //! | `testing` | the `testing` module: a cluster in one process, with faults, for the tests of your program |
-//! | `tracing` | events for the crate `tracing` when a problem starts and ends, with the target `spinney::health`; problems of settings, with `spinney::settings` |
+//! | `tracing` | events for the crate `tracing`, such as when a problem begins and ends, or settings are applied |
 //! | `cli` | the program `spinney`: a server of both APIs, a proxy, etcdctl's v2 commands, and commands of its own |
 //! | `client` | that program without the server and the proxy |
 
@@ -411,7 +401,7 @@ pub mod internals {
 /// Code examples of the manual, as doctests.
 #[cfg(doctest)]
 mod manual {
-    #[cfg(feature = "http")]
+    #[cfg(feature = "ui")]
     #[doc = include_str!("../README.md")]
     struct Readme;
     #[cfg(feature = "testing")]
@@ -419,11 +409,10 @@ mod manual {
     struct Library;
     #[doc = include_str!("../docs/guides/history.md")]
     struct History;
+    // The example of a job calls tokio, which the feature `http` brings in.
+    #[cfg(feature = "http")]
     #[doc = include_str!("../docs/guides/locks.md")]
     struct Locks;
-    #[cfg(feature = "http")]
-    #[doc = include_str!("../docs/guides/jobs.md")]
-    struct Jobs;
     #[cfg(feature = "cluster")]
     #[doc = include_str!("../docs/guides/cluster.md")]
     struct Cluster;
@@ -431,15 +420,13 @@ mod manual {
     #[doc = include_str!("../docs/reference/http-api.md")]
     struct HttpApi;
     #[cfg(all(feature = "testing", feature = "v3"))]
-    #[doc = include_str!("../docs/guides/etcd-v3.md")]
-    struct EtcdV3;
+    #[doc = include_str!("../docs/guides/coming-from-etcd.md")]
+    struct ComingFromEtcd;
+    #[cfg(feature = "settings-file")]
     #[doc = include_str!("../docs/guides/settings.md")]
     struct Settings;
     #[doc = include_str!("../docs/guides/settings-changes.md")]
     struct SettingsChanges;
-    #[cfg(feature = "settings-file")]
-    #[doc = include_str!("../docs/guides/settings-layers.md")]
-    struct SettingsLayers;
     #[cfg(all(feature = "connect-tls", feature = "http"))]
     #[doc = include_str!("../docs/guides/mirrors.md")]
     struct Mirrors;

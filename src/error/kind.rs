@@ -27,8 +27,10 @@ pub enum ErrorKind {
     /// The tree or the disk is full. Delete keys, or add space.
     NoSpace,
     /// This handle cannot write, and never will: the store is closed or read-only, or the member has stopped.
+    /// The exception is a mirror whose servers lack its data, which resumes if that data is restored.
     Stopped,
-    /// The data directory, a snapshot or a backup cannot be used.
+    /// The data directory, a snapshot or a backup cannot be used. Replace the member, or restore a single store
+    /// from a backup, only if [`WalError::is_damage`](crate::error::WalError::is_damage) is true.
     Storage,
     /// Any other failure, for example because the operating system could not create a thread or a socket. The
     /// message explains the cause.

@@ -9,9 +9,10 @@ fn root() -> &'static Path {
 
 /// Returns the paths of all pages.
 fn pages() -> Vec<PathBuf> {
-    let mut pages = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"]
-        .map(|page| root().join(page))
-        .to_vec();
+    let mut pages =
+        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "src/http/ui/README.md"]
+            .map(|page| root().join(page))
+            .to_vec();
     for folder in ["docs", "docs/guides", "docs/operations", "docs/reference", "docs/design"] {
         let files = fs::read_dir(root().join(folder)).unwrap().map(|file| file.unwrap().path());
         pages.extend(files.filter(|file| file.extension().is_some_and(|extension| extension == "md")));

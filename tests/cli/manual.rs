@@ -224,7 +224,7 @@ fn the_transcript_of_an_upgrade_is_correct() {
     let here = |text: &str| text.replace(HOST, &host);
     let mut reader = Reader::new(directory.path(), &host);
     reader.start_cluster(here);
-    steps(("docs/operations/maintenance.md", "Upgrade"), here).iter().for_each(|step| reader.follow(step));
+    steps(("docs/operations/upgrading.md", "Upgrade"), here).iter().for_each(|step| reader.follow(step));
 }
 
 #[cfg(feature = "connect")]
@@ -491,12 +491,10 @@ fn the_manual_names_all_commands_and_all_flags_of_the_server() {
     let pages = [
         "reference/cli.md",
         "guides/cluster.md",
-        "reference/cluster.md",
         "operations/security.md",
         "operations/proxy.md",
-        "reference/proxy.md",
         "reference/options.md",
-        "reference/server.md",
+        "reference/etcd-differences.md",
     ]
     .map(page)
     .concat();

@@ -34,6 +34,9 @@ pub struct Edit {
 
 /// Who made an [`Edit`], as determined by the member that accepted the write. `Display` prints the kind and
 /// the name, such as `user alice`.
+///
+/// A member records a user or a mirror only if it expects the write to be an edit. So if a write gives a TTL to
+/// a permanent key that has not been replicated to this member yet, the member itself appears as the author.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Author {

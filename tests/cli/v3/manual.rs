@@ -1,4 +1,4 @@
-//! The transcripts of docs/guides/etcd-v3.md and README.md, with the real etcdctl.
+//! The transcripts of docs/guides/coming-from-etcd.md and README.md, with the real etcdctl.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::support::run::Run as _;
 use crate::support::transcripts::{Step, transcript};
 use crate::support::{becomes_true, wait_until};
 
-const PAGE: &str = "docs/guides/etcd-v3.md";
+const PAGE: &str = "docs/guides/coming-from-etcd.md";
 
 /// The id of the lease on the page.
 const LEASE: &str = "694d7a3b1c2e0f05";
