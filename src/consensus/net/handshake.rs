@@ -39,7 +39,8 @@ pub const VERSION_MIN: u16 = 1;
 /// - 4: Members report their number of voters, and writes can carry an author and a note.
 /// - 5: The commands of etcd's v3 API.
 /// - 6: Lineages, which record where a store's data came from. Each session begins with a greeting that
-///   describes the sender's data. Also grace periods for registrations and v3 leases.
+///   describes the sender's data. It is a message of its own, because earlier versions refuse a handshake
+///   whose reserved bytes are not zero. Also grace periods for registrations and v3 leases.
 pub const VERSION_MAX: u16 = 6;
 
 /// The encoded length of a [`Hello`] or a [`Challenge`], the first two messages of a handshake.
