@@ -22,7 +22,7 @@
 #[cfg(not(unix))]
 compile_error!(
     "the program `spinney` needs Unix, such as Linux or macOS; here, use the library without the features `client` and \
-     `cli` (see docs/reference/platforms.md)"
+     `cli` (see docs/reference/guarantees.md#platforms)"
 );
 
 mod args;
