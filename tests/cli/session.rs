@@ -21,6 +21,10 @@ use crate::servers::{PEER_URL, Server};
 /// Maximum distance of an index from that at the start of the session. Other numbers are no indexes.
 const INDEX_RANGE: u64 = 1_000;
 
+/// On a busy machine, a server may need longer to hash a password than clients wait by default. A session can still
+/// set its own timeouts, because the last flag counts.
+const LONG_TIMEOUTS: [&str; 4] = ["--timeout", "60s", "--total-timeout", "60s"];
+
 /// Number of writes before the sessions. They raise the index above all other numbers in the output.
 pub(crate) const WRITES: usize = 3_000;
 
@@ -44,7 +48,7 @@ pub(crate) fn play(script: &str, server: &Server, client: &dyn Fn() -> Command) 
         };
         let words = words(&command.replace("{url}", &server.url), base);
         let mut process = client();
-        process.arg("--endpoints").arg(&server.url).args(words);
+        process.arg("--endpoints").arg(&server.url).args(LONG_TIMEOUTS).args(words);
         process.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = process.spawn().unwrap();
         // A command that does not read stdin may have ended already.
