@@ -1,6 +1,6 @@
 //! The service that the tests deploy: a program that follows `/app` with one of several types.
 //!
-//! `.ci/run build_earlier` also compiles this file as a program of Spinney 0.3 and 0.4. It must therefore use only the
+//! `.ci/run` also compiles this file as a program of Spinney 0.3 and 0.4. It must therefore use only the
 //! API of 0.3, and nothing from the other test files.
 //!
 //! The program opens its store, and then answers each line of its input with a [`Reply`]. The first line starts the
