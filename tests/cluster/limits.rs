@@ -177,3 +177,18 @@ fn writes_at_several_members_share_the_limit_of_the_tree() {
         assert!(matches!(refused, Error::NoSpace { what } if what.contains("tree_bytes")), "{refused}");
     }
 }
+
+/// No member has a segment for such a value yet, and none may wait for one in its event loop.
+#[test]
+fn a_new_cluster_takes_values_of_the_largest_size_through_any_member() {
+    let cluster = Cluster::start(3).unwrap();
+    let value = "x".repeat(1 << 20);
+    let (leader, follower) = roles(&cluster);
+    set(&cluster.store(follower), "/first", &value);
+    set(&cluster.store(leader), "/second", &value);
+
+    for member in 0..3 {
+        let has_value = |key| cluster.store(member).get(key).is_ok_and(|node| node.text() == Some(&value));
+        wait_until("each member has both values", || has_value("/first") && has_value("/second"));
+    }
+}

@@ -3,14 +3,21 @@
 use std::io;
 
 use super::disk::Region;
+use super::opening::OPENING_BYTES_MAX;
 use super::record::{self, RecordFormat};
 use super::segment::{EmptySegment, Position, RECORDS_START, SegmentHeader};
-use super::segment_pool::write_zeros;
+use super::segment_allocator::write_zeros;
 use super::sync::UnsyncedSegment;
 
 /// Size of an end marker, the empty record that is appended when the log is closed. Every segment keeps this
 /// many bytes free, so that the marker fits.
 pub(super) const END_MARKER_BYTES: usize = record::size_of(4);
+
+/// Returns the size of the smallest segment that holds a record with `payload_bytes` of payload, between the opening
+/// record and an end marker.
+pub(super) const fn segment_bytes_for(payload_bytes: usize) -> u32 {
+    RECORDS_START + (OPENING_BYTES_MAX + record::size_of(payload_bytes) + END_MARKER_BYTES) as u32
+}
 
 /// The segment that records are appended to.
 pub(super) struct ActiveSegment {

@@ -11,8 +11,9 @@ use super::opening::{OPENING_BYTES_MAX, OpeningRecord};
 use super::record;
 use super::recovery::{Recovery, Repair};
 use super::segment::{self, EmptySegment, Identity, Position, RECORDS_START, name_of};
+use super::segment_allocator::SegmentAllocator;
 use super::segment_content::Segment;
-use super::segment_pool::{SegmentAllocator, SegmentPool, SpareJob};
+use super::segment_pool::{SegmentPool, SpareJob};
 use super::space::WriteClass;
 use super::state::LogState;
 use super::sync::{DurablePosition, Syncer, UnsyncedSegment, sync_all};
@@ -22,10 +23,13 @@ use crate::base::model::ids::{LogIndex, Term};
 /// The reason that errors give when a file of the log was deleted while the log was open.
 pub(super) const REMOVED: &str = "it was removed while the store was open";
 
+/// Size of the first segment of a new log. Half of it is in reserve, which is enough for thousands of deletes.
+const FIRST_SEGMENT_BYTES: u32 = 256 << 10;
+
 /// Configuration with which a log is created or opened.
 #[derive(Clone, Copy, Debug)]
 pub struct WalConfig {
-    /// Length of new segments in bytes. Rounded up to whole pages, and limited to between 16 KiB and 1 GiB.
+    /// The length in bytes to which segments grow. Rounded up to whole pages, and limited to between 16 KiB and 1 GiB.
     pub segment_bytes: u32,
     /// Seed for the random salts that go into the record checksums of new segments. It should differ each
     /// time the log is opened.
@@ -116,7 +120,13 @@ impl Wal {
         Recovery::scan_files(files.clone())?.clear_for_new_log()?;
 
         let allocator = SegmentAllocator::new(files, identity, config);
-        let active = allocator.create(1)?;
+        // A snapshot may be of any size, so its log needs the full reserve for deletes from the start.
+        let mut first_bytes = allocator.segment_bytes;
+        if snapshot.is_none() {
+            first_bytes = first_bytes.min(FIRST_SEGMENT_BYTES);
+        }
+        let active = allocator.create(1, first_bytes)?;
+
         let hard_state = snapshot.map(|covered| HardState { term: covered.term, ..HardState::default() });
         let state = LogState::after(snapshot.unwrap_or_default(), hard_state, snapshot);
         let mut wal = Self::new(WalParts {
@@ -153,7 +163,7 @@ impl Wal {
             state,
             sealed,
             durable: Arc::new(DurablePosition::new(active.position())),
-            pool: SegmentPool::new(allocator, spares, active.sequence + 1),
+            pool: SegmentPool::new(allocator, spares, active.header),
             release_request: ReleaseRequest { upto: LogIndex::default(), marked_before: active.position() },
             active,
             unsynced: Vec::new(),
@@ -183,7 +193,9 @@ impl Wal {
 
         self.reserve_space(payload_bytes, WriteClass::Freeing)?;
         if !self.active.fits(payload_bytes) {
-            self.activate_spare(watermark)?;
+            while !self.active.fits(payload_bytes) {
+                self.activate_spare(watermark)?;
+            }
             // Switching segments has used the buffer for the opening record.
             record::encode(&mut self.buffer, data);
         }
@@ -305,6 +317,11 @@ impl Wal {
         self.sealed_bytes() + u64::from(self.active.bytes)
     }
 
+    /// Size in bytes of the segment that records are appended to.
+    pub(crate) fn active_bytes(&self) -> u32 {
+        self.active.bytes
+    }
+
     /// Total size in bytes of the full (sealed) segments. This is the space that taking a snapshot can free.
     pub fn sealed_bytes(&self) -> u64 {
         self.sealed.iter().map(|segment| u64::from(segment.bytes)).sum()
@@ -413,20 +430,21 @@ impl Wal {
         self.sync()
     }
 
-    /// Cancels an end marker at the end of the active segment, before the log moves on to the next segment.
+    /// Leaves a continuation, a record which shows that the log goes on in the next segment.
     ///
-    /// If a segment ends with a marker, recovery assumes that the log was closed there, and would not notice
-    /// that the next segment has lost its content. So this appends another empty record. Its watermark (the
+    /// If a segment ends with an end marker or is nearly empty, recovery assumes that the log ends there, and would
+    /// not notice that the next segment has lost its content. A continuation is an empty record whose watermark (the
     /// position that it declares durable) is before its own position, so that it does not count as a marker.
-    fn continue_after_end_marker(&mut self) -> Result<(), WalError> {
-        if !self.has_end_marker || self.active.free() < END_MARKER_BYTES {
+    fn add_continuation(&mut self, watermark: Position) -> Result<(), WalError> {
+        let Position { sequence, offset } = self.active.position();
+        let looks_final = self.has_end_marker || segment::is_nearly_empty(self.active.bytes, offset);
+        if !looks_final || self.active.free() < END_MARKER_BYTES {
             return Ok(());
         }
 
-        let Position { sequence, offset } = self.active.position();
         record::encode(&mut self.buffer, &LogAppend::default());
         let before = offset - record::size_of(self.buffer.len() - record::HEADER_BYTES) as u32;
-        self.write(Position { sequence, offset: before })?;
+        self.write(watermark.min(Position { sequence, offset: before }))?;
         self.has_end_marker = false;
         Ok(())
     }
@@ -434,7 +452,7 @@ impl Wal {
     /// Seals the active segment, and continues the log in the next spare segment. If this fails, the current
     /// segment stays active.
     fn activate_spare(&mut self, watermark: Position) -> Result<(), WalError> {
-        self.continue_after_end_marker()?;
+        self.add_continuation(watermark)?;
 
         let mut next = ActiveSegment::new(self.pool.take()?);
         record::encode(&mut self.buffer, &OpeningRecord::new(self.active.end, &self.state));

@@ -12,8 +12,8 @@ use super::error::WalError;
 use super::log::{SealedSegment, Wal, WalConfig, WalParts};
 use super::scan::{ScannedLog, SegmentListing, scan};
 use super::segment::{EmptySegment, Identity, Position, RECORDS_START, SegmentHeader, name_of};
+use super::segment_allocator::{SegmentAllocator, write_zeros};
 use super::segment_content::{Segment, SegmentMemory};
-use super::segment_pool::{SegmentAllocator, write_zeros};
 use crate::base::model::entry::{Entry, EntryId, HardState};
 use crate::base::model::ids::{LogIndex, Term};
 
@@ -247,7 +247,7 @@ impl Recovery {
 
     /// Opens and returns the spare segments up to the first unusable one, and removes the rest.
     ///
-    /// A spare is unusable if it is not blank, if its length differs from `segment_bytes`, or if its disk
+    /// A spare is unusable if it is not blank, if it is longer than `segment_bytes`, or if its disk
     /// blocks are unallocated or shared with another file, for example after a sparse copy of the directory.
     fn keep_spares(
         &self,
@@ -255,7 +255,7 @@ impl Recovery {
         segment_bytes: u32,
     ) -> Result<VecDeque<EmptySegment>, WalError> {
         let mut kept = VecDeque::new();
-        for header in found.spares.iter().take_while(|spare| spare.bytes == segment_bytes) {
+        for header in found.spares.iter().take_while(|spare| spare.bytes <= segment_bytes) {
             let name = name_of(header.sequence);
             let region = self.files.map(&name)?;
             if !region.owns_blocks().map_err(self.files.io_error("examine", &name))? {

@@ -18,7 +18,7 @@ use super::opening::OpeningRecord;
 use super::recovery::Recovery;
 use super::scan::ScannedLog;
 use super::segment::{Identity, name_of};
-use super::segment_pool::SegmentAllocator;
+use super::segment_allocator::SegmentAllocator;
 use super::state::LogState;
 use crate::base::model::entry::{EntryId, HardState};
 
@@ -36,7 +36,7 @@ impl Identity {
 
 impl Recovery {
     /// Replaces this log by an empty log with the given `identity` and `hard_state`. The new log continues
-    /// after `snapshot`, the last entry of a snapshot that must already be durable. Its segments are as large
+    /// after `snapshot`, the last entry of a snapshot that must already be durable. Its first segment is as large
     /// as the old log's last segment.
     ///
     /// If this is interrupted at any point, either the old log or the new one is complete.
@@ -49,7 +49,7 @@ impl Recovery {
     /// either the member id changes too or `snapshot` is not beyond the last entry of the old log.
     pub fn replace_log(
         self,
-        salt_seed: u64,
+        config: WalConfig,
         identity: Identity,
         hard_state: HardState,
         snapshot: EntryId,
@@ -68,12 +68,12 @@ impl Recovery {
         self.remove_later(found)?;
 
         // Create the first segment of the new log. As soon as it gets its name, the old log is replaced.
-        let config = WalConfig { segment_bytes: found.active.bytes, salt_seed };
         let allocator = SegmentAllocator::new(self.files.clone(), identity, config);
         let mark = if snapshot == EntryId::default() { None } else { Some(snapshot) };
         let state = LogState::after(snapshot, Some(hard_state), mark);
         let sequence = found.end.sequence + 1;
-        let (active, end) = allocator.create_first(sequence, &OpeningRecord::new(0, &state))?;
+        let (active, end) =
+            allocator.create_first(sequence, found.active.bytes, &OpeningRecord::new(0, &state))?;
 
         // Remove the old segments, oldest first, so that a crash leaves no gap in the sequence numbers.
         self.remove_replaced()?;

@@ -12,7 +12,9 @@ use super::error::WalError;
 use super::log::SealedSegment;
 use super::opening::OpeningRecord;
 use super::record::Record;
-use super::segment::{HeaderCopy, Identity, Position, RECORDS_START, SegmentHeader, name_of, sequence_of};
+use super::segment::{
+    HeaderCopy, Identity, Position, RECORDS_START, SegmentHeader, is_nearly_empty, name_of, sequence_of,
+};
 use super::segment_content::{Segment, SegmentMemory};
 use super::state::LogState;
 use crate::base::model::entry::LogAppend;
@@ -36,6 +38,8 @@ pub(super) struct ScannedLog {
     /// True if the last record is an end marker: an empty record which proves that all earlier ones were
     /// synced.
     pub(super) has_end_marker: bool,
+    /// True if the last record says that the log goes on in the next segment.
+    has_continuation: bool,
     /// Entries that later records have overwritten.
     pub(super) overwritten: Overwritten,
     /// The blank segments that directly follow the active one. The log can continue in them.
@@ -113,14 +117,12 @@ impl SegmentListing {
         };
         let was_spare = found.is_some_and(|found| {
             let free = found.active.bytes - found.end.offset;
-            let space = found.active.bytes - RECORDS_START;
 
-            // If the log had continued in the next segment, it would have cancelled its end marker first,
-            // provided that there was room to do so.
+            // Before the log leaves a segment that has an end marker or is nearly empty, it adds a continuation,
+            // provided that there is room to do so.
             let is_closed = found.has_end_marker && free as usize >= END_MARKER_BYTES;
-            // The log leaves a nearly empty segment only for a record that nearly fills one. With the default
-            // configuration, no write is that large.
-            let is_nearly_empty = free > space - space / 8;
+            let is_nearly_empty =
+                is_nearly_empty(found.active.bytes, found.end.offset) && !found.has_continuation;
             let follows_another_spare = found.active.sequence + 1 < *truncated;
             is_closed || is_nearly_empty || follows_another_spare
         });
@@ -163,6 +165,7 @@ pub(super) fn scan(files: &Files, headers: &[SegmentHeader]) -> Result<Option<Sc
         end: segment.position(record.end),
         watermark: record.watermark,
         has_end_marker: false,
+        has_continuation: false,
         overwritten: Overwritten::default(),
     };
     let found = scan.walk(segment, later)?;
@@ -195,6 +198,7 @@ struct LogScanner<'a> {
     end: Position,
     watermark: Position,
     has_end_marker: bool,
+    has_continuation: bool,
     overwritten: Overwritten,
 }
 
@@ -231,6 +235,7 @@ impl LogScanner<'_> {
             end: self.end,
             watermark: self.watermark,
             has_end_marker: self.has_end_marker,
+            has_continuation: self.has_continuation,
             overwritten: self.overwritten,
             spares: spares.to_vec(),
             unusable: unusable.to_vec(),
@@ -256,7 +261,9 @@ impl LogScanner<'_> {
         if replaced {
             self.overwritten.add(segment.position(record.end), LogIndex::default());
         }
-        self.has_end_marker = record.watermark == here && append == LogAppend::default();
+        let is_empty = append == LogAppend::default();
+        self.has_end_marker = is_empty && record.watermark == here;
+        self.has_continuation = is_empty && record.watermark < here;
         Ok(())
     }
 
@@ -283,6 +290,7 @@ impl LogScanner<'_> {
 
         self.watermark = record.watermark;
         self.has_end_marker = false;
+        self.has_continuation = false;
         Ok(Some(segment.position(record.end)))
     }
 }

@@ -256,6 +256,11 @@ pub(super) const fn rounded(bytes: u32) -> u32 {
     bytes.next_multiple_of(RECORDS_START)
 }
 
+/// Whether the records of a segment of `bytes` bytes, which end at the offset `end`, fill less than an eighth of it.
+pub(super) const fn is_nearly_empty(bytes: u32, end: u32) -> bool {
+    end - RECORDS_START < (bytes - RECORDS_START) / 8
+}
+
 /// An open segment file whose header is durable, and which is ready to receive records.
 pub(super) struct EmptySegment {
     pub(super) header: SegmentHeader,

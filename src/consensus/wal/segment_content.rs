@@ -8,7 +8,7 @@ use super::error::WalError;
 use super::opening::OpeningRecord;
 use super::record::{Record, RecordFormat};
 use super::segment::{Position, RECORDS_START, SegmentHeader, name_of};
-use super::segment_pool::ZEROS;
+use super::segment_allocator::ZEROS;
 use crate::base::model::codec;
 use crate::base::model::entry::LogAppend;
 use crate::base::model::ids::LogIndex;

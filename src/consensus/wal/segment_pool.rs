@@ -2,27 +2,24 @@
 //! spare is either a new file, or is recycled from a segment that the log has released because it no longer
 //! needs it.
 //!
-//! ```text
-//!   nothing ── zeros, header ──► .wal.tmp ── rename ──► spare      each arrow is durable before the next one
-//!   released segment ── rename ──► .wal.tmp ── header ── rename ──► spare
-//! ```
-//! Because the rename comes last, a file with a segment's name always has its full length and a durable
-//! header. Sequence numbers never have gaps, because old segments are removed from the front and new ones are
-//! added at the end.
+//! Each new file is twice as large as the one before, up to the configured size. So a small store takes little space,
+//! and the space that it holds in reserve for deletes grows with the data that there is to delete. If a record is too
+//! large for the spares, a larger one is added, and the log passes through the others. They are never removed first,
+//! because on a full disk they could not be replaced.
+//!
+//! Sequence numbers never have gaps, because old segments are removed from the front and new ones are added at the
+//! end.
 
 use std::collections::VecDeque;
-use std::io;
 use std::mem;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::UNFINISHED_SUFFIX;
-use super::disk::{Files, Region};
+use super::disk::Region;
 use super::error::WalError;
-use super::opening::OpeningRecord;
-use super::record::{self, RecordFormat};
-use super::segment::{EmptySegment, Identity, Position, RECORDS_START, SegmentHeader, name_of};
+use super::segment::{EmptySegment, RECORDS_START, SegmentHeader, name_of};
+use super::segment_allocator::{SegmentAllocator, write_zeros};
 
 /// Segments that the log no longer needs are recycled until this many spares are ready. Any others are
 /// deleted.
@@ -32,115 +29,11 @@ const SPARES_MAX: usize = 2;
 /// skip creating a new one, which would take the freed space again.
 const REQUESTS_TO_SKIP: u32 = 16;
 
-/// Zeros are written one page at a time. Larger writes make Linux cache the file in groups of pages (large
-/// folios), and each sync of a small record would then write a whole group.
-pub(super) const ZEROS: [u8; 4096] = [0; 4096];
-
-/// Writes zeros from `start` to `end`.
-pub(super) fn write_zeros(region: &mut dyn Region, start: u32, end: u32) -> io::Result<()> {
-    for offset in (start..end).step_by(ZEROS.len()) {
-        let length = ZEROS.len().min((end - offset) as usize);
-        region.write(offset as usize, &ZEROS[..length])?;
-    }
-    Ok(())
-}
-
-/// Creates segment files.
-#[derive(Clone, Debug)]
-pub(super) struct SegmentAllocator {
-    pub(super) files: Files,
-    pub(super) identity: Identity,
-    pub(super) segment_bytes: u32,
-    pub(super) salt_seed: u64,
-}
-
 impl SegmentAllocator {
-    /// Creates a segment in a new file.
-    pub(super) fn create(&self, sequence: u64) -> Result<EmptySegment, WalError> {
-        let unfinished = name_of(sequence) + UNFINISHED_SUFFIX;
-        let made = self.fill(&unfinished).and_then(|()| self.finish(&unfinished, sequence));
-        if made.is_err() {
-            self.files.discard(&unfinished);
-        }
-        made
-    }
-
-    /// Creates the first segment of a log that replaces another log. The record `opening` is made durable
-    /// before the file gets its final name, so that the new log appears atomically. Returns the segment and
-    /// the offset at which that record ends.
-    pub(super) fn create_first(
-        &self,
-        sequence: u64,
-        opening: &OpeningRecord,
-    ) -> Result<(EmptySegment, u32), WalError> {
-        let unfinished = name_of(sequence) + UNFINISHED_SUFFIX;
-        let start = Position::start_of(sequence);
-        let mut end = start.offset;
-        let made = self.fill(&unfinished).and_then(|()| {
-            self.finish_with(&unfinished, sequence, |header, region| {
-                let mut record = Vec::new();
-                record::encode(&mut record, opening);
-                RecordFormat::new(header.salt).finish(&mut record, start.offset, start);
-                end += record.len() as u32;
-                region.write(start.offset as usize, &record)
-            })
-        });
-        if made.is_err() {
-            self.files.discard(&unfinished);
-        }
-        made.map(|segment| (segment, end))
-    }
-
-    /// Creates a file of a segment's size and fills it with zeros.
-    ///
-    /// Every byte is really written. In a sparse file, writing a record could fail on a full disk. With
-    /// blocks that are allocated but unwritten, each sync would also have to commit the file system's
-    /// journal.
-    fn fill(&self, name: &str) -> Result<(), WalError> {
-        let mut file = self.files.create(name)?;
-        for _ in 0..self.segment_bytes as usize / ZEROS.len() {
-            file.write_all(&ZEROS).map_err(self.files.io_error("write", name))?;
-        }
-        file.sync().map_err(self.files.io_error("sync", name))
-    }
-
-    /// Turns the file of the segment `from`, which is no longer needed, into the empty segment `sequence`.
-    /// The old records are not erased, because the new salt in the header makes their checksums invalid.
-    fn recycle(&self, from: u64, sequence: u64) -> Result<EmptySegment, WalError> {
-        let unfinished = name_of(sequence) + UNFINISHED_SUFFIX;
-        let moved = self.files.rename(&name_of(from), &unfinished);
-        let made = moved.and_then(|()| self.finish(&unfinished, sequence));
-        if made.is_err() {
-            self.files.discard(&unfinished);
-        }
-        made
-    }
-
-    /// Writes the header to a file of the right length, then renames it to the segment's name.
-    fn finish(&self, unfinished: &str, sequence: u64) -> Result<EmptySegment, WalError> {
-        self.finish_with(unfinished, sequence, |_, _| Ok(()))
-    }
-
-    /// Like [`Self::finish`], but calls `write` to add more data before the file is synced and renamed.
-    fn finish_with(
-        &self,
-        unfinished: &str,
-        sequence: u64,
-        write: impl FnOnce(&SegmentHeader, &mut dyn Region) -> io::Result<()>,
-    ) -> Result<EmptySegment, WalError> {
-        let header = SegmentHeader::new(self.identity, sequence, self.segment_bytes, self.salt_seed);
-        let mut region = self.files.map(unfinished)?;
-        let written = region.write(0, &header.encode_block()).and_then(|()| write(&header, &mut *region));
-        written.map_err(self.files.io_error("write", unfinished))?;
-        region.syncer().sync().map_err(self.files.io_error("sync", unfinished))?;
-        self.files.rename(unfinished, &name_of(sequence))?;
-        Ok(EmptySegment { header, region })
-    }
-
     /// Carries out `task`. Returns the new spare segment, or `None` if the task only removes a file.
     fn run(&self, task: SpareTask) -> Result<Option<EmptySegment>, WalError> {
         match task {
-            SpareTask::Create { sequence } => self.create(sequence).map(Some),
+            SpareTask::Create { sequence, bytes } => self.create(sequence, bytes).map(Some),
             SpareTask::Recycle { released, sequence } => self.recycle(released, sequence).map(Some),
             // The file may be gone already, because a failed attempt to recycle it may have renamed it.
             SpareTask::Remove { released } => {
@@ -157,7 +50,7 @@ impl SegmentAllocator {
 #[derive(Clone, Copy, Debug)]
 enum SpareTask {
     /// Create a spare in a new file.
-    Create { sequence: u64 },
+    Create { sequence: u64, bytes: u32 },
     /// Create the spare `sequence` by reusing the file of `released`, the oldest segment that is no longer
     /// needed.
     Recycle { released: u64, sequence: u64 },
@@ -215,9 +108,9 @@ enum SpareJobState {
 /// Segment that the log no longer needs.
 struct ReleasedSegment {
     sequence: u64,
-    /// True if the file can be recycled: it is as large as new segments, and no attempt to recycle it has
-    /// failed.
-    reusable: bool,
+    bytes: u32,
+    /// True if an attempt to recycle the file has failed.
+    is_unusable: bool,
 }
 
 /// Keeps empty (spare) segments ready for the log, and recycles or removes the segments that it no longer
@@ -227,6 +120,10 @@ pub(super) struct SegmentPool {
     spares: VecDeque<EmptySegment>,
     /// Sequence number that the next new spare segment will get.
     next_sequence: u64,
+    /// Size of the next new file.
+    next_bytes: u32,
+    /// The size of the spare that a record is waiting for, or 0 if any spare will do.
+    wanted_bytes: u32,
     /// Segments that the log no longer needs, oldest first. They are recycled or removed in this order, so
     /// that the sequence numbers on disk never have a gap.
     released: VecDeque<ReleasedSegment>,
@@ -240,18 +137,19 @@ pub(super) struct SegmentPool {
 }
 
 impl SegmentPool {
-    /// Creates a pool with the existing `spares`. `next_sequence` is the active segment's sequence number
-    /// plus one.
+    /// Creates a pool with the existing `spares`, which follow the segment `active`.
     pub(super) fn new(
         allocator: SegmentAllocator,
         spares: VecDeque<EmptySegment>,
-        next_sequence: u64,
+        active: SegmentHeader,
     ) -> Self {
-        let next_sequence = next_sequence + spares.len() as u64;
+        let newest = spares.back().map_or(active, |spare| spare.header);
         Self {
+            next_sequence: newest.sequence + 1,
+            next_bytes: allocator.segment_bytes.min(2 * newest.bytes),
+            wanted_bytes: 0,
             allocator,
             spares,
-            next_sequence,
             released: VecDeque::new(),
             current_job: None,
             failed: None,
@@ -264,6 +162,28 @@ impl SegmentPool {
         self.spares.len()
     }
 
+    /// Returns how many spares the log uses up on its way to one of at least `bytes` bytes. If none is that large, this
+    /// includes one that has yet to be created.
+    pub(super) fn spares_until(&self, bytes: u32) -> usize {
+        1 + self.spares.iter().take_while(|spare| spare.header.bytes < bytes).count()
+    }
+
+    fn has_spare_of(&self, bytes: u32) -> bool {
+        self.spares.iter().any(|spare| spare.header.bytes >= bytes)
+    }
+
+    /// Makes the next jobs create a spare of at least `bytes` bytes, unless there is one.
+    pub(super) fn ask_for(&mut self, bytes: u32) {
+        if !self.has_spare_of(bytes) {
+            self.wanted_bytes = self.wanted_bytes.max(bytes);
+            self.grow_to(bytes.next_power_of_two());
+        }
+    }
+
+    fn grow_to(&mut self, bytes: u32) {
+        self.next_bytes = self.next_bytes.max(bytes).min(self.allocator.segment_bytes);
+    }
+
     /// Whether the last attempt to create a spare failed.
     pub(super) fn has_failed(&self) -> bool {
         self.failed.is_some()
@@ -271,8 +191,7 @@ impl SegmentPool {
 
     /// Adds a segment that the log no longer needs. Segments are added in order.
     pub(super) fn add_released(&mut self, sequence: u64, bytes: u32) {
-        self.released
-            .push_back(ReleasedSegment { sequence, reusable: bytes == self.allocator.segment_bytes });
+        self.released.push_back(ReleasedSegment { sequence, bytes, is_unusable: false });
     }
 
     /// Returns the next job, or `None` if there is no work or the previous job is still outstanding. After a
@@ -296,17 +215,18 @@ impl SegmentPool {
 
     /// Returns the next spare. Creates one if none is ready.
     pub(super) fn take(&mut self) -> Result<EmptySegment, WalError> {
-        self.ensure_spare()?;
+        self.ensure_spare(0)?;
         self.spares.pop_front().ok_or_else(|| self.no_space())
     }
 
-    /// Makes sure that a spare segment is ready, and creates one on this thread if necessary. If the last
-    /// attempt to create one failed, this returns [`WalError::NoSpace`] and leaves the retry to a background
-    /// job.
-    pub(super) fn ensure_spare(&mut self) -> Result<(), WalError> {
-        if !self.spares.is_empty() {
+    /// Makes sure that a spare segment of at least `bytes` bytes is ready, and creates one on this thread if
+    /// necessary. If the last attempt to create one failed, this returns [`WalError::NoSpace`] and leaves the retry
+    /// to a background job.
+    pub(super) fn ensure_spare(&mut self, bytes: u32) -> Result<(), WalError> {
+        if self.has_spare_of(bytes) {
             return Ok(());
         }
+        self.ask_for(bytes);
 
         // Normally a job that has not started is cancelled, and its work is done below. After a failure, only
         // jobs retry, so a pending job must be kept.
@@ -314,7 +234,7 @@ impl SegmentPool {
         self.collect_job(wait);
 
         // This may take several rounds, because a task that removes a file produces no spare.
-        while self.spares.is_empty() {
+        while !self.has_spare_of(bytes) {
             if self.failed.is_some() {
                 return Err(self.no_space());
             }
@@ -330,20 +250,19 @@ impl SegmentPool {
         Ok(())
     }
 
-    /// Reserves disk space for `bytes` bytes of records in the next spare.
-    pub(super) fn reserve_in_next(&mut self, bytes: usize) -> Result<(), WalError> {
-        self.ensure_spare()?;
-        let Some(EmptySegment { header, region }) = self.spares.front_mut() else {
-            return Err(self.no_space());
-        };
+    /// Reserves disk space up to the offset `end` in the first spare that is so large, and in the spares before it.
+    pub(super) fn reserve_in_spares(&mut self, end: u32) -> Result<(), WalError> {
+        self.ensure_spare(end)?;
 
-        // The file is preallocated, so only a copy-on-write file system needs more space to overwrite it.
-        if !region.is_copy_on_write() {
-            return Ok(());
+        let needed = self.spares_until(end);
+        for EmptySegment { header, region } in self.spares.iter_mut().take(needed) {
+            // The file is preallocated, so only a copy-on-write file system needs more space to overwrite it.
+            if region.is_copy_on_write() {
+                let reserved = write_zeros(&mut **region, RECORDS_START, header.bytes.min(end));
+                reserved.map_err(self.allocator.files.io_error("write", &name_of(header.sequence)))?;
+            }
         }
-        let end = RECORDS_START as usize + bytes;
-        let reserved = write_zeros(&mut **region, RECORDS_START, header.bytes.min(end as u32));
-        reserved.map_err(self.allocator.files.io_error("write", &name_of(header.sequence)))
+        Ok(())
     }
 
     /// Puts an unused spare back.
@@ -359,6 +278,8 @@ impl SegmentPool {
             // The file system frees the space when the file is closed.
             drop(region);
             self.next_sequence = header.sequence;
+            self.next_bytes = header.bytes;
+            self.wanted_bytes = 0;
             self.failed = Some(why);
             self.requests_to_skip = REQUESTS_TO_SKIP;
             self.allocator.files.remove(&name_of(header.sequence))?;
@@ -392,17 +313,21 @@ impl SegmentPool {
     fn task(&self) -> Option<SpareTask> {
         let sequence = self.next_sequence;
         match self.released.front() {
-            Some(ReleasedSegment { sequence: released, reusable: true })
-                if self.spares.len() < SPARES_MAX =>
-            {
-                Some(SpareTask::Recycle { released: *released, sequence })
+            Some(oldest) if self.should_recycle(oldest) => {
+                Some(SpareTask::Recycle { released: oldest.sequence, sequence })
             }
-            Some(ReleasedSegment { sequence: released, .. }) => {
-                Some(SpareTask::Remove { released: *released })
-            }
-            None if self.spares.is_empty() => Some(SpareTask::Create { sequence }),
-            None => None,
+            Some(oldest) => Some(SpareTask::Remove { released: oldest.sequence }),
+            None if self.has_spare_of(self.wanted_bytes) => None,
+            None => Some(SpareTask::Create { sequence, bytes: self.next_bytes }),
         }
+    }
+
+    /// A file from the time when the log was small is normally removed. On a full disk it is kept, because the space
+    /// that it frees would not be enough for a new file.
+    fn should_recycle(&self, released: &ReleasedSegment) -> bool {
+        let full_size = self.allocator.segment_bytes;
+        let has_good_size = released.bytes == full_size || (released.bytes < full_size && self.has_failed());
+        has_good_size && !released.is_unusable && self.spares.len() < SPARES_MAX
     }
 
     /// Takes the result of the outstanding background job, if it has finished. `wait` says what to do if it
@@ -440,6 +365,10 @@ impl SegmentPool {
         }
         if let Some(spare) = made {
             assert_eq!(spare.header.sequence, self.next_sequence, "spares come in order");
+            if spare.header.bytes >= self.wanted_bytes {
+                self.wanted_bytes = 0;
+            }
+            self.grow_to(2 * spare.header.bytes);
             self.spares.push_back(spare);
             self.next_sequence += 1;
         }
@@ -448,7 +377,7 @@ impl SegmentPool {
 
     fn on_failure(&mut self, task: SpareTask, why: String) {
         if let (SpareTask::Recycle { .. }, Some(oldest)) = (task, self.released.front_mut()) {
-            oldest.reusable = false;
+            oldest.is_unusable = true;
         }
         self.failed = Some(why);
     }

@@ -1,10 +1,9 @@
 //! Decides whether the log has room for another record. When the disk fills up, the remaining room is
 //! reserved for writes that free space, so that users can still delete keys.
 
+use super::active_segment::segment_bytes_for;
 use super::error::WalError;
 use super::log::Wal;
-use super::opening::OPENING_BYTES_MAX;
-use super::record;
 use super::segment::name_of;
 use super::segment_pool::WaitMode;
 
@@ -31,7 +30,7 @@ impl Wal {
         self.pool.collect_job(WaitMode::NonBlocking);
         if !self.has_spares_for(payload_bytes, reserve) {
             // Ignore the error. Whatever prevents creating a spare is reported below as a lack of space.
-            let _ = self.pool.ensure_spare();
+            let _ = self.pool.ensure_spare(self.spare_bytes_for(payload_bytes));
             if !self.has_spares_for(payload_bytes, reserve) {
                 // If the log's files were deleted, "no space" would be the wrong error. Accept the write, so
                 // that the next sync reports the deletion.
@@ -59,6 +58,8 @@ impl Wal {
             self.check_disk_space(payload_bytes, reserve)?;
             return Ok(true);
         }
+
+        self.pool.ask_for(self.spare_bytes_for(payload_bytes));
         if expects_spare {
             return Ok(false);
         }
@@ -83,24 +84,24 @@ impl Wal {
         reserve: WriteClass,
     ) -> Result<(), WalError> {
         loop {
-            let needs_next_segment = !self.active.fits(payload_bytes);
-            let spares_needed = usize::from(needs_next_segment);
-            match self.try_reserve(payload_bytes, needs_next_segment) {
+            match self.try_reserve(payload_bytes) {
+                Ok(()) => return Ok(()),
                 Err(WalError::NoSpace { why, .. })
-                    if reserve == WriteClass::Freeing && self.pool.ready_count() > spares_needed =>
+                    if reserve == WriteClass::Freeing
+                        && self.pool.ready_count() > self.spares_used_by(payload_bytes) =>
                 {
                     self.pool.remove_last(why)?;
                 }
-                other => return other,
+                Err(error) => return Err(error),
             }
         }
     }
 
     /// Makes one attempt to reserve disk space for a record, without deleting anything to make room.
-    fn try_reserve(&mut self, payload_bytes: usize, in_next_segment: bool) -> Result<(), WalError> {
+    fn try_reserve(&mut self, payload_bytes: usize) -> Result<(), WalError> {
         self.repair()?;
-        if in_next_segment {
-            return self.pool.reserve_in_next(OPENING_BYTES_MAX + record::size_of(payload_bytes));
+        if !self.active.fits(payload_bytes) {
+            return self.pool.reserve_in_spares(segment_bytes_for(payload_bytes));
         }
 
         // Format the file name only if there is an error, because this code runs twice for every write.
@@ -123,14 +124,28 @@ impl Wal {
     /// it may use the second half of the active segment only if a spare is ready. After creating a spare has
     /// failed, an ordinary write must leave a whole spare unused, and is refused if there is none.
     fn has_spares_for(&self, payload_bytes: usize, reserve: WriteClass) -> bool {
-        let needs_next_segment = !self.active.fits(payload_bytes);
+        let used = self.spares_used_by(payload_bytes);
         let is_half_full = self.active.end > self.active.bytes / 2;
         let needed = match reserve {
-            WriteClass::Freeing => usize::from(needs_next_segment),
-            WriteClass::Ordinary if self.pool.has_failed() => 1 + usize::from(needs_next_segment),
-            WriteClass::Ordinary => usize::from(needs_next_segment || is_half_full),
+            WriteClass::Freeing => used,
+            WriteClass::Ordinary if self.pool.has_failed() => used + 1,
+            WriteClass::Ordinary => used.max(usize::from(is_half_full)),
         };
         self.pool.ready_count() >= needed
+    }
+
+    /// Returns how many spares the log has to take before a record with `payload_bytes` of payload fits.
+    fn spares_used_by(&self, payload_bytes: usize) -> usize {
+        if self.active.fits(payload_bytes) {
+            0
+        } else {
+            self.pool.spares_until(segment_bytes_for(payload_bytes))
+        }
+    }
+
+    /// Returns the least size of the spare that this record needs. It is 0 if the record fits into the active segment.
+    fn spare_bytes_for(&self, payload_bytes: usize) -> u32 {
+        if self.active.fits(payload_bytes) { 0 } else { segment_bytes_for(payload_bytes) }
     }
 
     pub(super) fn check_size(&self, payload_bytes: usize) -> Result<(), WalError> {

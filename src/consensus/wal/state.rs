@@ -3,6 +3,8 @@
 //! Appending and recovery both update the state through [`LogState::apply`], so the state after a restart
 //! cannot differ from the state before it.
 
+use std::sync::Arc;
+
 use crate::base::model::entry::{EntryId, HardState, LogAppend};
 use crate::base::model::ids::{LogIndex, Term};
 
@@ -24,15 +26,22 @@ pub(super) struct LogState {
     /// The entry before the first one in the log.
     before: EntryId,
     /// The terms of the entries, run-length encoded. Each element gives a term and the index of the first
-    /// entry with that term.
-    terms: Vec<(LogIndex, Term)>,
+    /// entry with that term. They are shared, because each append works on a copy of the state.
+    terms: Arc<Vec<(LogIndex, Term)>>,
     last: EntryId,
 }
 
 impl LogState {
     /// Creates the state of a log whose first entry follows `before`.
     pub(super) fn after(before: EntryId, hard_state: Option<HardState>, snapshot: Option<EntryId>) -> Self {
-        Self { hard_state, snapshot, committed: LogIndex::default(), before, terms: Vec::new(), last: before }
+        Self {
+            hard_state,
+            snapshot,
+            committed: LogIndex::default(),
+            before,
+            terms: Arc::default(),
+            last: before,
+        }
     }
 
     /// Index of the first entry. If the log is empty, the index that the next entry will get.
@@ -83,7 +92,7 @@ impl LogState {
             };
         }
 
-        self.terms.retain(|(first, _)| *first < from);
+        Arc::make_mut(&mut self.terms).retain(|(first, _)| *first < from);
         self.last = match self.terms.last() {
             Some((_, term)) => EntryId { term: *term, index: from.previous() },
             None => self.before,
@@ -96,7 +105,7 @@ impl LogState {
             return Err("an entry does not follow the one before");
         }
         if self.terms.last().is_none_or(|(_, term)| *term != id.term) {
-            self.terms.push((id.index, id.term));
+            Arc::make_mut(&mut self.terms).push((id.index, id.term));
         }
         self.last = id;
         Ok(())
@@ -151,15 +160,15 @@ impl LogState {
         let Some(term) = self.term_at(index) else { return };
         self.before = EntryId { term, index };
         if index == self.last.index {
-            self.terms.clear();
+            Arc::make_mut(&mut self.terms).clear();
             return;
         }
 
         // Drop the terms that end before the new first entry, and let the oldest remaining term start there.
         let first = index.next();
         let later = self.terms.partition_point(|(start, _)| *start <= first);
-        self.terms.drain(..later.saturating_sub(1));
-        if let Some((start, _)) = self.terms.first_mut() {
+        Arc::make_mut(&mut self.terms).drain(..later.saturating_sub(1));
+        if let Some((start, _)) = Arc::make_mut(&mut self.terms).first_mut() {
             *start = first;
         }
     }

@@ -142,7 +142,7 @@ impl RecoverableDirectory {
         wal::write_snapshot(&disk, &header, |writer| content.write(writer, &AtomicBool::new(false)))?;
         let hard_state =
             HardState { term, vote: None, min_log_position: LogPosition::default(), ..hard_state };
-        recovery.replace_log(new.wal.salt_seed, identity, hard_state, last)?.close()?;
+        recovery.replace_log(new.wal, identity, hard_state, last)?.close()?;
 
         // The stop file keeps a permanently stopped member from starting. Remove it only after the log is
         // replaced. Otherwise an interrupted recovery would let a stopped member start again with its old

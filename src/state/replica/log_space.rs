@@ -10,8 +10,7 @@ pub const LOG_SIZES_MAX: u64 = 4;
 /// if a member that is receiving a snapshot will need them.
 const LOG_SIZES_KEPT: u64 = 3;
 
-/// A full log keeps `segment_bytes / VOTE_RESERVE_DIVISOR` bytes free, so that it can still record Raft's
-/// votes and terms.
+/// A full log keeps a sixteenth of its active segment free, so that it can still record Raft's votes and terms.
 const VOTE_RESERVE_DIVISOR: u32 = 16;
 
 /// Whether the log has space for a record.
@@ -65,7 +64,7 @@ impl Replica {
     /// Whether the log can store `bytes` bytes of commands that free space, such as deletes. Even these must
     /// leave room for Raft's votes and terms, because a member fails if it cannot record them.
     pub(super) fn has_space_to_free(&mut self, bytes: usize) -> bool {
-        let reserve = self.config.wal.segment_bytes / VOTE_RESERVE_DIVISOR;
+        let reserve = self.wal.as_ref().map_or(0, Wal::active_bytes) / VOTE_RESERVE_DIVISOR;
         let bytes = (bytes + reserve as usize).min(self.record_bytes_max()).max(bytes);
         matches!(self.space(bytes, WriteClass::Freeing), Availability::Ready)
     }

@@ -18,7 +18,7 @@ use super::{Outputs, Replica};
 use crate::base::model::entry::{EntryId, HardState};
 use crate::base::model::ids::MemberId;
 use crate::consensus::raft::{InitialState, Raft};
-use crate::consensus::wal::{self, Identity, Recovery, SnapshotKind, WalError};
+use crate::consensus::wal::{self, Identity, Recovery, SnapshotKind, WalConfig, WalError};
 
 impl Replica {
     /// Whether [`Replica::rejoin`] may be called: the replica has stopped, its log has not failed, and no
@@ -64,7 +64,8 @@ impl Replica {
         };
         known.hard_state = HardState { term: applied.term, boot: self.raft.boot(), ..HardState::default() };
         let identity = Identity { member, ..self.identity };
-        self.wal = Some(recovery.replace_log(seed, identity, known.hard_state, applied)?);
+        let config = WalConfig { salt_seed: seed, ..self.config.wal };
+        self.wal = Some(recovery.replace_log(config, identity, known.hard_state, applied)?);
 
         // Reset everything in memory that belonged to the old member.
         self.identity = identity;

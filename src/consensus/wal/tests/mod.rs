@@ -5,6 +5,7 @@ mod corruption;
 mod files;
 mod full_disk;
 mod golden;
+mod growth;
 mod lifecycle;
 mod power_loss;
 mod read;

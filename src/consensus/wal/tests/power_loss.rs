@@ -7,6 +7,8 @@ use crate::test_sizes::quick_and_long;
 /// and must therefore survive.
 struct PowerLossRun {
     seed: u64,
+    /// Factor for the sizes of segments, entries and the disk. With a large one, the log has to grow.
+    scale: u32,
     random: Random,
     disk: SimulatedDisk,
     /// The state of the log when it was last opened, all of which is durable.
@@ -24,9 +26,10 @@ struct PowerLossRun {
 }
 
 impl PowerLossRun {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, scale: u32) -> Self {
         Self {
             seed,
+            scale,
             random: Random(seed),
             disk: SimulatedDisk::new(),
             base: Model::default(),
@@ -40,7 +43,7 @@ impl PowerLossRun {
     }
 
     fn config(&mut self) -> WalConfig {
-        WalConfig { segment_bytes: 16 << 10, salt_seed: self.random.below(3) }
+        WalConfig { segment_bytes: (16 << 10) * self.scale, salt_seed: self.random.below(3) }
     }
 
     /// Returns the expected state of the log if all appends so far survive.
@@ -177,7 +180,9 @@ impl PowerLossRun {
             17 => self.snapshot(wal),
             18 => match self.random.below(12) {
                 0..=2 => self.disk.fail_sync(self.random.below(4)),
-                3 => self.disk.set_capacity(Some((1 + self.random.below(5)) << 14)),
+                3 => self
+                    .disk
+                    .set_capacity(Some((1 + self.random.below(5)) * u64::from(self.scale.div_ceil(2) << 14))),
                 4..=6 => self.disk.set_capacity(None),
                 7 => self.disk.fail_write(self.random.below(6)),
                 8 => self.disk.set_copies_on_write(self.random.one_in(2)),
@@ -226,7 +231,7 @@ impl PowerLossRun {
             self.stamp += 1;
             let bytes = if self.random.one_in(6) { self.random.below(5_000) } else { self.random.below(300) };
             let mut payload = self.stamp.to_le_bytes().to_vec();
-            payload.resize(8 + bytes as usize, self.stamp as u8);
+            payload.resize(8 + bytes as usize * self.scale as usize, self.stamp as u8);
             batch.entries.push(entry(term, index, &payload));
         }
         batch
@@ -266,14 +271,26 @@ impl PowerLossRun {
     }
 }
 
-fn acknowledged_appends_survive_power_loss(seeds: u64) {
+/// Plays `count` seeds, from `SPINNEY_SEED` or from 0.
+fn play_seeds(count: u64, scale: u32) {
+    let first = std::env::var("SPINNEY_SEED").map_or(0, |seed| seed.parse().unwrap());
     let mut crashes = 0;
-    for seed in 0..seeds {
-        let mut run = PowerLossRun::new(seed);
+    for seed in first..first + count {
+        let mut run = PowerLossRun::new(seed, scale);
         run.play(12);
         crashes += run.crashes;
     }
-    assert!(crashes > 3 * seeds, "{crashes}");
+    assert!(crashes > 3 * count, "{crashes}");
+}
+
+fn acknowledged_appends_survive_power_loss(seeds: u64) {
+    play_seeds(seeds, 1);
 }
 
 quick_and_long!(acknowledged_appends_survive_power_loss, 8, 1_500);
+
+#[test]
+#[ignore = "long"]
+fn acknowledged_appends_survive_power_loss_while_the_log_grows() {
+    play_seeds(12, 128);
+}

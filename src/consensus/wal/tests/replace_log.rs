@@ -41,7 +41,7 @@ fn end_of(disk: &SimulatedDisk, name: &str) -> usize {
 }
 
 fn replace(disk: &SimulatedDisk, snapshot: EntryId) -> Result<Wal, WalError> {
-    scan(disk)?.replace_log(3, REPLACEMENT, hard_state(), snapshot)
+    scan(disk)?.replace_log(WalConfig { salt_seed: 3, ..CONFIG }, REPLACEMENT, hard_state(), snapshot)
 }
 
 #[test]
