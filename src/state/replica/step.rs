@@ -16,11 +16,6 @@ use crate::consensus::wal::{Identity, WalError};
 /// Maximum size of the entries that are read from the log at once to be applied.
 const APPLIED_BYTES: u64 = 1 << 20;
 
-/// Before it applies at least this many entries, the replica asks for a sync of newer appends, so that the
-/// disk can work in the meantime. Fewer entries are applied so quickly that the sync can wait for
-/// [`Replica::flush`], where it may cover more appends.
-const OVERLAPPED_ENTRIES_MIN: usize = 32;
-
 /// The log time that a leader has attached to an append or a heartbeat.
 struct LeaderTime {
     leader: MemberId,
@@ -401,12 +396,6 @@ impl Replica {
                 }
             }
             RaftOutput::Apply(entries) => {
-                if entries.len() >= OVERLAPPED_ENTRIES_MIN
-                    && !self.config.defers_syncs
-                    && let Some(job) = self.begin_sync()
-                {
-                    outputs.push(Output::Sync(job));
-                }
                 return self.apply(entries.into(), outputs).or_else(|| self.check_later_boot());
             }
             RaftOutput::ApplyStored { first, last } => {

@@ -9,8 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::Sender;
-
 use super::config::{ClusterConfig, without_scheme};
 use super::join_protocol::{Addresses, OUTSIDER};
 use super::standing::Standing;
@@ -25,7 +23,7 @@ use crate::engine::clock::Clock;
 use crate::error::{Error, explain};
 use crate::lineage::{DataSummary, Gate, OwnState, Profile, StopKind, StopReason};
 use crate::state::replica::wire::{Extras, VERSION_WITH_EXTRAS, VERSION_WITH_SPACE_REPORT};
-use crate::state::replica::{ClockReading, Input, Output, Outputs, Replica, SyncJob};
+use crate::state::replica::{ClockReading, Input, Output, Replica};
 use pending_requests::{PendingRequest, PendingRequests};
 use votes::Votes;
 
@@ -40,8 +38,6 @@ pub(crate) struct LocalMember {
     /// The actions that Raft and the state machine have asked for, such as sending a message or syncing the
     /// log, and that the event loop has yet to carry out.
     pub(crate) outputs: Vec<Output>,
-    /// Sends syncs of the log to the thread that runs them.
-    syncs: Sender<SyncJob>,
     pub(crate) clock: Clock,
     pub(crate) endpoint: Arc<Endpoint>,
     pub(crate) status: Arc<SharedStatus>,
@@ -72,32 +68,10 @@ pub(crate) struct LocalMember {
     pub(crate) close_deadline: Option<Instant>,
 }
 
-/// Collects the outputs of one step of the replica, but starts a sync immediately.
-///
-/// Under load, the message that brings a follower new entries also commits the previous ones. If the sync
-/// started only after the step, the leader would have to wait while the follower applies those.
-struct StepOutputs<'a> {
-    outputs: &'a mut Vec<Output>,
-    syncs: &'a Sender<SyncJob>,
-    health: &'a mut Health,
-    clock: &'a Clock,
-}
-
-impl Outputs for StepOutputs<'_> {
-    fn push(&mut self, output: Output) {
-        let Output::Sync(job) = output else { return self.outputs.push(output) };
-        self.health.sync_started(self.clock.read().running);
-        let _ = self.syncs.send(job);
-        // If the disk thread wakes on this core, let it reach the disk before this thread applies entries.
-        std::thread::yield_now();
-    }
-}
-
 impl LocalMember {
     pub(crate) fn new(
         replica: Replica,
         standing: Standing,
-        syncs: Sender<SyncJob>,
         clock: Clock,
         endpoint: &Arc<Endpoint>,
         status: &Arc<SharedStatus>,
@@ -106,7 +80,6 @@ impl LocalMember {
         Self {
             replica,
             outputs: Vec::new(),
-            syncs,
             clock,
             endpoint: Arc::clone(endpoint),
             status: Arc::clone(status),
@@ -127,14 +100,13 @@ impl LocalMember {
     }
 
     /// Passes `input` to the replica, which combines Raft, the log and the tree. The actions that it asks for
-    /// collect in `self.outputs`, except for a sync, which starts immediately.
+    /// collect in `self.outputs`.
     pub(crate) fn step(&mut self, input: Input) {
         self.step_at(self.clock.read(), input);
     }
 
     pub(crate) fn step_at(&mut self, now: ClockReading, input: Input) {
-        let Self { replica, outputs, syncs, health, clock, .. } = self;
-        replica.step(now, input, &mut StepOutputs { outputs, syncs, health, clock });
+        self.replica.step(now, input, &mut self.outputs);
         self.votes.note_membership(&self.endpoint, self.replica.raft());
     }
 

@@ -147,8 +147,7 @@ pub(super) fn start(
     let shared = Shared::new(identity, config, clock, replica.state());
     let next_latch = Arc::default();
     let last_commit = replica.raft().committed();
-    let mut local =
-        LocalMember::new(replica, standing, workers.syncs.clone(), clock, &endpoint, &status, cluster);
+    let mut local = LocalMember::new(replica, standing, clock, &endpoint, &status, cluster);
     local.outputs = outputs;
     if is_bootstrapping {
         local.step(Input::BootstrapReplies(first_round.founder_replies));
