@@ -114,9 +114,9 @@ impl Election {
 
 /// Returns the leader of the election at `key`, which is the first entry in the queue of that lock.
 fn leader(store: &Store, key: &str) -> Option<Leader> {
-    let queue = queue::read(&store.view(), &super::parse(key).ok()?);
-    let first = queue.into_iter().next()?;
-    Some(Leader { value: String::from_utf8_lossy(&first.value).into_owned(), token: first.token })
+    let view = store.view();
+    let first = queue::first(&view, &super::parse(key).ok()?)?;
+    Some(Leader { value: String::from_utf8_lossy(first.value).into_owned(), token: first.token })
 }
 
 /// Receives the leader changes of an election, from [`Election::leaders`]. It does not keep the store open.

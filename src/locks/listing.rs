@@ -88,14 +88,14 @@ pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<LockListEntry> {
     let mut holds = true;
     for (position, (file, contender)) in files.into_iter().zip(&queue).enumerate() {
         // The queue is first come, first served, so everyone behind a waiter is waiting too.
-        holds = holds
-            && queue::blockers(node.key(), &queue[..position], contender.mode).is_ok_and(<[_]>::is_empty);
+        let ahead = queue[..position].iter().rev().copied();
+        holds = holds && queue::blockers(node.key(), ahead, contender.mode).is_ok_and(|keys| keys.is_empty());
         entries.push(LockListEntry {
             key: node.key().clone(),
             state: if holds { LockRole::Holds } else { LockRole::Waits },
             mode: Some(contender.mode.to_string()),
             token: Some(contender.token),
-            value: String::from_utf8_lossy(&contender.value).into_owned(),
+            value: String::from_utf8_lossy(contender.value).into_owned(),
             age_ms: joined_at(file.value()).map(|time| millis(now.since(time))),
             ..entry(file)
         });

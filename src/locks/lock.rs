@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use super::lease::Lease;
 use super::ledger::{LeaseKind, Target};
-use super::{Loss, TTL_DEFAULT, leases, queue};
+use super::queue::{self, Contender};
+use super::{Loss, TTL_DEFAULT, leases};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::node::leased::{self, LockMode};
@@ -82,7 +83,7 @@ impl LockBuilder {
             let (lock, mode) = self.check()?;
             let check = |view: &View| {
                 queue::check(view, &lock)?;
-                queue::blockers(&lock, &queue::read(view, &lock), mode).map(drop)
+                queue::blockers(&lock, queue::ahead(view, &lock, None), mode).map(drop)
             };
             if check(&self.store.view()).is_err() {
                 // The local data may be stale, so check again with the latest data before failing.
@@ -119,10 +120,10 @@ impl LockBuilder {
             let released = leases::released(&self.store, &lock);
             let view = self.store.latest().await?;
             queue::check(&view, &lock)?;
-            let mut queue = queue::read(&view, &lock);
+            let ahead = queue::ahead(&view, &lock, None).filter(|other| !released.contains(other.key));
+            let is_taken = !queue::blockers(&lock, ahead, mode)?.is_empty();
             drop(view);
-            queue.retain(|contender| !released.contains(&contender.key));
-            if !queue::blockers(&lock, &queue, mode)?.is_empty() {
+            if is_taken {
                 return Ok(None);
             }
 
@@ -193,13 +194,11 @@ impl QueuePlace {
     /// Returns the keys ahead in the queue that this entry must wait for. An empty list means that it holds
     /// the lock.
     fn blockers(&self, view: &View, lock: &Key, mode: LockMode) -> Result<Vec<Key>, Error> {
-        let queue = queue::read(view, lock);
-        let Some(position) = queue.iter().position(|contender| contender.key == self.key) else {
+        if view.root().descendant(&self.key).and_then(Contender::read).is_none() {
             let loss = self.lease.status().loss.unwrap_or(Loss::Expired);
             return Err(Error::LeaseLost { key: self.key.clone(), loss });
-        };
-        let blockers = queue::blockers(lock, &queue[..position], mode)?;
-        Ok(blockers.iter().map(|contender| contender.key.clone()).collect())
+        }
+        queue::blockers(lock, queue::ahead(view, lock, Some(&self.key)), mode)
     }
 
     /// Waits until one of the keys in `blockers` changes at or after the index `since`. Fails if our own entry

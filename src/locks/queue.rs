@@ -9,7 +9,10 @@
 //!   /jobs/reindex/00000000000000000022   exclusive e411…⏎web-3     watches 21
 //! ```
 //! The first line of the file contains the mode and a random id. The rest is the label that the contender has
-//! chosen. A waiter watches only the keys that block it, so a release wakes only the next in line.
+//! chosen. A waiter watches only the keys that block it, so a release wakes only the next in line. It
+//! reads the queue backwards from its own key, and no further than it must, so a long queue costs no more than a short one.
+
+use std::iter::successors;
 
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -29,33 +32,50 @@ pub(super) const ID_TIME_MASK: u64 = (1 << 44) - 1;
 /// earlier versions accept it in the directory of a lock.
 pub(super) const JOB_RECORD_NAME: &str = "_done";
 
+/// Maximum number of keys that [`check`] examines. A directory of other data is recognized by its first few keys.
+const CHECKED_KEYS_MAX: usize = 32;
+
 /// A holder of a lock, or a waiter for it. The holders are at the front of the queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Contender {
-    pub(super) key: Key,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Contender<'a> {
+    pub(super) key: &'a Key,
     pub(super) token: Index,
     pub(super) mode: LockMode,
     /// The label that the contender has chosen to identify itself, such as a host name.
-    pub(super) value: Vec<u8>,
+    pub(super) value: &'a [u8],
 }
 
-impl Contender {
+impl<'a> Contender<'a> {
     /// Parses `node` as an entry of a lock's queue. Returns `None` if it is any other node, including a copy
     /// of a former entry.
-    pub(super) fn read(node: &Node) -> Option<Self> {
+    pub(super) fn read(node: &'a Node) -> Option<Self> {
         let (token, mode, value) = decode_contender(node.name(), node.value())?;
         // A real entry is named after its own creation index, whereas a copy was created at another index.
         if token != node.created() {
             return None;
         }
-        Some(Self { key: node.key().clone(), token, mode, value: value.to_vec() })
+        Some(Self { key: node.key(), token, mode, value })
     }
 }
 
-/// Returns the holders and waiters in the directory `lock`, in queue order. Other keys there are ignored.
-pub(super) fn read(view: &View, lock: &Key) -> Vec<Contender> {
-    let Some(directory) = view.root().descendant(lock) else { return Vec::new() };
-    directory.children().filter_map(Contender::read).collect()
+/// Returns the oldest contender in the directory `lock`. Other keys there are ignored.
+pub(super) fn first<'a>(view: &'a View, lock: &Key) -> Option<Contender<'a>> {
+    view.root().descendant(lock)?.children().find_map(Contender::read)
+}
+
+/// Iterates over the contenders of `lock` that are ahead of the one with the key `own`, nearest first. Without `own`,
+/// these are all contenders.
+pub(super) fn ahead<'a>(
+    view: &'a View,
+    lock: &Key,
+    own: Option<&Key>,
+) -> impl Iterator<Item = Contender<'a>> + use<'a> {
+    let entries = view.root().descendant(lock).and_then(Node::entries);
+    let nearest = entries.and_then(|entries| match own {
+        Some(own) => entries.before(own.name()),
+        None => entries.last(),
+    });
+    successors(nearest, move |node| entries?.before(node.name())).filter_map(Contender::read)
 }
 
 /// Checks that the key `lock` is used for nothing but locks. Other locks may be below it.
@@ -68,12 +88,14 @@ pub(super) fn check(view: &View, lock: &Key) -> Result<(), Error> {
 
     let is_other = |node: &&Node| !node.is_dir() && decode_contender(node.name(), node.value()).is_none();
     let reason = match view.get(lock) {
-        Ok(directory) if directory.is_dir() => match directory.descendants().find(is_other) {
-            Some(node) => {
-                format!("{} is in its directory: give the lock a directory of its own", node.key())
+        Ok(directory) if directory.is_dir() => {
+            match directory.descendants().take(CHECKED_KEYS_MAX).find(is_other) {
+                Some(node) => {
+                    format!("{} is in its directory: give the lock a directory of its own", node.key())
+                }
+                None => return Ok(()),
             }
-            None => return Ok(()),
-        },
+        }
         Ok(_) => "the key is a file, not a lock".to_owned(),
         Err(Error::KeyNotFound { .. }) => return Ok(()),
         Err(Error::NotADirectory { key, .. }) => format!("{key} is a file"),
@@ -82,34 +104,37 @@ pub(super) fn check(view: &View, lock: &Key) -> Result<(), Error> {
     Err(Error::InvalidLock { key: Some(lock.clone()), reason })
 }
 
-/// Returns the queue entries that a contender with `mode` must wait for, given the entries `before` it. It
-/// cannot hold the lock until at least one of them is gone. An empty result means that it holds the lock.
+/// Returns the keys that a contender with `mode` must wait for, given the contenders `ahead` of it, nearest first. It
+/// cannot hold the lock until at least one of these keys is gone. An empty result means that it holds the lock.
 ///
-/// Fails if an earlier entry uses an incompatible mode, such as a different number of permits.
+/// Fails if it meets an incompatible mode, such as a different number of permits. A contender holds the lock only
+/// after it has seen all that are ahead of it, so holders never differ in that way.
 pub(super) fn blockers<'a>(
     lock: &Key,
-    before: &'a [Contender],
+    ahead: impl Iterator<Item = Contender<'a>>,
     mode: LockMode,
-) -> Result<&'a [Contender], Error> {
-    if let Some(other) = before.iter().find(|contender| !contender.mode.fits(mode)) {
-        let reason = format!("it is {}, not {}", other.mode.describe(), mode.describe());
-        return Err(Error::InvalidLock { key: Some(lock.clone()), reason });
-    }
+) -> Result<Vec<Key>, Error> {
+    // Only the nearest conflicting contenders count. They may be waiters that give up, so the caller must read the
+    // queue again when one of them disappears.
+    let holders_max = match mode {
+        LockMode::Exclusive | LockMode::Shared => 1,
+        LockMode::Permit(permits) => permits as usize,
+    };
 
-    let last = |count: usize| &before[before.len() - count..];
-    Ok(match mode {
-        // Wait only for the direct predecessor. That may be a waiter that gives up, so the caller must read
-        // the queue again when it disappears.
-        LockMode::Exclusive => last(before.len().min(1)),
-        LockMode::Shared => {
-            match before.iter().rposition(|contender| contender.mode == LockMode::Exclusive) {
-                Some(position) => &before[position..=position],
-                None => &[],
-            }
+    let mut conflicting = Vec::new();
+    for other in ahead {
+        if !other.mode.fits(mode) {
+            let reason = format!("it is {}, not {}", other.mode.describe(), mode.describe());
+            return Err(Error::InvalidLock { key: Some(lock.clone()), reason });
         }
-        LockMode::Permit(permits) if before.len() < permits as usize => &[],
-        LockMode::Permit(permits) => last(permits as usize),
-    })
+        if mode != LockMode::Shared || other.mode != LockMode::Shared {
+            conflicting.push(other.key);
+        }
+        if conflicting.len() == holders_max {
+            return Ok(conflicting.into_iter().cloned().collect());
+        }
+    }
+    Ok(Vec::new())
 }
 
 impl LockMode {
@@ -139,16 +164,16 @@ mod tests {
     /// Returns the tokens that a contender with `mode` waits for, if the entries ahead of it use the modes in
     /// `before`. Those entries get the tokens 1, 2, 3 and so on.
     fn waits_for(before: &[LockMode], mode: LockMode) -> Vec<u64> {
-        let queue: Vec<Contender> = (1..)
-            .zip(before)
-            .map(|(token, &mode)| {
-                let key = Key::parse(&format!("/lock/{token:020}")).unwrap();
-                let token = Index::new(token);
-                Contender { key, token, mode, value: Vec::new() }
-            })
-            .collect();
-        let lock = Key::parse("/lock").unwrap();
-        blockers(&lock, &queue, mode).unwrap().iter().map(|contender| contender.token.get()).collect()
+        let keys: Vec<_> =
+            (1..=before.len()).map(|token| Key::parse(&format!("/lock/{token}")).unwrap()).collect();
+        let queue = keys.iter().zip(before).map(|(key, &mode)| Contender {
+            key,
+            token: Index::default(),
+            mode,
+            value: b"",
+        });
+        let blockers = blockers(&Key::parse("/lock").unwrap(), queue.rev(), mode).unwrap();
+        blockers.iter().rev().map(|key| key.name().parse().unwrap()).collect()
     }
 
     #[test]
@@ -171,6 +196,38 @@ mod tests {
     }
 
     #[test]
+    fn a_waiter_reads_no_further_than_its_blockers() {
+        let key = Key::parse("/lock/1").unwrap();
+        for (mode, needed) in [(LockMode::Exclusive, 1), (LockMode::Permit(3), 3)] {
+            let mut queue =
+                std::iter::repeat_n(Contender { key: &key, token: Index::default(), mode, value: b"" }, 100);
+            assert_eq!(blockers(&key, &mut queue, mode).unwrap().len(), needed);
+            assert_eq!(queue.len(), 100 - needed);
+        }
+    }
+
+    #[test]
+    fn the_queue_is_read_backwards_across_pages_and_other_keys() {
+        let store = Store::in_memory();
+        let lock = Key::parse("/lock").unwrap();
+        let mut keys = Vec::new();
+        for number in 0..300 {
+            let change =
+                store.create_in_order(&lock, encode_contender(LockMode::Shared, number, b"")).unwrap();
+            keys.push(change.key().clone());
+            store.create_in_order(&lock, "no contender").unwrap();
+        }
+        store.set(lock.join(JOB_RECORD_NAME).unwrap(), "").unwrap();
+
+        let view = store.view();
+        let read = |own| ahead(&view, &lock, own).map(|contender| contender.key);
+        assert!(read(None).eq(keys.iter().rev()));
+        for position in [0, 1, 31, 32, 33, 299] {
+            assert!(read(Some(&keys[position])).eq(keys[..position].iter().rev()), "{position}");
+        }
+    }
+
+    #[test]
     fn a_contender_is_read_as_it_was_written() {
         let store = Store::in_memory();
         for (mode, value) in
@@ -179,8 +236,8 @@ mod tests {
             let lock = Key::parse("/locks/a").unwrap();
             let index =
                 store.create_in_order(&lock, encode_contender(mode, u128::MAX - 1, value)).unwrap().index();
-            let queue = read(&store.view(), &lock);
-            let [contender] = &queue[..] else { panic!("{queue:?}") };
+            let view = store.view();
+            let contender = first(&view, &lock).unwrap();
             assert_eq!((contender.token, contender.mode), (index, mode));
             assert_eq!(contender.value, value);
             store.remove(&lock).recursive().send().unwrap();

@@ -97,6 +97,11 @@ impl<T: Named + Clone> Children<T> {
         self.0.as_deref()?.last()
     }
 
+    /// Returns the last child whose name is less than `name`.
+    pub(crate) fn before(&self, name: &str) -> Option<&T> {
+        self.0.as_deref()?.before(name.as_bytes())
+    }
+
     /// Inserts `child`. If a child with the same name exists, it is replaced and returned.
     pub(crate) fn insert(&mut self, child: T) -> Option<T> {
         self.insert_at(child, InsertHint::LastPage)

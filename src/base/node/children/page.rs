@@ -107,6 +107,25 @@ impl<T: Named + Clone> Page<T> {
         }
     }
 
+    /// Returns the last child whose name is less than `name`.
+    pub(super) fn before(&self, name: &[u8]) -> Option<&T> {
+        match self {
+            Self::Small(small) => {
+                let position = small.find(name).unwrap_or_else(|position| position);
+                small.0[position.checked_sub(1)?].as_ref()
+            }
+            Self::Leaf(leaf) => {
+                let position = leaf.slots.partition_point(|slot| slot.name() < name);
+                Some(&leaf.slots[position.checked_sub(1)?].child)
+            }
+            Self::Inner(inner) => {
+                let route = inner.route(name);
+                let in_same_branch = inner.branches[route].page.before(name);
+                in_same_branch.or_else(|| inner.branches[route.checked_sub(1)?].page.last())
+            }
+        }
+    }
+
     pub(super) fn insert(page: &mut Arc<Self>, child: T, hint: InsertHint) -> Inserted<T> {
         let page = Arc::make_mut(page);
 

@@ -436,6 +436,8 @@ fn children_behave_like_a_sorted_map_with_stable_clones(cases: u32) {
         assert_is(&children, &model);
         for probe in &probes {
             prop_assert_eq!(children.get(probe).map(|child| child.0.1), model.get(probe).copied());
+            let before = model.keys().rfind(|name| *name < probe);
+            prop_assert_eq!(children.before(probe).map(Named::name), before.map(String::as_str));
         }
         prop_assert_eq!(children.last().map(Named::name), model.keys().last().map(String::as_str));
         for (old, old_model) in &kept {
