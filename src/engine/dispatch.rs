@@ -21,6 +21,7 @@ use super::admission::{Admission, Reservation, WriteReservations};
 use super::clock::Moment;
 use super::guards::{self, GuardedDirectory, Guards};
 #[cfg(feature = "connect")]
+use super::result::alarms::Alarms;
 use super::result::pending;
 use super::result::pending::{Outcome, Pending, WriteAnswer};
 use super::shared::{CallerWork, Deadline, Shared};
@@ -525,6 +526,11 @@ impl Engine {
     #[cfg(any(feature = "client", feature = "http"))]
     pub(crate) fn problems(&self) -> Vec<HealthProblem> {
         self.log_status().1
+    }
+
+    /// Returns the timers that the higher layers share.
+    pub(crate) fn alarms(&self) -> &Arc<Alarms> {
+        &self.shared.alarms
     }
 
     /// Returns a slot through which a higher layer adds a problem to those of the store.

@@ -60,10 +60,10 @@ pub(crate) use offline::backup::{BackupSummary, read_backup, restore, verify_bac
 pub use offline::new_history::{NewHistory, backup_of};
 pub(crate) use offline::recover::RecoverableDirectory;
 pub use offline::restored_index::RESTORE_INDEX_JUMP;
+pub(crate) use result::alarms::Alarm;
 pub(crate) use result::oneshot::Oneshot;
 pub(crate) use result::pending::sealed::FromWriteResult;
 pub use result::pending::{Outcome, Pending};
-pub(crate) use result::sleep::{Alarm, sleep};
 pub(crate) use shared::Deadline;
 pub(crate) use standalone::StandaloneEngine;
 pub(crate) use stats::{LogStats, SyncTimes};

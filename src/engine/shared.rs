@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use super::admission::Admission;
 use super::clock::Clock;
 use super::config::StoreConfig;
+use super::result::alarms::Alarms;
 use super::result::callbacks::Callbacks;
 use crate::base::options::{TREE_BYTES, hint};
 use crate::base::problem::{HealthProblem, PostedProblems, ProblemKind};
@@ -50,6 +51,7 @@ pub(super) struct Shared {
     pub(super) admission: Arc<Admission>,
     /// Runs the completion callbacks of writes. The engine closes it after it has sent its last result.
     pub(super) callbacks: Arc<Callbacks>,
+    pub(super) alarms: Arc<Alarms>,
     pub(super) posted_problems: Arc<PostedProblems>,
 }
 
@@ -68,6 +70,7 @@ impl Shared {
             state: Arc::clone(state),
             admission,
             callbacks: Arc::default(),
+            alarms: Alarms::new(),
             posted_problems: Arc::default(),
         })
     }

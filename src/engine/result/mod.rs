@@ -5,12 +5,12 @@
 //! holds the receiving end, a [`Pending`](pending::Pending). Start reading there. [`callbacks`] runs
 //! completion callbacks, and [`latch`] wakes all blocked callers of a batch at once.
 
+pub(super) mod alarms;
 pub(super) mod callbacks;
 pub(super) mod latch;
 pub(super) mod oneshot;
 pub(super) mod pending;
 pub(super) mod responder;
-pub(super) mod sleep;
 
 // The files of this folder import their locks from `super::sync_primitives`, so that `tests/thread_orders`
 // can include the files and substitute its own locks.

@@ -19,7 +19,7 @@ use crate::base::model::ids::Timestamp;
 use crate::base::model::rfc3339;
 use crate::base::node::Node;
 use crate::base::problem::notices;
-use crate::engine::{Clock, sleep};
+use crate::engine::Clock;
 use crate::error::{Error, ErrorKind, Loss, explain};
 use crate::locks::{Lock, leases, queue};
 use crate::state::tree::Signed;
@@ -219,7 +219,7 @@ impl JobDriver {
     }
 
     async fn sleep(&self, duration: Duration) -> Result<JobEvent, Error> {
-        let mut timer = pin!(sleep(duration));
+        let mut timer = pin!(self.job.store.engine().alarms().sleep(duration));
         let woken = poll_fn(|context| match self.watch.poll_recv(context) {
             Poll::Ready(Some(_)) => Poll::Ready(Ok(())),
             Poll::Ready(None) => Poll::Ready(Err(Error::Closed)),

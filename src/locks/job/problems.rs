@@ -15,7 +15,7 @@ pub(super) struct JobProblems {
     /// The period of the newest run of this replica.
     period: Option<Timestamp>,
     overrun: Arc<ProblemSlot>,
-    /// Posts `overrun`. This needs a thread, because work that hangs never returns to the driver.
+    /// Posts `overrun`. This needs a timer, because work that hangs never returns to the driver.
     overrun_alarm: Option<Alarm>,
 }
 
@@ -50,7 +50,7 @@ impl JobProblems {
             }
         };
         // If no thread can be started, the work matters more than this warning.
-        self.overrun_alarm = Alarm::after(length, post).ok();
+        self.overrun_alarm = job.store.engine().alarms().after(length, post).ok();
     }
 
     pub(super) fn end_run(&mut self) {

@@ -12,7 +12,7 @@ use crate::base::model::settings_fallback::{
     Candidate, FallbackPlan, FallbackQuestion, SettingsProgress, StateSource,
 };
 use crate::base::node::Node;
-use crate::engine::{Clock, sleep};
+use crate::engine::Clock;
 use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::live::directory;
@@ -69,7 +69,7 @@ impl<T> StartSearch<'_, T> {
             let plan = self.plan(&self.question(problem.clone()), own_record).await?;
             let time_left = Clock::until(deadline);
             if plan.awaits_reports && self.has_leader && !time_left.is_zero() {
-                sleep(pause.min(time_left)).await?;
+                self.store.engine().alarms().sleep(pause.min(time_left)).await?;
                 pause *= 2;
                 continue;
             }

@@ -1,0 +1,162 @@
+//! Timers that work on any async runtime, or on none. Those of a store share one thread, which exists only while a
+//! timer is set.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+use super::oneshot::Oneshot;
+use crate::base::os::calls::Process;
+use crate::base::os::threads::spawn;
+use crate::engine::clock::Clock;
+use crate::error::Error;
+
+/// When an alarm is due, and a number that tells apart alarms of the same instant.
+type AlarmId = (Instant, u64);
+
+/// The timers of one store.
+pub(crate) struct Alarms {
+    state: Mutex<AlarmsState>,
+    /// Wakes the thread when the earliest alarm has changed.
+    changed: Condvar,
+    /// A forked child has no such thread, and may find the mutex locked for ever.
+    process: Process,
+}
+
+#[derive(Default)]
+struct AlarmsState {
+    /// An action may own a task, which may own an alarm. So actions are run and dropped without the lock.
+    actions: BTreeMap<AlarmId, Box<dyn FnOnce() + Send>>,
+    last_number: u64,
+    has_thread: bool,
+}
+
+/// Dropping the alarm cancels it, unless its action has begun.
+pub(crate) struct Alarm {
+    alarms: Arc<Alarms>,
+    id: AlarmId,
+}
+
+impl Alarms {
+    pub(in crate::engine) fn new() -> Arc<Self> {
+        Arc::new(Self { state: Mutex::default(), changed: Condvar::new(), process: Process::current() })
+    }
+
+    /// Runs `action` after `delay`. It must return quickly, because it holds up the other alarms.
+    pub(crate) fn after(
+        self: &Arc<Self>,
+        delay: Duration,
+        action: impl FnOnce() + Send + 'static,
+    ) -> Result<Alarm, Error> {
+        if !self.process.is_current() {
+            return Err(Error::Forked);
+        }
+
+        let mut state = self.state.lock();
+        if !state.has_thread {
+            let alarms = Arc::clone(self);
+            spawn("spinney-timer", move || alarms.run()).map_err(|source| Error::NoThread { source })?;
+            state.has_thread = true;
+        }
+
+        state.last_number += 1;
+        let id = (Clock::deadline(delay), state.last_number);
+        state.actions.insert(id, Box::new(action));
+        if state.earliest() == Some(id) {
+            self.changed.notify_one();
+        }
+        Ok(Alarm { alarms: Arc::clone(self), id })
+    }
+
+    /// Waits for `duration` without blocking the calling thread.
+    pub(crate) async fn sleep(self: &Arc<Self>, duration: Duration) -> Result<(), Error> {
+        let done = Oneshot::new();
+        let sender = Arc::clone(&done);
+        let _alarm = self.after(duration, move || sender.send(()))?;
+        poll_fn(|context| done.poll(context)).await;
+        Ok(())
+    }
+
+    /// Runs each action when it is due, until none is left.
+    fn run(&self) {
+        let mut state = self.state.lock();
+        while let Some(id @ (due, _)) = state.earliest() {
+            if !Clock::until(due).is_zero() {
+                self.changed.wait_until(&mut state, due);
+            } else if let Some(action) = state.actions.remove(&id) {
+                // An action wakes a task of the program. If that panics, the other alarms still need this thread.
+                MutexGuard::unlocked(&mut state, || drop(catch_unwind(AssertUnwindSafe(action))));
+            }
+        }
+        state.has_thread = false;
+    }
+}
+
+impl AlarmsState {
+    fn earliest(&self) -> Option<AlarmId> {
+        self.actions.keys().next().copied()
+    }
+}
+
+impl Drop for Alarm {
+    fn drop(&mut self) {
+        let Alarms { state, changed, process } = &*self.alarms;
+        if !process.is_current() {
+            return;
+        }
+
+        let mut state = state.lock();
+        let action = state.actions.remove(&self.id);
+        if state.actions.is_empty() {
+            changed.notify_one();
+        }
+        drop(state);
+        drop(action);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crossbeam_channel::unbounded;
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(60);
+    const NEVER: Duration = Duration::from_secs(3_600);
+
+    #[test]
+    fn an_earlier_alarm_overtakes_a_later_one_and_survives_a_panic() {
+        let alarms = Alarms::new();
+        let (ring, rung) = unbounded();
+        let late = ring.clone();
+        let cancelled = alarms.after(NEVER, move || _ = late.send("late")).unwrap();
+        let _faulty = alarms.after(Duration::ZERO, || std::panic::resume_unwind(Box::new(()))).unwrap();
+        let _early = alarms.after(Duration::from_millis(1), move || _ = ring.send("early")).unwrap();
+        assert_eq!(rung.recv_timeout(TIMEOUT), Ok("early"));
+
+        drop(cancelled);
+        assert!(rung.recv_timeout(TIMEOUT).is_err_and(|error| error.is_disconnected()));
+    }
+
+    #[test]
+    fn the_thread_ends_with_the_last_alarm_and_starts_with_the_next() {
+        let alarms = Alarms::new();
+        for _ in 0..3 {
+            let (ring, rung) = unbounded();
+            let _soon = alarms.after(Duration::ZERO, move || _ = ring.send(())).unwrap();
+            let never = alarms.after(NEVER, || {}).unwrap();
+            assert_eq!(rung.recv_timeout(TIMEOUT), Ok(()));
+
+            drop(never);
+            let deadline = Clock::deadline(TIMEOUT);
+            while alarms.state.lock().has_thread {
+                assert!(!Clock::until(deadline).is_zero(), "the thread waits for a cancelled alarm");
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        }
+    }
+}
