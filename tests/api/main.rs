@@ -14,6 +14,7 @@ mod bench_comparison;
 mod errors;
 mod expiry;
 mod first_version;
+mod footprint;
 mod fourth_version;
 mod history;
 mod layers;

@@ -105,7 +105,7 @@ pub(crate) struct SharedSettings<T> {
     record_key: OwnRecordKey,
     /// Shows a refused edit among the store's problems.
     refusal: ProblemSlot,
-    /// The thread that watches the directory. It holds only a weak reference to this struct between events,
+    /// Watches the directory. Its callback holds only a weak reference to this struct between events,
     /// so it does not keep the settings alive.
     follower: OnceLock<Subscription>,
 }
@@ -212,8 +212,8 @@ impl<T: Send + Sync + 'static> Live<T> {
         let recorded = shared.publish(store, &shared.progress.lock());
 
         let follower = DirectoryFollower(Arc::downgrade(&shared));
-        let thread = watch.on_event(move |event| follower.follow(&event));
-        let _ = shared.follower.set(thread.map_err(|source| Error::NoThread { source })?);
+        let subscription = watch.on_event(move |event| follower.follow(&event));
+        let _ = shared.follower.set(subscription.map_err(|source| Error::NoThread { source })?);
 
         #[cfg(feature = "settings-file")]
         if let Some(file) = &shared.reader.file {

@@ -6,6 +6,7 @@ use std::task::Waker;
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use parking_lot::Mutex;
 
+use super::callback_pool::CallbackPool;
 use super::filter::Filter;
 use super::history::{self, History};
 use super::stream::{Registration, Watch};
@@ -95,6 +96,7 @@ pub(crate) struct HistoryExcerpt {
 #[derive(Debug)]
 pub(crate) struct Hub {
     pub(super) state: Mutex<HubState>,
+    pub(super) callback_pool: Arc<CallbackPool>,
 }
 
 /// The state that a hub's lock protects.
@@ -159,6 +161,7 @@ impl Hub {
                 messages: Some(messages),
                 start_requested: false,
             }),
+            callback_pool: Arc::default(),
         })
     }
 

@@ -40,8 +40,9 @@
 //! hub's lock; the watcher lags meanwhile, so nothing else is sent to it. No code of the caller runs under
 //! the hub's lock: wakers are collected under the lock and woken after it is released.
 //!
-//! This module reads no clock, does not poll, and starts no thread except in [`Watch::on_event`].
+//! This module reads no clock, does not poll, and starts no threads except those of [`callback_pool`].
 
+mod callback_pool;
 mod catch_up;
 mod filter;
 mod history;

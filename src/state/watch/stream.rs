@@ -191,8 +191,11 @@ impl Watch {
         &self.receiver
     }
 
-    /// Starts a thread that calls `callback` with each event, until the returned [`Subscription`] is dropped
+    /// Calls `callback` with each event on a background thread, until the returned [`Subscription`] is dropped
     /// or the store is closed.
+    ///
+    /// The calls come one at a time and in order, but not always on the same thread, because the subscriptions of a
+    /// store share their threads. A callback that blocks does not delay the others.
     ///
     /// If the callback panics, only its own subscription ends. If the callback owns a handle of the store, it
     /// keeps the store open.
@@ -215,7 +218,13 @@ impl Watch {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn on_event(self, callback: impl FnMut(Event) + Send + 'static) -> io::Result<Subscription> {
-        Subscription::start(self, callback)
+        // If the store is gone, or this is a forked child, a new pool delivers the events that are still queued.
+        let Registration { hub, process, .. } = &self.registration;
+        let pool = match hub.upgrade() {
+            Some(hub) if process.is_current() => Arc::clone(&hub.callback_pool),
+            _ => Arc::default(),
+        };
+        Subscription::start(pool, self, Box::new(callback))
     }
 }
 

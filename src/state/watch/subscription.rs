@@ -1,17 +1,20 @@
 //! [`Subscription`]: a watch that calls a function.
 
-use std::convert::Infallible;
-use std::thread::{self, JoinHandle};
-use std::{fmt, io};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, ThreadId};
+use std::{fmt, io, mem};
 
-use crossbeam_channel::{Receiver, Sender, bounded, select_biased};
+use parking_lot::Mutex;
 
+use super::callback_pool::{CallbackPool, PoolTask};
 use super::stream::Watch;
 use crate::base::model::event::Event;
 use crate::base::os::calls::Process;
-use crate::base::os::threads::spawn;
 
-/// A watch whose events are passed to a callback on a separate thread. [`Watch::on_event`] creates it, and
+/// A watch whose events are passed to a callback on a background thread. [`Watch::on_event`] creates it, and
 /// dropping it ends the watch.
 ///
 /// After the drop has returned, the callback is not running and does not run again. Queued events are
@@ -19,57 +22,143 @@ use crate::base::os::threads::spawn;
 /// last one.
 #[must_use = "dropping it ends the subscription"]
 pub struct Subscription {
-    /// Dropping this sender stops the thread. Nothing is ever sent.
-    stop: Option<Sender<Infallible>>,
-    thread: Option<JoinHandle<()>>,
-    /// The process that started the thread, recorded to detect a drop in a forked child.
+    task: Arc<CallbackTask>,
+    /// The process that has the pool's threads, recorded to detect a drop in a forked child.
     process: Process,
 }
 
+/// A subscription as the pool runs it. It is also the waker of its own watch.
+struct CallbackTask {
+    pool: Arc<CallbackPool>,
+    phase: Mutex<TaskPhase>,
+    /// Locked while the callback runs or is dropped. `None` once the subscription has ended.
+    work: Mutex<Option<CallbackWork>>,
+    is_cancelled: AtomicBool,
+    is_finished: AtomicBool,
+}
+
+struct CallbackWork {
+    watch: Watch,
+    callback: Box<dyn FnMut(Event) + Send>,
+}
+
+#[derive(Clone, Copy)]
+enum TaskPhase {
+    Waiting,
+    Queued,
+    /// If the task `is_woken` meanwhile, it is queued again afterwards.
+    Running {
+        thread: ThreadId,
+        is_woken: bool,
+    },
+}
+
 impl Subscription {
-    pub(super) fn start(watch: Watch, callback: impl FnMut(Event) + Send + 'static) -> io::Result<Self> {
-        let (stop, stopped) = bounded(0);
-        let thread = spawn("spinney-watch", move || call_back(&watch, &stopped, callback))?;
-        Ok(Self { stop: Some(stop), thread: Some(thread), process: Process::current() })
+    pub(super) fn start(
+        pool: Arc<CallbackPool>,
+        watch: Watch,
+        callback: Box<dyn FnMut(Event) + Send>,
+    ) -> io::Result<Self> {
+        pool.join()?;
+        let task = Arc::new(CallbackTask {
+            pool,
+            phase: Mutex::new(TaskPhase::Waiting),
+            work: Mutex::new(Some(CallbackWork { watch, callback })),
+            is_cancelled: AtomicBool::new(false),
+            is_finished: AtomicBool::new(false),
+        });
+        task.wake_by_ref();
+        Ok(Self { task, process: Process::current() })
     }
 
     /// Whether the callback will not be called again, because the store is closed or the callback panicked.
     #[must_use]
     pub fn is_finished(&self) -> bool {
-        self.thread.as_ref().is_none_or(JoinHandle::is_finished)
+        self.task.is_finished.load(Ordering::Acquire)
     }
 }
 
-/// Runs the callback on the thread of a subscription.
-fn call_back(watch: &Watch, stopped: &Receiver<Infallible>, mut callback: impl FnMut(Event)) {
-    loop {
-        // Check for a stop first, so that queued events are discarded once the subscription is dropped.
-        select_biased! {
-            recv(stopped) -> _ => return,
-            recv(watch.receiver()) -> event => match event {
-                Ok(event) => callback(event),
-                Err(_closed) => return,
-            },
+impl CallbackTask {
+    /// Calls the callback for each event that is ready. Returns `Ready` when the subscription is over.
+    fn deliver(self: &Arc<Self>, work: &mut CallbackWork) -> Poll<()> {
+        let waker = Waker::from(Arc::clone(self));
+        while !self.is_cancelled.load(Ordering::Acquire) {
+            match work.watch.poll_recv(&mut Context::from_waker(&waker)) {
+                Poll::Ready(Some(event)) => (work.callback)(event),
+                Poll::Ready(None) => break,
+                Poll::Pending => return Poll::Pending,
+            }
+        }
+        Poll::Ready(())
+    }
+
+    /// Ends the watch and drops the callback, unless that has been done.
+    fn finish(&self, work: &mut Option<CallbackWork>) {
+        let Some(work) = work.take() else { return };
+        // The panic hook has reported a panic, so it is not passed on.
+        let _ = catch_unwind(AssertUnwindSafe(|| drop(work)));
+        self.is_finished.store(true, Ordering::Release);
+        self.pool.leave();
+    }
+}
+
+impl PoolTask for CallbackTask {
+    fn run(self: Arc<Self>) {
+        *self.phase.lock() = TaskPhase::Running { thread: thread::current().id(), is_woken: false };
+
+        let mut slot = self.work.lock();
+        let Some(work) = &mut *slot else {
+            *self.phase.lock() = TaskPhase::Waiting;
+            return;
+        };
+        let outcome = catch_unwind(AssertUnwindSafe(|| self.deliver(work)));
+        if !matches!(outcome, Ok(Poll::Pending)) {
+            self.finish(&mut slot);
+        }
+        drop(slot);
+
+        let phase = mem::replace(&mut *self.phase.lock(), TaskPhase::Waiting);
+        if let TaskPhase::Running { is_woken: true, .. } = phase {
+            self.wake();
+        }
+    }
+}
+
+impl Wake for CallbackTask {
+    fn wake(self: Arc<Self>) {
+        // Dropping the watch wakes the task one last time.
+        if self.is_cancelled.load(Ordering::Acquire) || self.is_finished.load(Ordering::Acquire) {
+            return;
+        }
+
+        let mut phase = self.phase.lock();
+        match &mut *phase {
+            TaskPhase::Waiting => {
+                *phase = TaskPhase::Queued;
+                self.pool.push(Arc::clone(&self) as Arc<dyn PoolTask>);
+            }
+            TaskPhase::Queued => {}
+            TaskPhase::Running { is_woken, .. } => *is_woken = true,
         }
     }
 }
 
 impl Drop for Subscription {
     fn drop(&mut self) {
+        let task = &self.task;
         if !self.process.is_current() {
-            // A forked child process does not inherit the thread, so there is nothing to stop or join.
-            std::mem::forget(self.stop.take());
-            std::mem::forget(self.thread.take());
-            return;
+            // A forked child process does not inherit the threads, which may have held the task's locks.
+            return mem::forget(Arc::clone(task));
         }
 
-        self.stop = None;
-        if let Some(thread) = self.thread.take()
-            // A callback that drops its own subscription cannot wait for itself.
-            && thread.thread().id() != thread::current().id()
-        {
-            // If the callback panicked, its thread has already reported that. Do not pass the panic on.
-            let _ = thread.join();
+        task.is_cancelled.store(true, Ordering::Release);
+
+        // A callback that drops its own subscription cannot wait for itself. Its thread finishes the task afterwards.
+        let phase = *task.phase.lock();
+        let is_own_callback =
+            matches!(phase, TaskPhase::Running { thread, .. } if thread == thread::current().id());
+        if !is_own_callback {
+            task.finish(&mut task.work.lock());
         }
     }
 }

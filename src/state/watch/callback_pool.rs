@@ -1,0 +1,120 @@
+//! The threads that run the callbacks of a store's subscriptions.
+//!
+//! An idle subscription needs no thread. But a callback may block for as long as it likes, and must not delay the
+//! others. So the pool keeps one thread free: if the last free thread takes a task, it starts another, unless
+//! there is only one subscription. The writer, which wakes the tasks, never starts one.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+use crate::base::os::threads::spawn;
+
+/// Number of free threads that stay for good: one for the next event, and one that is free while it is handled.
+const FREE_THREADS_KEPT: usize = 2;
+
+/// Further threads end after they have had no work for this long.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// The work of one subscription. It is queued whenever it has events, and never runs on two threads at once.
+pub(super) trait PoolTask: Send + Sync {
+    /// Handles the events that are ready. It must not panic.
+    fn run(self: Arc<Self>);
+}
+
+#[derive(Default)]
+pub(super) struct CallbackPool {
+    state: Mutex<PoolState>,
+    /// Wakes the free threads when a task is queued, or when the last task has left.
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct PoolState {
+    queue: VecDeque<Arc<dyn PoolTask>>,
+    /// Number of tasks that have joined the pool, and not left it.
+    tasks: usize,
+    /// Number of threads that run no task. Each looks at the queue before it waits or ends.
+    free_threads: usize,
+}
+
+impl CallbackPool {
+    /// Makes room for one more task. Fails if that needs a thread which cannot be started.
+    pub(super) fn join(self: &Arc<Self>) -> io::Result<()> {
+        let mut state = self.state.lock();
+        if state.free_threads == 0 {
+            self.start_thread(&mut state)?;
+        }
+        state.tasks += 1;
+        Ok(())
+    }
+
+    /// Notes that a task has ended for good. The threads end with the last one.
+    pub(super) fn leave(&self) {
+        let mut state = self.state.lock();
+        state.tasks -= 1;
+        if state.tasks == 0 {
+            self.changed.notify_all();
+        }
+    }
+
+    pub(super) fn push(&self, task: Arc<dyn PoolTask>) {
+        let mut state = self.state.lock();
+        // A task may be woken while it leaves. If it was the last, no thread would take it out of the queue again.
+        if state.tasks > 0 {
+            state.queue.push_back(task);
+            drop(state);
+            self.changed.notify_one();
+        }
+    }
+
+    fn start_thread(self: &Arc<Self>, state: &mut PoolState) -> io::Result<()> {
+        let pool = Arc::clone(self);
+        spawn("spinney-watch", move || pool.work())?;
+        state.free_threads += 1;
+        Ok(())
+    }
+
+    fn work(self: &Arc<Self>) {
+        let mut state = self.state.lock();
+        while let Some(task) = self.next_task(&mut state) {
+            state.free_threads -= 1;
+            if state.free_threads == 0 && state.tasks > 1 {
+                // If the system has no more threads, the other tasks have to wait for a callback to return.
+                let _ = self.start_thread(&mut state);
+            }
+            MutexGuard::unlocked(&mut state, || task.run());
+            state.free_threads += 1;
+        }
+        state.free_threads -= 1;
+    }
+
+    /// Waits for a task. Returns `None` if this thread is no longer needed.
+    fn next_task(&self, state: &mut MutexGuard<'_, PoolState>) -> Option<Arc<dyn PoolTask>> {
+        let mut has_lingered = false;
+        loop {
+            if let Some(task) = state.queue.pop_front() {
+                return Some(task);
+            }
+
+            let is_surplus = state.free_threads > FREE_THREADS_KEPT;
+            if state.tasks == 0 || (is_surplus && has_lingered) {
+                return None;
+            }
+            if is_surplus {
+                has_lingered = self.changed.wait_for(state, LINGER).timed_out();
+            } else {
+                self.changed.wait(state);
+            }
+        }
+    }
+}
+
+impl std::fmt::Debug for CallbackPool {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CallbackPool").finish_non_exhaustive()
+    }
+}
