@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 #[cfg(feature = "cluster")]
 use crate::base::model::ids::BootId;
-use crate::base::model::ids::Timestamp;
+use crate::base::model::ids::{Timestamp, millis};
 use crate::state::replica::ClockReading;
 
 #[cfg(feature = "testing")]
@@ -119,8 +119,7 @@ impl Clock {
     /// Reads the clock for a store without a cluster. The reading contains a wall time and the time since
     /// startup. Both are derived from one reading of the monotonic clock, so they always advance together.
     pub(crate) fn log_reading(&self) -> ClockReading {
-        let running = self.running().as_millis();
-        let running = Duration::from_millis(u64::try_from(running).unwrap_or(u64::MAX));
+        let running = Duration::from_millis(millis(self.running()));
         ClockReading { wall: self.base.after(running), running }
     }
 

@@ -8,7 +8,8 @@
 use std::sync::Arc;
 
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
-use bincode::enc::write::SizeWriter;
+use bincode::enc::write::{SizeWriter, Writer};
+use bincode::error::EncodeError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -39,8 +40,19 @@ impl std::error::Error for DecodeError {}
 /// checked earlier.
 pub fn encode_into(value: &impl Serialize, bytes: &mut Vec<u8>) {
     // A `Vec` accepts all bytes, and our own types can all be encoded.
-    bincode::serde::encode_into_std_write(value, bytes, bincode::config::standard())
+    bincode::serde::encode_into_writer(value, VecWriter(bytes), bincode::config::standard())
         .expect("the crate's own types can be encoded");
+}
+
+/// Appends to a `Vec`. It takes fewer instructions for each field than bincode's adapter for `io::Write`.
+struct VecWriter<'a>(&'a mut Vec<u8>);
+
+impl Writer for VecWriter<'_> {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
 }
 
 /// Returns the encoding of `value`.

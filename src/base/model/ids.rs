@@ -142,7 +142,8 @@ impl Timestamp {
 
 /// Returns the whole milliseconds of `duration`. Saturates at the maximum.
 pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+    // `as_millis` computes with 128 bits, and each write converts several durations.
+    duration.as_secs().saturating_mul(1_000).saturating_add(duration.subsec_millis().into())
 }
 
 /// Returns the milliseconds of `ttl`, rounded up, so that no node expires early.

@@ -183,8 +183,9 @@ impl StandaloneEngine {
 
     /// Runs the worker thread: writes a batch whenever writes are queued or keys are due to expire.
     fn run_worker(&self) {
+        let mut batch = Vec::new();
         while self.queue.wait_for_work(|| self.next_expiry()) {
-            self.write_queued();
+            self.write_queued(&mut batch);
             // Callers that have just received a result often write again right away. Yield, so that those
             // writes can join the next batch.
             thread::yield_now();
@@ -200,19 +201,18 @@ impl StandaloneEngine {
         Some(self.shared.clock.instant_of(wake.max(after)))
     }
 
-    /// Writes one batch from the queue. If the queue is empty, expires the keys that are due.
-    fn write_queued(&self) {
+    /// Writes one batch from the queue. If the queue is empty, expires the keys that are due. `batch` is an empty
+    /// buffer.
+    fn write_queued(&self, batch: &mut Vec<QueuedWrite>) {
         let mut writer = self.queue.lock_writer();
         self.wait_for_log_space(&mut writer);
 
-        let mut batch = std::mem::take(&mut writer.batch);
         let bytes_max = BATCH_BYTES_MAX.min(self.shared.config.segment_bytes as usize / 4);
-        self.queue.pop_batch(&mut writer, BATCH_WRITES_MAX, bytes_max, &mut batch);
+        self.queue.pop_batch(&mut writer, BATCH_WRITES_MAX, bytes_max, batch);
         self.next_latch.renew();
-        writer.batch = batch;
 
-        if !writer.batch.is_empty() {
-            self.write_batch(&mut writer);
+        if !batch.is_empty() {
+            self.write_batch(&mut writer, batch.drain(..));
         } else if self.shared.state.is_anything_due(self.now()) {
             self.expire(&mut writer);
         }

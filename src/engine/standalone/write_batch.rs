@@ -8,6 +8,7 @@
 //! All of this runs on the thread that holds the writer lock: see [`write_queue`](super::write_queue).
 
 use std::collections::VecDeque;
+use std::iter;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -50,8 +51,6 @@ pub(super) struct Writer {
     now: ClockReading,
     /// How long to wait before retrying, if the next attempt to expire keys fails.
     expiry_pause: Duration,
-    /// Writes of the next batch.
-    pub(super) batch: Vec<QueuedWrite>,
     callers: WaitingCallers,
     outputs: VecDeque<Output>,
     /// Once this is set, all writes fail with it. That happens when the log fails or is closed, or if the
@@ -224,7 +223,6 @@ impl Writer {
             replica,
             now,
             expiry_pause: EXPIRY_PAUSE_MIN,
-            batch: Vec::new(),
             callers: WaitingCallers::default(),
             outputs: VecDeque::new(),
             failure: None,
@@ -273,19 +271,18 @@ impl StandaloneEngine {
         // A store in memory can skip the encoding. Only the log needs it, because the tree receives the
         // original command.
         let payload = if writer.replica.has_log() { codec::encode_shared(&command) } else { Arc::default() };
-        writer.batch.push(QueuedWrite { command, payload, responder: None });
-        self.write_batch(&mut writer);
+        self.write_batch(&mut writer, iter::once(QueuedWrite { command, payload, responder: None }));
         writer.callers.take_own_result(ticket)
     }
 
-    /// Writes the batch with one sync.
-    pub(super) fn write_batch(&self, writer: &mut Writer) {
+    /// Writes `batch` with one sync.
+    pub(super) fn write_batch(&self, writer: &mut Writer, batch: impl ExactSizeIterator<Item = QueuedWrite>) {
         let is_synced = self.shared.config.durability == Durability::Disk && writer.replica.has_log();
         let began = if is_synced { Some(Clock::instant()) } else { None };
         let begun = self.begin_term(writer);
 
-        let Writer { batch, callers, .. } = writer;
-        let mut proposals = batch.drain(..).map(|write| {
+        let callers = &mut writer.callers;
+        let mut proposals = batch.map(|write| {
             let (token, command) = callers.add(write);
             Proposal { token, command, timeout: Duration::MAX }
         });
@@ -384,7 +381,10 @@ impl StandaloneEngine {
             while let Some(output) = writer.outputs.pop_front() {
                 self.execute(writer, output);
             }
-            writer.call(self, |replica, now, outputs| replica.flush(now, outputs));
+            // Without a log, there is nothing to sync or to clean up.
+            if writer.replica.has_log() {
+                writer.call(self, |replica, now, outputs| replica.flush(now, outputs));
+            }
             if writer.outputs.is_empty() {
                 break;
             }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::http::Version;
 use axum::http::request::Parts;
+use axum::http::{HeaderName, Version};
 use tokio::time::sleep;
 
 use super::wire::{self, Code, Encoding, Message, Requests, Responses, Status};
@@ -82,9 +82,9 @@ impl Call {
     /// Whether the client has set etcd's metadata `hasleader`, which asks that the call fail while this
     /// member has no leader.
     pub(super) fn requires_leader(&self) -> bool {
-        ["hasleader", "grpc-metadata-hasleader"]
-            .into_iter()
-            .any(|name| self.parts.headers.get(name).is_some_and(|value| value == "true"))
+        static NAMES: [HeaderName; 2] =
+            [HeaderName::from_static("hasleader"), HeaderName::from_static("grpc-metadata-hasleader")];
+        NAMES.iter().any(|name| self.parts.headers.get(name).is_some_and(|value| value == "true"))
     }
 
     /// Completes when an HTTP/1 client has closed its sending side. With HTTP/2 it never completes, because

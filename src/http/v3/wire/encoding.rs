@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use bytes::{Buf as _, BufMut as _, Bytes};
 use serde_json::Value as Json;
 
@@ -21,6 +21,10 @@ use super::status::{Code, Status};
 use super::{json, protobuf};
 use crate::http::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
 use crate::http::transport::response::{self, ApiResponse};
+
+/// Headers of each call. A name that is given as a text would be parsed each time.
+static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 /// Size of the prefix before each gRPC message: a compression flag of 1 byte and a length of 4 bytes.
 const PREFIX_BYTES: usize = 5;
@@ -106,7 +110,7 @@ pub(super) fn grpc_prefix(length: usize) -> [u8; PREFIX_BYTES] {
 pub(super) fn trailers(error: Option<&Status>) -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(2);
     let Some(Status { code, message }) = error else {
-        trailers.insert("grpc-status", HeaderValue::from_static("0"));
+        trailers.insert(&GRPC_STATUS, HeaderValue::from_static("0"));
         return trailers;
     };
 
@@ -117,7 +121,7 @@ pub(super) fn trailers(error: Option<&Status>) -> HeaderMap {
         _ => format!("%{byte:02X}"),
     });
     let message = HeaderValue::try_from(escaped.collect::<String>().trim());
-    trailers.insert("grpc-status", HeaderValue::from(*code as u16));
+    trailers.insert(&GRPC_STATUS, HeaderValue::from(*code as u16));
     trailers.insert("grpc-message", message.expect("printable ASCII is valid in a header"));
     trailers
 }
@@ -136,7 +140,7 @@ pub(super) fn error_line(status: &Status) -> String {
 
 /// Parses the client's timeout from the `grpc-timeout` header. Returns `None` if it is missing or invalid.
 pub(crate) fn timeout(headers: &HeaderMap) -> Option<Duration> {
-    let (unit, count) = headers.get("grpc-timeout")?.as_bytes().split_last()?;
+    let (unit, count) = headers.get(&GRPC_TIMEOUT)?.as_bytes().split_last()?;
     let unit = match unit {
         b'H' => Duration::from_secs(3600),
         b'M' => Duration::from_secs(60),
