@@ -8,6 +8,7 @@ use spinney::Store;
 use spinney::http::{Running, Server};
 
 use crate::members::{self, Members, keys};
+use crate::shared::keys::shuffled_numbers;
 use crate::shared::table::{Table, Unit};
 use crate::shared::throughput::per_second;
 use crate::shared::turns::{Series, in_warm_turns};
@@ -48,7 +49,11 @@ impl ServingLeader {
 }
 
 pub(crate) fn gets(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
-    let keys = keys();
+    // The member has its keys in memory in the order of their writing, and the mirror in that of their names. Reading
+    // them in either order would favour one of the two.
+    let written = keys();
+    let keys: Vec<_> =
+        shuffled_numbers(written.len()).into_iter().map(|number| written[number].clone()).collect();
     let [mirror, member] = ServingLeader::start(bench)?.beside_mirror(GET_ROUNDS, |store| {
         let get = |key: &str| {
             black_box(store.get(key)?.value().first());

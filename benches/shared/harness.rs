@@ -44,6 +44,8 @@ pub(crate) struct Effort {
 
 /// The parameters that a group runs with.
 pub(crate) struct Bench<'a> {
+    /// Name of the group.
+    pub(crate) group: &'a str,
     /// Number of turns of each contestant.
     pub(crate) rounds: usize,
     /// Duration of a turn, unless the work determines it.
@@ -152,7 +154,7 @@ impl Suite {
                 eprintln!("measuring {name}");
             }
             let scratch = machine::scratch(&options.directory)?;
-            let bench = Bench { rounds, slice, scratch: scratch.path(), is_quick, values_only };
+            let bench = Bench { group: name, rounds, slice, scratch: scratch.path(), is_quick, values_only };
             // Go on after a failure, so that it does not cost the results of the other groups.
             if let Err(error) = group(&bench, &mut table) {
                 failures.push(format!("{name} failed: {error}"));

@@ -14,12 +14,17 @@ pub(crate) fn key(number: usize) -> String {
 ///
 /// They are in memory in this order, so iterating over them causes no cache misses.
 pub(crate) fn shuffled(count: usize) -> Vec<String> {
+    shuffled_numbers(count).into_iter().map(key).collect()
+}
+
+/// Returns the numbers below `count` in a random order, which is the same in each run.
+pub(crate) fn shuffled_numbers(count: usize) -> Vec<usize> {
     let mut numbers: Vec<usize> = (0..count).collect();
     let mut random = Random::new(count as u64);
     for last in (1..count).rev() {
         numbers.swap(last, random.below(last as u64 + 1) as usize);
     }
-    numbers.into_iter().map(key).collect()
+    numbers
 }
 
 /// Generator of values that differ from [`VALUE`] and from each other. Some stores, such as SQLite, neither

@@ -2,6 +2,8 @@
 
 #![allow(dead_code, reason = "each benchmark takes what it needs")]
 
+#[cfg(feature = "v3")]
+pub(crate) mod grpc;
 pub(crate) mod harness;
 pub(crate) mod keys;
 #[cfg(feature = "http")]

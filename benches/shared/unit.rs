@@ -6,6 +6,8 @@ pub(crate) enum Unit {
     Nanoseconds,
     Milliseconds,
     Bytes,
+    /// A whole number, such as that of threads.
+    Count,
     /// A number without a unit.
     Plain,
 }
@@ -13,7 +15,8 @@ pub(crate) enum Unit {
 impl Unit {
     /// Finds a unit by the name that `Debug` prints.
     pub(crate) fn from_name(name: &str) -> Option<Self> {
-        let all = [Self::PerSecond, Self::Nanoseconds, Self::Milliseconds, Self::Bytes, Self::Plain];
+        let all =
+            [Self::PerSecond, Self::Nanoseconds, Self::Milliseconds, Self::Bytes, Self::Count, Self::Plain];
         all.into_iter().find(|unit| format!("{unit:?}") == name)
     }
 
@@ -30,6 +33,7 @@ impl Unit {
             Self::Milliseconds => format!("{:.0} us", value * 1e3),
             Self::Bytes if value >= 1e6 => format!("{:.1} MiB", value / f64::from(1 << 20)),
             Self::Bytes => format!("{value:.0} B"),
+            Self::Count => format!("{value:.0}"),
             Self::Plain => format!("{value:.2}"),
         }
     }

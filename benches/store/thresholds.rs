@@ -45,3 +45,8 @@ pub(crate) const GUARDED_TRANSACTION: Threshold = AtMost(4.0);
 pub(crate) const MEMORY_PER_KEY: Threshold = AtMost(1.15);
 pub(crate) const DEVICE_BYTES: Threshold = AtMost(1.2);
 pub(crate) const TIMER_ENTRIES: Threshold = AtMost(0.55);
+
+// Growth: a cost beside that of a smaller use.
+pub(crate) const CREATE: Threshold = AtMost(4.5);
+pub(crate) const IDLE_THREADS: Threshold = AtMost(1.3);
+pub(crate) const HANDOVER: Threshold = AtMost(2.0);

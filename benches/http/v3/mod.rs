@@ -1,14 +1,12 @@
 //! Rows about etcd's v3 API, by gRPC.
 
-mod grpc;
 pub(crate) mod paging;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use grpc::{Crowd, field};
-
 use crate::contestants::Contestants;
+use crate::shared::grpc::{Crowd, field};
 use crate::shared::load::connections;
 use crate::shared::servers::Contestant;
 use crate::shared::table::{Table, Threshold, Unit};
@@ -146,23 +144,14 @@ fn fill(server: SocketAddr, keys: usize) -> Result<()> {
 
 /// Measures the time, in milliseconds, from a put until the last watcher of its key has the event.
 fn watched(server: SocketAddr) -> Result<f64> {
-    let wait_for = |crowd: &mut Crowd, mut responses: usize| -> Result<()> {
-        while responses > 0 {
-            crowd.turn(|_| {
-                responses -= 1;
-                None::<&[u8]>
-            })?;
-        }
-        Ok(())
-    };
     let mut watchers = Crowd::connect(server, WATCHERS, "Watch/Watch")?;
     (0..WATCHERS).try_for_each(|watcher| watchers.send(watcher, &field(1, &field(1, &key(0)))))?;
-    wait_for(&mut watchers, WATCHERS)?;
+    watchers.wait_for(WATCHERS)?;
     let mut writer = Crowd::connect(server, 1, "KV/Put")?;
     let started = Instant::now();
     writer.send(0, &put(0))?;
-    wait_for(&mut watchers, WATCHERS)?;
+    watchers.wait_for(WATCHERS)?;
     let elapsed = started.elapsed();
-    wait_for(&mut writer, 1)?;
+    writer.wait_for(1)?;
     Ok(elapsed.as_secs_f64() * 1000.0)
 }

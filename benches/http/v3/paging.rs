@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use super::VALUE;
-use super::grpc::{Crowd, field, integer_field};
 use crate::contestants::Contestants;
+use crate::shared::grpc::{Crowd, field, integer_field};
 use crate::shared::servers::Contestant;
 use crate::shared::table::{Table, Unit};
 use crate::{Bench, Result, thresholds};

@@ -3,6 +3,7 @@
 mod crowd;
 mod durable;
 mod expiry;
+mod footprint;
 mod get;
 mod in_memory;
 mod memory;
@@ -47,6 +48,9 @@ pub(crate) const GROUPS: &[(&str, Group)] = &[
     ("view", view::views),
     ("settings", settings::loads),
     ("guards", settings::guards),
+    ("footprint-disk", footprint::disk),
+    ("footprint-threads", footprint::threads),
+    ("footprint-queues", footprint::queues),
 ];
 
 /// Tasks of the child processes, by name.

@@ -1,9 +1,12 @@
 //! All calls of this benchmark to Spinney.
 
+mod crowds;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub(crate) use crowds::Queue;
 use spinney::internals::tree::wheel::{TimerId, Wheel};
 use spinney::{Action, Change, Event, Timestamp};
 pub(crate) use spinney::{Durability, View};

@@ -40,12 +40,12 @@ const WINDOW: u32 = 1 << 30;
 const KNOWN_HEADERS: [u8; 6] = [0x83, 0x86, 0xc1, 0xc0, 0xbf, 0xbe];
 
 /// Encodes a field of Protocol Buffers with bytes or a message.
-pub(super) fn field(number: u8, content: &[u8]) -> Vec<u8> {
+pub(crate) fn field(number: u8, content: &[u8]) -> Vec<u8> {
     [&[number << 3 | 2], &*varint(content.len()), content].concat()
 }
 
 /// Encodes a field of Protocol Buffers with an integer.
-pub(super) fn integer_field(number: u8, value: usize) -> Vec<u8> {
+pub(crate) fn integer_field(number: u8, value: usize) -> Vec<u8> {
     [vec![number << 3], varint(value)].concat()
 }
 
@@ -60,7 +60,7 @@ fn varint(mut value: usize) -> Vec<u8> {
 }
 
 /// Connections that one thread drives with nonblocking I/O.
-pub(super) struct Crowd {
+pub(crate) struct Crowd {
     poll: Poll,
     events: Events,
     connections: Vec<Connection>,
@@ -83,7 +83,7 @@ struct Connection {
 
 impl Crowd {
     /// Opens `count` connections for calls of `method`, such as `KV/Put`.
-    pub(super) fn connect(server: SocketAddr, count: usize, method: &'static str) -> Result<Self> {
+    pub(crate) fn connect(server: SocketAddr, count: usize, method: &'static str) -> Result<Self> {
         let poll = Poll::new()?;
         let mut connections = Vec::with_capacity(count);
         for number in 0..count {
@@ -95,14 +95,14 @@ impl Crowd {
     }
 
     /// Starts a call. Its message has to fit into one frame.
-    pub(super) fn send(&mut self, number: usize, message: &[u8]) -> Result<()> {
+    pub(crate) fn send(&mut self, number: usize, message: &[u8]) -> Result<()> {
         self.connections[number].call(message);
         self.connections[number].flush()
     }
 
     /// Waits for input and reads it. Calls `answered` for each response, with the number of its connection. The
     /// result is the next request of that connection.
-    pub(super) fn turn<T: AsRef<[u8]>>(
+    pub(crate) fn turn<T: AsRef<[u8]>>(
         &mut self,
         mut answered: impl FnMut(usize) -> Option<T>,
     ) -> Result<()> {
@@ -119,6 +119,17 @@ impl Crowd {
                 connection.call(message.as_ref());
             }
             connection.flush()?;
+        }
+        Ok(())
+    }
+
+    /// Waits for this number of responses, and sends nothing.
+    pub(crate) fn wait_for(&mut self, mut responses: usize) -> Result<()> {
+        while responses > 0 {
+            self.turn(|_| {
+                responses -= 1;
+                None::<&[u8]>
+            })?;
         }
         Ok(())
     }
