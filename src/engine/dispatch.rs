@@ -20,8 +20,8 @@ use super::MirrorEngine;
 use super::admission::{Admission, Reservation, WriteReservations};
 use super::clock::Moment;
 use super::guards::{self, GuardedDirectory, Guards};
-#[cfg(feature = "connect")]
 use super::result::alarms::Alarms;
+#[cfg(feature = "connect")]
 use super::result::pending;
 use super::result::pending::{Outcome, Pending, WriteAnswer};
 use super::shared::{CallerWork, Deadline, Shared};

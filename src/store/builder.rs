@@ -143,7 +143,8 @@ impl Builder {
         self.with_option(options::LOG_BYTES, &OptionValue::Number(bytes))
     }
 
-    /// Size of each log file (segment) in bytes: a multiple of 4096 from 64 KiB to 1 GiB. Default: 8 MiB.
+    /// Size of a log file (segment) in bytes: a multiple of 4096 from 64 KiB to 1 GiB. Default: 8 MiB. The first
+    /// files of a new store are smaller.
     pub fn segment_bytes(self, bytes: u32) -> Self {
         self.with_option(options::SEGMENT_BYTES, &OptionValue::Number(bytes.into()))
     }

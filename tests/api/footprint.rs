@@ -7,7 +7,8 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use crossbeam_channel::unbounded;
-use spinney::{Schedule, Store};
+use spinney::Store;
+use spinney::locks::Schedule;
 
 use crate::support::{
     directory, directory_bytes, in_own_process, retry_while_locked, store_threads, wait_until,

@@ -105,7 +105,7 @@ pub(crate) fn is_long_run() -> bool {
 
 /// Size of a segment in the quick run. A value or a transaction may take up half of it.
 ///
-/// A new store fills two segments with zeros. With the default size, that is a quarter of the work of most tests.
+/// Each restore and each member that receives a snapshot fills segments of the full size with zeros.
 pub(crate) const QUICK_SEGMENT_BYTES: u32 = 512 << 10;
 
 /// Sets the sizes of [`QUICK_SEGMENT_BYTES`] in the quick run. The long run keeps the defaults.

@@ -7,7 +7,8 @@ use std::task::{Context, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Sender, unbounded};
-use spinney::{Live, Lock, Schedule, Subscription, Waiter};
+use spinney::locks::{Lock, Schedule};
+use spinney::{Live, Subscription, Waiter};
 
 use super::Store;
 use crate::Result;

@@ -23,7 +23,7 @@ use crate::base::model::ids::{LogIndex, Term};
 /// The reason that errors give when a file of the log was deleted while the log was open.
 pub(super) const REMOVED: &str = "it was removed while the store was open";
 
-/// Size of the first segment of a new log. Half of it is in reserve, which is enough for thousands of deletes.
+/// Size of the first segment of a new log. At least a quarter of it stays in reserve, enough for a thousand deletes.
 const FIRST_SEGMENT_BYTES: u32 = 256 << 10;
 
 /// Configuration with which a log is created or opened.
@@ -202,13 +202,19 @@ impl Wal {
 
         // Update a copy of the state, so that nothing changes if the write fails.
         let mut state = self.state.clone();
-        if let Err(reason) = state.apply(data) {
-            panic!("{reason}: {:?} after {:?}", data, self.state.last());
-        }
+        let is_replaced = match state.apply(data) {
+            Ok(is_replaced) => is_replaced,
+            Err(reason) => panic!("{reason}: {:?} after {:?}", data, self.state.last()),
+        };
         self.write(watermark)?;
         self.state = state;
         self.has_end_marker = false;
         self.hints_from = None;
+
+        // A peer's snapshot has replaced the log, which now needs its full reserve, as in `create`.
+        if is_replaced && self.active.bytes < self.pool.full_bytes() {
+            self.pool.ask_for(self.pool.full_bytes());
+        }
         Ok(())
     }
 

@@ -120,7 +120,7 @@ pub(super) struct SegmentPool {
     spares: VecDeque<EmptySegment>,
     /// Sequence number that the next new spare segment will get.
     next_sequence: u64,
-    /// Size of the next new file.
+    /// Size of the next new file, unless a record needs a larger one.
     next_bytes: u32,
     /// The size of the spare that a record is waiting for, or 0 if any spare will do.
     wanted_bytes: u32,
@@ -131,6 +131,8 @@ pub(super) struct SegmentPool {
     current_job: Option<(SpareTask, Arc<Mutex<SpareJobState>>)>,
     /// Reason why the last attempt to create a spare failed, if it did.
     failed: Option<String>,
+    /// The same for a larger spare that was to follow one that is ready. Small records are not affected by that.
+    failed_to_grow: Option<String>,
     /// Number of further calls of [`SegmentPool::job`] that skip creating a spare segment, because one was
     /// just deleted to free disk space.
     requests_to_skip: u32,
@@ -153,6 +155,7 @@ impl SegmentPool {
             released: VecDeque::new(),
             current_job: None,
             failed: None,
+            failed_to_grow: None,
             requests_to_skip: 0,
         }
     }
@@ -168,7 +171,7 @@ impl SegmentPool {
         1 + self.spares.iter().take_while(|spare| spare.header.bytes < bytes).count()
     }
 
-    fn has_spare_of(&self, bytes: u32) -> bool {
+    pub(super) fn has_spare_of(&self, bytes: u32) -> bool {
         self.spares.iter().any(|spare| spare.header.bytes >= bytes)
     }
 
@@ -176,12 +179,18 @@ impl SegmentPool {
     pub(super) fn ask_for(&mut self, bytes: u32) {
         if !self.has_spare_of(bytes) {
             self.wanted_bytes = self.wanted_bytes.max(bytes);
-            self.grow_to(bytes.next_power_of_two());
         }
     }
 
-    fn grow_to(&mut self, bytes: u32) {
-        self.next_bytes = self.next_bytes.max(bytes).min(self.allocator.segment_bytes);
+    /// The size of the segments of a log that has stopped growing.
+    pub(super) fn full_bytes(&self) -> u32 {
+        self.allocator.segment_bytes
+    }
+
+    /// Whether a spare of `bytes` bytes can be expected soon, because the last attempt to create one has not failed.
+    pub(super) fn can_expect(&self, bytes: u32) -> bool {
+        let needs_larger = !self.spares.is_empty() && !self.has_spare_of(bytes);
+        self.failed.is_none() && !(needs_larger && self.failed_to_grow.is_some())
     }
 
     /// Whether the last attempt to create a spare failed.
@@ -230,12 +239,12 @@ impl SegmentPool {
 
         // Normally a job that has not started is cancelled, and its work is done below. After a failure, only
         // jobs retry, so a pending job must be kept.
-        let wait = if self.has_failed() { WaitMode::WhileRunning } else { WaitMode::Blocking };
+        let wait = if self.can_expect(bytes) { WaitMode::Blocking } else { WaitMode::WhileRunning };
         self.collect_job(wait);
 
         // This may take several rounds, because a task that removes a file produces no spare.
         while !self.has_spare_of(bytes) {
-            if self.failed.is_some() {
+            if !self.can_expect(bytes) {
                 return Err(self.no_space());
             }
             let Some(task) = self.task() else { break };
@@ -305,7 +314,8 @@ impl SegmentPool {
 
     /// Builds the error to return when a spare segment is needed but none is available.
     pub(super) fn no_space(&self) -> WalError {
-        let why = self.failed.clone().unwrap_or_else(|| "no spare segment is ready".to_owned());
+        let why = self.failed.clone().or_else(|| self.failed_to_grow.clone());
+        let why = why.unwrap_or_else(|| "no spare segment is ready".to_owned());
         WalError::NoSpace { path: self.allocator.files.path(&name_of(self.next_sequence)), why }
     }
 
@@ -317,17 +327,22 @@ impl SegmentPool {
                 Some(SpareTask::Recycle { released: oldest.sequence, sequence })
             }
             Some(oldest) => Some(SpareTask::Remove { released: oldest.sequence }),
+            None if self.spares.is_empty() => Some(SpareTask::Create { sequence, bytes: self.next_bytes }),
             None if self.has_spare_of(self.wanted_bytes) => None,
-            None => Some(SpareTask::Create { sequence, bytes: self.next_bytes }),
+            None => {
+                let bytes = self.wanted_bytes.next_power_of_two().max(self.next_bytes).min(self.full_bytes());
+                Some(SpareTask::Create { sequence, bytes })
+            }
         }
     }
 
-    /// A file from the time when the log was small is normally removed. On a full disk it is kept, because the space
-    /// that it frees would not be enough for a new file.
+    /// A file from the time when the log was small is normally removed. It is kept if the log has no other spare or the
+    /// disk is full, because the space that it frees may not be enough for a new file.
     fn should_recycle(&self, released: &ReleasedSegment) -> bool {
-        let full_size = self.allocator.segment_bytes;
-        let has_good_size = released.bytes == full_size || (released.bytes < full_size && self.has_failed());
-        has_good_size && !released.is_unusable && self.spares.len() < SPARES_MAX
+        if released.is_unusable || released.bytes > self.full_bytes() || self.spares.len() >= SPARES_MAX {
+            return false;
+        }
+        released.bytes == self.full_bytes() || self.spares.is_empty() || self.has_failed()
     }
 
     /// Takes the result of the outstanding background job, if it has finished. `wait` says what to do if it
@@ -368,18 +383,24 @@ impl SegmentPool {
             if spare.header.bytes >= self.wanted_bytes {
                 self.wanted_bytes = 0;
             }
-            self.grow_to(2 * spare.header.bytes);
+            self.next_bytes = self.next_bytes.max(2 * spare.header.bytes).min(self.full_bytes());
             self.spares.push_back(spare);
             self.next_sequence += 1;
         }
         self.failed = None;
+        self.failed_to_grow = None;
     }
 
     fn on_failure(&mut self, task: SpareTask, why: String) {
         if let (SpareTask::Recycle { .. }, Some(oldest)) = (task, self.released.front_mut()) {
             oldest.is_unusable = true;
         }
-        self.failed = Some(why);
+
+        if matches!(task, SpareTask::Create { .. }) && !self.spares.is_empty() {
+            self.failed_to_grow = Some(why);
+        } else {
+            self.failed = Some(why);
+        }
     }
 }
 

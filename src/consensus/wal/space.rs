@@ -7,6 +7,10 @@ use super::log::Wal;
 use super::segment::name_of;
 use super::segment_pool::WaitMode;
 
+/// While the log grows, it accepts an ordinary write only if it has a segment of this many times that size. Otherwise
+/// one write could fill a small segment, including the half that is in reserve.
+const SEGMENT_PER_RECORD_MIN: usize = 4;
+
 /// Says whether a write may use the space that the log holds in reserve for when the disk is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteClass {
@@ -30,7 +34,7 @@ impl Wal {
         self.pool.collect_job(WaitMode::NonBlocking);
         if !self.has_spares_for(payload_bytes, reserve) {
             // Ignore the error. Whatever prevents creating a spare is reported below as a lack of space.
-            let _ = self.pool.ensure_spare(self.spare_bytes_for(payload_bytes));
+            let _ = self.pool.ensure_spare(self.spare_bytes_for(payload_bytes, reserve));
             if !self.has_spares_for(payload_bytes, reserve) {
                 // If the log's files were deleted, "no space" would be the wrong error. Accept the write, so
                 // that the next sync reports the deletion.
@@ -52,14 +56,15 @@ impl Wal {
 
         // As long as a new spare can be expected, every write waits for it instead of using the reserve. That
         // keeps half a segment free for records that are appended without this check, such as votes.
-        let expects_spare = !self.pool.has_failed();
+        let spare_bytes = self.spare_bytes_for(payload_bytes, WriteClass::Ordinary);
+        let expects_spare = self.pool.can_expect(spare_bytes);
         let treated_as = if expects_spare { WriteClass::Ordinary } else { reserve };
         if self.has_spares_for(payload_bytes, treated_as) {
             self.check_disk_space(payload_bytes, reserve)?;
             return Ok(true);
         }
 
-        self.pool.ask_for(self.spare_bytes_for(payload_bytes));
+        self.pool.ask_for(spare_bytes);
         if expects_spare {
             return Ok(false);
         }
@@ -131,7 +136,8 @@ impl Wal {
             WriteClass::Ordinary if self.pool.has_failed() => used + 1,
             WriteClass::Ordinary => used.max(usize::from(is_half_full)),
         };
-        self.pool.ready_count() >= needed
+        let spare_bytes = self.spare_bytes_for(payload_bytes, reserve);
+        self.pool.ready_count() >= needed && (spare_bytes == 0 || self.pool.has_spare_of(spare_bytes))
     }
 
     /// Returns how many spares the log has to take before a record with `payload_bytes` of payload fits.
@@ -143,9 +149,16 @@ impl Wal {
         }
     }
 
-    /// Returns the least size of the spare that this record needs. It is 0 if the record fits into the active segment.
-    fn spare_bytes_for(&self, payload_bytes: usize) -> u32 {
-        if self.active.fits(payload_bytes) { 0 } else { segment_bytes_for(payload_bytes) }
+    /// Returns the least size of a spare that must be ready before this record is accepted, or 0 if the active segment
+    /// is enough for it.
+    fn spare_bytes_for(&self, payload_bytes: usize, reserve: WriteClass) -> u32 {
+        let to_fit = if self.active.fits(payload_bytes) { 0 } else { segment_bytes_for(payload_bytes) };
+        let with_reserve =
+            payload_bytes.saturating_mul(SEGMENT_PER_RECORD_MIN).min(self.pool.full_bytes() as usize) as u32;
+        if reserve == WriteClass::Ordinary && with_reserve > self.active.bytes {
+            return to_fit.max(with_reserve);
+        }
+        to_fit
     }
 
     pub(super) fn check_size(&self, payload_bytes: usize) -> Result<(), WalError> {

@@ -42,7 +42,7 @@
 //! | `spinney-jobs` | two threads that create log segments and snapshots |
 //! | `spinney-probe` | one request for the profile of the server at one address ([`discovery`]) |
 //! | `spinney-join` | a request to be added to the cluster ([`join::request`]) |
-//! | `spinney-watch` | delivery of events to slow watchers |
+//! | `spinney-watch` | delivery of events to slow watchers, and the callbacks of subscriptions |
 //! | `spinney-callback` | callbacks of submitted writes |
 //!
 //! The threads of connections are in [`net`](crate::consensus::net).

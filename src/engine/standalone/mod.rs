@@ -15,7 +15,7 @@
 //! | `spinney` | batches of queued writes, and expiry when a key is due |
 //! | `spinney-log` | two threads for new segments and snapshots ([`disk_threads`]) |
 //! | `spinney-sync` | delayed syncs, with `Durability::Process` |
-//! | `spinney-watch` | slow watchers, while there are any |
+//! | `spinney-watch` | slow watchers, while there are any, and the callbacks of subscriptions |
 //!
 //! Lock order: the writer lock, then the queue lock, then the tree lock. The lock of the watch hub is taken
 //! under the writer lock, but never together with the tree lock. No callback runs under any of these locks.

@@ -105,6 +105,8 @@ impl Replica {
     }
 
     fn is_beyond(&self, bytes: u64, sizes: u64) -> bool {
+        // Count whole segments. After the small ones of a new log, the last would otherwise overshoot the limit.
+        let bytes = bytes.next_multiple_of(self.config.wal.segment_bytes.into());
         let limit = sizes.saturating_mul(self.config.log_bytes);
         bytes >= limit && bytes >= limit.saturating_add(self.log_growth())
     }

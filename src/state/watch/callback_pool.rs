@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use crate::base::os::calls::Process;
 use crate::base::os::threads::spawn;
 
 /// Number of free threads that stay for good: one for the next event, and one that is free while it is handled.
@@ -25,11 +26,13 @@ pub(super) trait PoolTask: Send + Sync {
     fn run(self: Arc<Self>);
 }
 
-#[derive(Default)]
 pub(super) struct CallbackPool {
     state: Mutex<PoolState>,
-    /// Wakes the free threads when a task is queued, or when the last task has left.
-    changed: Condvar,
+    /// The free threads that stay wait here, and get the work first. So the others run out of work, and end.
+    kept: Condvar,
+    lingering: Condvar,
+    /// The process that has the threads. A forked child must not use the pool.
+    pub(super) process: Process,
 }
 
 #[derive(Default)]
@@ -39,14 +42,26 @@ struct PoolState {
     tasks: usize,
     /// Number of threads that run no task. Each looks at the queue before it waits or ends.
     free_threads: usize,
+    /// Number of those that wait at [`CallbackPool::kept`].
+    kept_threads: usize,
 }
 
 impl CallbackPool {
+    pub(super) fn new() -> Arc<Self> {
+        Arc::new(Self {
+            state: Mutex::default(),
+            kept: Condvar::new(),
+            lingering: Condvar::new(),
+            process: Process::current(),
+        })
+    }
+
     /// Makes room for one more task. Fails if that needs a thread which cannot be started.
     pub(super) fn join(self: &Arc<Self>) -> io::Result<()> {
         let mut state = self.state.lock();
         if state.free_threads == 0 {
-            self.start_thread(&mut state)?;
+            self.start_thread()?;
+            state.free_threads += 1;
         }
         state.tasks += 1;
         Ok(())
@@ -57,7 +72,8 @@ impl CallbackPool {
         let mut state = self.state.lock();
         state.tasks -= 1;
         if state.tasks == 0 {
-            self.changed.notify_all();
+            self.kept.notify_all();
+            self.lingering.notify_all();
         }
     }
 
@@ -67,25 +83,27 @@ impl CallbackPool {
         if state.tasks > 0 {
             state.queue.push_back(task);
             drop(state);
-            self.changed.notify_one();
+            if !self.kept.notify_one() {
+                self.lingering.notify_one();
+            }
         }
     }
 
-    fn start_thread(self: &Arc<Self>, state: &mut PoolState) -> io::Result<()> {
+    fn start_thread(self: &Arc<Self>) -> io::Result<()> {
         let pool = Arc::clone(self);
-        spawn("spinney-watch", move || pool.work())?;
-        state.free_threads += 1;
-        Ok(())
+        spawn("spinney-watch", move || pool.work()).map(drop)
     }
 
     fn work(self: &Arc<Self>) {
         let mut state = self.state.lock();
         while let Some(task) = self.next_task(&mut state) {
-            state.free_threads -= 1;
-            if state.free_threads == 0 && state.tasks > 1 {
-                // If the system has no more threads, the other tasks have to wait for a callback to return.
-                let _ = self.start_thread(&mut state);
+            // A new thread takes the place of the last free one. It starts without the lock, which the writer needs. If
+            // the system has no more threads, the other tasks have to wait for a callback to return.
+            let needs_successor = state.free_threads == 1 && state.tasks > 1;
+            if !needs_successor || MutexGuard::unlocked(&mut state, || self.start_thread()).is_err() {
+                state.free_threads -= 1;
             }
+
             MutexGuard::unlocked(&mut state, || task.run());
             state.free_threads += 1;
         }
@@ -99,15 +117,18 @@ impl CallbackPool {
             if let Some(task) = state.queue.pop_front() {
                 return Some(task);
             }
-
-            let is_surplus = state.free_threads > FREE_THREADS_KEPT;
-            if state.tasks == 0 || (is_surplus && has_lingered) {
+            if state.tasks == 0 {
                 return None;
             }
-            if is_surplus {
-                has_lingered = self.changed.wait_for(state, LINGER).timed_out();
+
+            if state.kept_threads < FREE_THREADS_KEPT {
+                state.kept_threads += 1;
+                self.kept.wait(state);
+                state.kept_threads -= 1;
+            } else if has_lingered {
+                return None;
             } else {
-                self.changed.wait(state);
+                has_lingered = self.lingering.wait_for(state, LINGER).timed_out();
             }
         }
     }

@@ -161,7 +161,7 @@ impl Hub {
                 messages: Some(messages),
                 start_requested: false,
             }),
-            callback_pool: Arc::default(),
+            callback_pool: CallbackPool::new(),
         })
     }
 

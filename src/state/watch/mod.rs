@@ -40,7 +40,7 @@
 //! hub's lock; the watcher lags meanwhile, so nothing else is sent to it. No code of the caller runs under
 //! the hub's lock: wakers are collected under the lock and woken after it is released.
 //!
-//! This module reads no clock, does not poll, and starts no threads except those of [`callback_pool`].
+//! This module does not poll, and starts no threads except those of [`callback_pool`].
 
 mod callback_pool;
 mod catch_up;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Iter, Receiver, RecvError, RecvTimeoutError, TryIter, TryRecvError};
 
+use super::callback_pool::CallbackPool;
 use super::filter::Filter;
 use super::hub::Hub;
 use super::subscription::Subscription;
@@ -219,10 +220,9 @@ impl Watch {
     /// ```
     pub fn on_event(self, callback: impl FnMut(Event) + Send + 'static) -> io::Result<Subscription> {
         // If the store is gone, or this is a forked child, a new pool delivers the events that are still queued.
-        let Registration { hub, process, .. } = &self.registration;
-        let pool = match hub.upgrade() {
-            Some(hub) if process.is_current() => Arc::clone(&hub.callback_pool),
-            _ => Arc::default(),
+        let pool = match self.registration.hub.upgrade() {
+            Some(hub) if hub.callback_pool.process.is_current() => Arc::clone(&hub.callback_pool),
+            _ => CallbackPool::new(),
         };
         Subscription::start(pool, self, Box::new(callback))
     }

@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use super::callback_pool::{CallbackPool, PoolTask};
 use super::stream::Watch;
 use crate::base::model::event::Event;
-use crate::base::os::calls::Process;
 
 /// A watch whose events are passed to a callback on a background thread. [`Watch::on_event`] creates it, and
 /// dropping it ends the watch.
@@ -23,8 +22,6 @@ use crate::base::os::calls::Process;
 #[must_use = "dropping it ends the subscription"]
 pub struct Subscription {
     task: Arc<CallbackTask>,
-    /// The process that has the pool's threads, recorded to detect a drop in a forked child.
-    process: Process,
 }
 
 /// A subscription as the pool runs it. It is also the waker of its own watch.
@@ -68,7 +65,7 @@ impl Subscription {
             is_finished: AtomicBool::new(false),
         });
         task.wake_by_ref();
-        Ok(Self { task, process: Process::current() })
+        Ok(Self { task })
     }
 
     /// Whether the callback will not be called again, because the store is closed or the callback panicked.
@@ -146,7 +143,7 @@ impl Wake for CallbackTask {
 impl Drop for Subscription {
     fn drop(&mut self) {
         let task = &self.task;
-        if !self.process.is_current() {
+        if !task.pool.process.is_current() {
             // A forked child process does not inherit the threads, which may have held the task's locks.
             return mem::forget(Arc::clone(task));
         }

@@ -62,7 +62,7 @@ pub(crate) struct Diff {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "All changes are made in one transaction, or none. A revert can be reverted, too.\n\nExamples:\n  spinney \
+    after_help = "All changes are made in one transaction, unless they are too large for one. A revert can be reverted, too.\n\nExamples:\n  spinney \
         history /app\n  spinney tree --at 1234 /app\n  spinney revert /app --to 1234"
 )]
 pub(crate) struct Revert {

@@ -33,8 +33,8 @@ fn each_segment_is_twice_as_large_as_the_one_before_up_to_the_limit() {
     let mut wal = create_growing(&disk);
     assert_eq!(sizes(&disk), [256, 512]);
 
-    for _ in 0..20 {
-        write(&mut wal, 100 * KIB, WriteClass::Ordinary).unwrap();
+    for _ in 0..40 {
+        write(&mut wal, 50 * KIB, WriteClass::Ordinary).unwrap();
     }
     assert_eq!(sizes(&disk), [256, 512, 1024, 2048, 2048]);
 }
@@ -56,6 +56,12 @@ fn a_log_after_a_snapshot_has_its_full_reserve_at_once() {
     let disk = SimulatedDisk::new();
     let _wal = Wal::create(arc(&disk), GROWING, IDENTITY, Some(id(1, 1_000))).unwrap();
     assert_eq!(sizes(&disk), [2048]);
+
+    let disk = SimulatedDisk::new();
+    let mut wal = create_growing(&disk);
+    wal.append(&mark(id(1, 1_000))).unwrap();
+    run_jobs(&mut wal);
+    assert_eq!(sizes(&disk), [256, 512, 2048]);
 }
 
 #[test]
@@ -79,20 +85,23 @@ fn the_largest_record_fits_into_a_new_log() {
 }
 
 #[test]
-fn a_large_write_on_a_full_disk_does_not_cost_the_reserve() {
-    let disk = SimulatedDisk::new();
-    let mut wal = create_growing(&disk);
-    disk.set_capacity(Some(disk.bytes()));
-    assert!(matches!(write(&mut wal, 600 * KIB, WriteClass::Ordinary), Err(WalError::NoSpace { .. })));
+fn a_large_write_on_a_full_disk_costs_neither_the_reserve_nor_the_small_writes() {
+    // The first would fit into the active segment, the second into the spare, and the third into neither.
+    for kib in [240, 500, 600] {
+        let disk = SimulatedDisk::new();
+        let mut wal = create_growing(&disk);
+        disk.set_capacity(Some(disk.bytes()));
+        assert!(matches!(write(&mut wal, kib * KIB, WriteClass::Ordinary), Err(WalError::NoSpace { .. })));
 
-    // Small writes fill the first segment, and the second one is left for deletes.
-    let mut fill = |class| (0..100).take_while(|_| write(&mut wal, 10 * KIB, class).is_ok()).count();
-    assert_eq!(fill(WriteClass::Ordinary), 25);
-    assert_eq!(fill(WriteClass::Freeing), 50);
+        // Small writes go on until the log has taken its spare, and the rest of that is left for deletes.
+        let mut fill = |class| (0..100).take_while(|_| write(&mut wal, 10 * KIB, class).is_ok()).count();
+        assert_eq!(fill(WriteClass::Ordinary), 26);
+        assert_eq!(fill(WriteClass::Freeing), 49);
 
-    disk.set_capacity(None);
-    run_jobs(&mut wal);
-    write(&mut wal, 600 * KIB, WriteClass::Ordinary).unwrap();
+        disk.set_capacity(None);
+        run_jobs(&mut wal);
+        write(&mut wal, kib * KIB, WriteClass::Ordinary).unwrap();
+    }
 }
 
 #[test]
@@ -109,6 +118,11 @@ fn a_small_log_on_a_full_disk_goes_on_in_its_own_files() {
         let snapshot = wal.last();
         wal.append(&mark(snapshot)).unwrap();
         wal.sync().unwrap();
+        // A restart forgets that the disk is full.
+        if round == 3 {
+            drop(wal);
+            wal = scan(&disk).unwrap().into_wal(GROWING).unwrap();
+        }
         wal.release(snapshot.index);
         run_jobs(&mut wal);
     }
