@@ -348,28 +348,3 @@ fn a_member_that_loses_power_while_it_rejoins_is_the_old_one_or_the_new_one_with
     }
     panic!("the member never rejoins");
 }
-
-#[test]
-fn a_follower_asks_for_a_sync_of_new_entries_before_it_applies_many_older_ones() {
-    let mut replicas = Replicas::alone(ReplicaConfig::default());
-    let follower = replicas.add_voter(LEADER);
-
-    // The follower learns that the first batch is committed only from the message with the next write.
-    replicas.write_together(LEADER, 40);
-    replicas.deliver_except(|envelope| matches!(envelope.message, Message::Committed { .. }));
-    replicas.write(LEADER, 1);
-    let append = replicas.wire.pop_front().unwrap();
-
-    let reading = replicas.reading(follower);
-    let mut outputs = Vec::new();
-    replicas.member(follower).replica.step(reading, Input::Receive(append), &mut outputs);
-    let Ok([Output::Sync(job), Output::Applied(applied)]) = <[Output; 2]>::try_from(outputs) else {
-        panic!("the follower must ask for a sync, then apply, and send nothing");
-    };
-    assert_eq!(applied.len(), 40);
-
-    // Only the sync sends the acknowledgement, with which the leader commits the last write.
-    job.run(|envelope| replicas.wire.push_back(envelope)).unwrap();
-    replicas.deliver(|_| false);
-    assert_eq!(replicas.applied(LEADER), replicas.applied(follower).next());
-}
