@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::replicas::{Replicas, VALUE_BYTES, key_of};
 use spinney::internals::raft::{self, Change, Envelope, Message, ProposalError, Request};
 use spinney::internals::replica::{
-    BackgroundJob, CallerAnswer, Input, JobResult, Output, Replica, ReplicaConfig, StartMode,
+    BackgroundJob, CallerAnswer, Input, JobResult, Replica, ReplicaConfig, StartMode,
 };
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, SnapshotReader, WalConfig, WalError};
 use spinney::{LogIndex, MemberId, Term};

@@ -61,6 +61,8 @@ pub struct Wal {
     state: LogState,
     /// Sealed segments, oldest first.
     sealed: VecDeque<SealedSegment>,
+    /// Their total size. Each write asks for it, and the log of a large tree has hundreds of segments.
+    sealed_bytes: u64,
     pub(super) active: ActiveSegment,
     /// Sealed segments that may not be durable yet, oldest first.
     unsynced: Vec<UnsyncedSegment>,
@@ -161,6 +163,7 @@ impl Wal {
         Self {
             files,
             state,
+            sealed_bytes: sealed.iter().map(|segment| u64::from(segment.bytes)).sum(),
             sealed,
             durable: Arc::new(DurablePosition::new(active.position())),
             pool: SegmentPool::new(allocator, spares, active.header),
@@ -314,6 +317,7 @@ impl Wal {
             }
             self.state.remove_until(oldest.last);
             self.pool.add_released(oldest.sequence, oldest.bytes);
+            self.sealed_bytes -= u64::from(oldest.bytes);
             self.sealed.pop_front();
         }
     }
@@ -330,7 +334,7 @@ impl Wal {
 
     /// Total size in bytes of the full (sealed) segments. This is the space that taking a snapshot can free.
     pub fn sealed_bytes(&self) -> u64 {
-        self.sealed.iter().map(|segment| u64::from(segment.bytes)).sum()
+        self.sealed_bytes
     }
 
     /// Total size in bytes of the full (sealed) segments that contain entries after `index`.
@@ -474,6 +478,7 @@ impl Wal {
         self.unsynced.push(full.unsynced);
         let last = self.state.last().index;
         self.sealed.push_back(SealedSegment { sequence: full.sequence, bytes: full.bytes, last });
+        self.sealed_bytes += u64::from(full.bytes);
         Ok(())
     }
 

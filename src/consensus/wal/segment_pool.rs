@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use super::disk::Region;
 use super::error::WalError;
-use super::segment::{EmptySegment, RECORDS_START, SegmentHeader, name_of};
+use super::segment::{EmptySegment, RECORDS_START, SegmentHeader, name_of, rounded};
 use super::segment_allocator::{SegmentAllocator, write_zeros};
 
 /// Segments that the log no longer needs are recycled until this many spares are ready. Any others are
@@ -330,7 +330,7 @@ impl SegmentPool {
             None if self.spares.is_empty() => Some(SpareTask::Create { sequence, bytes: self.next_bytes }),
             None if self.has_spare_of(self.wanted_bytes) => None,
             None => {
-                let bytes = self.wanted_bytes.next_power_of_two().max(self.next_bytes).min(self.full_bytes());
+                let bytes = rounded(self.wanted_bytes).max(self.next_bytes).min(self.full_bytes());
                 Some(SpareTask::Create { sequence, bytes })
             }
         }

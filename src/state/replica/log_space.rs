@@ -100,6 +100,9 @@ impl Replica {
     /// Whether the log has grown enough since the newest snapshot to take another one. Older segments are not
     /// counted, because they are kept for lagging members and a new snapshot would not free them.
     pub(super) fn is_snapshot_due(&self) -> bool {
+        if !self.is_log_beyond(1) {
+            return false;
+        }
         let last_snapshot = self.snapshots.last_snapshot().index;
         self.is_beyond(self.wal.as_ref().map_or(0, |wal| wal.sealed_bytes_after(last_snapshot)), 1)
     }
