@@ -268,6 +268,7 @@ fn an_idle_store_does_not_wake_up() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it counts threads in /proc")]
 fn threads_are_named_after_the_store() {
     if !in_own_process() {
         return;

@@ -57,7 +57,8 @@ pub(crate) fn sources() -> Vec<(String, String)> {
             let text = fs::read_to_string(&path).unwrap();
             let lines = text.lines().take_while(|line| *line != "mod tests {");
             let code: Vec<_> = lines.filter(|line| !line.trim_start().starts_with("//")).collect();
-            sources.push((path.strip_prefix(&root).unwrap().display().to_string(), code.join("\n")));
+            let file = path.strip_prefix(&root).unwrap().display().to_string().replace('\\', "/");
+            sources.push((file, code.join("\n")));
         }
     }
     sources

@@ -5,10 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use spinney::{Durability, Error, Store};
+use spinney::{Error, Store};
 
 use crate::support::run::Run as _;
-use crate::support::{directory_on_disk, small_builder, wait_until};
+use crate::support::{directory_on_disk, small_builder};
 
 /// Environment variable with the directory for the test's child process.
 const PATH: &str = "DATA_DIRECTORY_PATH";
@@ -48,6 +48,10 @@ fn a_store_stays_in_the_directory_that_was_opened() {
 #[test]
 #[cfg(unix)]
 fn a_store_reports_that_its_directory_was_removed() {
+    use spinney::Durability;
+
+    use crate::support::wait_until;
+
     for durability in [Durability::Disk, Durability::Process] {
         let directory = directory_on_disk();
         let path = directory.path().join("data");

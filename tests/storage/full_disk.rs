@@ -124,6 +124,7 @@ fn deletes_make_room_although_the_history_keeps_the_deleted_values() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it counts threads in /proc")]
 fn a_store_on_a_full_disk_is_idle_between_writes() {
     if !in_own_process() {
         return;

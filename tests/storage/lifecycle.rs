@@ -112,10 +112,13 @@ fn repeated_opening_leaks_nothing(count: u64) {
         "{}",
         directory_bytes(directory.path())
     );
-    // The operating system removes a joined thread with a small delay.
-    wait_until("the end of all threads", || store_threads().is_empty());
-    let open_files = Path::new("/proc/self/fd").read_dir().unwrap().count();
-    assert!(open_files < 50, "{open_files}");
+
+    if cfg!(target_os = "linux") {
+        // The operating system removes a joined thread with a small delay.
+        wait_until("the end of all threads", || store_threads().is_empty());
+        let open_files = Path::new("/proc/self/fd").read_dir().unwrap().count();
+        assert!(open_files < 50, "{open_files}");
+    }
 }
 
 quick_and_long!(repeated_opening_leaks_nothing, 30, 1_000);

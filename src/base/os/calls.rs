@@ -3,6 +3,7 @@
 //!
 //! - [`MappedFile`]: a file that is written with system calls and read through a memory map
 //! - [`Folder`]: an open directory whose files stay reachable if its path changes
+//! - [`rename`]: a rename that is durable on Windows
 //! - [`Process`]: distinguishes a process from its forks
 //! - `unix`: signals and file descriptors, for the CLI commands that run a child process
 //! - `macos`: the list of processes, for the same commands
@@ -14,6 +15,7 @@ use std::fs::File;
 #[cfg(unix)]
 use std::fs::Metadata;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -26,8 +28,8 @@ use memmap2::{MmapOptions, MmapRaw};
 /// those cases. Even overwriting can run out of space, because it needs new blocks on btrfs, in a sparse
 /// file, and after a reflink or a file system snapshot.
 pub(crate) struct MappedFile {
-    /// `None` if the file system cannot map a file that is open for writing, as with FUSE without a cache. Then
-    /// the file is read with system calls.
+    /// `None` on Windows, which refuses to delete or replace a mapped file, and if the file system cannot map a file
+    /// that is open for writing, as with FUSE without a cache. Then the file is read with system calls.
     map: Option<MmapRaw>,
     file: Arc<File>,
     length: usize,
@@ -38,7 +40,8 @@ impl MappedFile {
     /// Maps the whole `file`, which must be open for reading and writing.
     pub(crate) fn new(file: File) -> io::Result<Self> {
         let length = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
-        let map = MmapOptions::new().len(length).map_raw_read_only(&file).ok();
+        let map =
+            if cfg!(windows) { None } else { MmapOptions::new().len(length).map_raw_read_only(&file).ok() };
         #[cfg(target_os = "linux")]
         let is_copy_on_write = !linux::writes_in_place(&file);
         #[cfg(not(target_os = "linux"))]
@@ -148,6 +151,43 @@ fn sync_directory(directory: &File) -> io::Result<()> {
     }
 }
 
+/// Renames a file, and replaces `to` if it exists. On Unix, the new name is durable once its directory is synced.
+#[cfg(not(windows))]
+#[cfg_attr(
+    all(target_os = "linux", not(feature = "connect")),
+    expect(dead_code, reason = "`Folder` has its own")
+)]
+pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    std::fs::rename(from, to)
+}
+
+/// Renames a file, and replaces `to` if it exists. Windows cannot sync a directory, so this returns only when the new
+/// name is on the disk.
+#[cfg(windows)]
+pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    use std::os::windows::ffi::OsStrExt as _;
+
+    const MOVEFILE_REPLACE_EXISTING: u32 = 0x1;
+    const MOVEFILE_WRITE_THROUGH: u32 = 0x8;
+
+    #[link(name = "kernel32")]
+    unsafe extern "system" {
+        fn MoveFileExW(from: *const u16, to: *const u16, flags: u32) -> i32;
+    }
+
+    let wide = |path: &Path| -> Vec<u16> { path.as_os_str().encode_wide().chain([0]).collect() };
+    let flags = MOVEFILE_REPLACE_EXISTING | MOVEFILE_WRITE_THROUGH;
+    // SAFETY: Both names end with a zero, and outlive the call.
+    if unsafe { MoveFileExW(wide(from).as_ptr(), wide(to).as_ptr(), flags) } != 0 {
+        return Ok(());
+    }
+
+    // That call cannot replace a file that is still open, or take a long path without a prefix. The standard library
+    // can do both, but does not wait for the disk. Flushing the file also writes its metadata.
+    std::fs::rename(from, to)?;
+    File::options().write(true).open(to)?.sync_all()
+}
+
 /// Returns whether an open file has been deleted. Always false on systems other than Unix.
 #[cfg_attr(not(unix), allow(unused_variables, reason = "such a system is not asked"))]
 pub(crate) fn is_unlinked(file: &File) -> io::Result<bool> {
@@ -167,7 +207,7 @@ pub(crate) fn is_unlinked(file: &File) -> io::Result<bool> {
 /// before connecting, so that it also limits this wait. Other systems do not block there.
 #[cfg(all(unix, feature = "connect"))]
 pub(crate) fn connect_unix(
-    path: &std::path::Path,
+    path: &Path,
     timeout: std::time::Duration,
 ) -> io::Result<std::os::unix::net::UnixStream> {
     #[cfg(target_os = "linux")]
@@ -522,14 +562,14 @@ mod portable {
         }
 
         pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-            fs::rename(self.0.join(from), self.0.join(to))
+            super::rename(&self.0.join(from), &self.0.join(to))
         }
 
         pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
             fs::remove_file(self.0.join(name))
         }
 
-        /// If a directory cannot be opened as a file, the operating system decides when renames are durable.
+        /// Does nothing on Windows, where [`super::rename`] has waited for the disk already.
         pub(crate) fn sync(&self) -> io::Result<()> {
             if cfg!(unix) { super::sync_directory(&File::open(&self.0)?) } else { Ok(()) }
         }

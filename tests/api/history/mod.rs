@@ -33,7 +33,7 @@ fn locks_registrations_and_settings_records_push_out_no_edit() {
     }
     assert_eq!(notes(&store, "/"), ["good", "bad"]);
     let ports: Vec<u16> =
-        store.history("/app/port").unwrap().iter().filter_map(|one| one.node.parse()).collect();
+        store.history("/app/port").unwrap().iter().filter_map(|one| one.node.parse::<u16>()).collect();
     assert_eq!(ports, [80, 81]);
     assert_eq!(text_at(&store, "/app/port", good).as_deref(), Some("80"));
     store.revert_with_note("/app", good, "back").wait().unwrap();

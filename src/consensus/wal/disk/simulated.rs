@@ -392,7 +392,8 @@ impl NameChange {
 
 impl Disk for SimulatedDisk {
     fn path(&self, name: &str) -> PathBuf {
-        PathBuf::from("simulated").join(name)
+        // Tests compare messages with this path, so it is the same on all systems.
+        PathBuf::from(format!("simulated/{name}"))
     }
 
     fn names(&self) -> io::Result<Vec<String>> {

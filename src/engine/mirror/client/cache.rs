@@ -25,6 +25,7 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::base::options::{TREE_BYTES, hint};
+use crate::base::os::calls;
 use crate::engine::mirror::protocol::{self, FRAME_BYTES_MAX, Image, ImageLoader, Prefixes};
 
 /// Every cache file starts with these bytes. The format number follows, as in `MAGIC_1` and `MAGIC_2`.
@@ -179,7 +180,7 @@ impl Cache {
         let mut file = BufWriter::new(options.write(true).create_new(true).open(&temporary)?);
 
         let saved = self.encode(&mut file).and_then(|()| file.into_inner()?.sync_all());
-        let renamed = saved.and_then(|()| fs::rename(&temporary, path));
+        let renamed = saved.and_then(|()| calls::rename(&temporary, path));
         if renamed.is_err() {
             let _ = fs::remove_file(&temporary);
         }
