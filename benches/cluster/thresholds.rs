@@ -10,7 +10,7 @@ use crate::shared::table::Threshold::{self, AtLeast, AtMost};
 // Members in one process. A number in a name counts callers.
 pub(crate) const SET_1: Threshold = AtLeast(0.5);
 pub(crate) const SET_16: Threshold = AtLeast(0.42);
-pub(crate) const SET_64: Threshold = AtLeast(0.35);
+pub(crate) const SET_64: Threshold = AtLeast(0.3);
 pub(crate) const SET_256: Threshold = AtLeast(0.3);
 pub(crate) const LINEARIZABLE_GET: Threshold = AtLeast(1.4);
 pub(crate) const LEASED_GET: Threshold = AtLeast(1.4);
@@ -30,7 +30,7 @@ pub(crate) const EVENT_THROUGH_PROXIES: Threshold = AtMost(1.6);
 pub(crate) const SET_COMMAND: Threshold = AtMost(1.4);
 
 // One mirror. The row with one caller shows a time, and the row with 16 a rate.
-pub(crate) const MIRROR_GET: Threshold = AtLeast(0.6);
+pub(crate) const MIRROR_GET: Threshold = AtLeast(0.85);
 pub(crate) const MIRROR_SET_1: Threshold = AtMost(1.8);
 pub(crate) const MIRROR_SET_16: Threshold = AtLeast(0.5);
 pub(crate) const MIRROR_CONNECT: Threshold = AtMost(3.0);

@@ -1,4 +1,4 @@
-//! Benchmark of the HTTP server. It is compared with etcd 3.4, if that is installed.
+//! Benchmark of the HTTP server. It is compared with the first etcd in `PATH`. The thresholds are for 3.5.
 //!
 //! Run it with `cargo bench --features http --bench http`, or with `--features v3` to include the v3 API.
 //! [`shared::harness`] describes the options, and [`shared::table`] the output.

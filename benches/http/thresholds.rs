@@ -17,12 +17,12 @@ pub(crate) const MEMORY_PER_CLIENT: Threshold = AtMost(0.75);
 pub(crate) const MEMORY: Threshold = AtMost(0.4);
 
 // The v3 API beside etcd.
-pub(crate) const V3_RANGE_ONE: Threshold = AtLeast(2.0);
-pub(crate) const V3_RANGE_MANY: Threshold = AtLeast(3.0);
+pub(crate) const V3_RANGE_ONE: Threshold = AtLeast(1.5);
+pub(crate) const V3_RANGE_MANY: Threshold = AtLeast(1.5);
 pub(crate) const V3_LONG_RANGE: Threshold = AtLeast(1.6);
 pub(crate) const V3_PUT_ONE: Threshold = AtLeast(0.9);
 pub(crate) const V3_PUT_MANY: Threshold = AtLeast(1.2);
-pub(crate) const V3_TRANSACTION: Threshold = AtLeast(2.0);
-pub(crate) const V3_EVENT: Threshold = AtMost(1.8);
+pub(crate) const V3_TRANSACTION: Threshold = AtLeast(1.3);
+pub(crate) const V3_EVENT: Threshold = AtMost(1.2);
 pub(crate) const V3_PAGING: Threshold = AtMost(0.6);
 pub(crate) const V3_MEMORY: Threshold = AtMost(0.5);
