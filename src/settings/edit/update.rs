@@ -31,9 +31,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// value.
     ///
     /// `edit` receives the value from a linearizable read. If another writer changes the directory at the
-    /// same time, `edit` runs again on the new value. While some members still run version 0.1, such
-    /// conflicts are detected only for the keys that `edit` changes. A panic in `edit` reaches the caller,
-    /// and nothing is written.
+    /// same time, `edit` runs again on the new value. A panic in `edit` reaches the caller, and nothing is written.
     ///
     /// The call needs a leader even if `edit` changes nothing. It finishes within one
     /// [`request_timeout`](crate::Builder::request_timeout), including its retries.

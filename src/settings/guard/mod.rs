@@ -90,7 +90,7 @@ impl Store {
     /// - The result of `check` must depend only on the directory. It runs on the writer's thread or on one of
     ///   the store's threads, and must not write to the directory. A panic counts as a refusal.
     /// - Concurrent edits cannot combine into content that `check` rejects. This guarantee does not hold
-    ///   while some members run version 0.1, or have not been reached yet.
+    ///   while this member has not reached every peer since it started.
     /// - Members without the guard accept all edits.
     /// - If the directory is bad already, the guard accepts edits, so that it can be repaired step by step.
     /// - Writes with a TTL are refused in the directory, because no guard can refuse an expiry.
