@@ -128,6 +128,22 @@ fn a_small_log_on_a_full_disk_goes_on_in_its_own_files() {
     }
 }
 
+/// The log has not tried to create a file yet, so it does not know that the disk is full.
+#[test]
+fn a_log_without_a_spare_recycles_a_small_file() {
+    let disk = SimulatedDisk::new();
+    let mut wal = create_growing(&disk);
+    disk.set_capacity(Some(disk.bytes()));
+    wal.append(&append_of(1, 300 * KIB)).unwrap();
+
+    let snapshot = wal.last();
+    wal.append(&mark(snapshot)).unwrap();
+    wal.sync().unwrap();
+    wal.release(snapshot.index);
+    run_jobs(&mut wal);
+    assert_eq!(sizes(&disk), [512, 256]);
+}
+
 /// The segments that the log has passed through are nearly empty, like one in which it ends.
 #[test]
 fn a_truncated_segment_after_a_large_record_is_not_taken_for_a_spare() {
