@@ -85,13 +85,15 @@ fn idle_settings_share_their_threads_and_slow_checks_delay_no_other_directory() 
         let check = move |values: &BTreeMap<String, u32>| {
             if values.contains_key("slow") {
                 entered.send(()).unwrap();
-                let _ = allowed.recv_timeout(PATIENCE);
+                let _ = allowed.recv();
             }
             Ok::<(), &str>(())
         };
         store.settings(format!("/tenants/{number}")).check(check).start().wait().unwrap()
     };
     let tenants: Vec<_> = (0..MANY).map(start).collect();
+    // If the test fails, this is dropped before the settings, which would otherwise wait for their checks.
+    let proceed = proceed;
     wait_until("few threads", || threads_called("spinney-watch") <= 2);
 
     // All directories but the first are stuck in their checks at the same time.
