@@ -3,11 +3,13 @@
 
 #[path = "support/sizes.rs"]
 mod test_sizes;
+#[path = "support/this_program.rs"]
+mod this_program;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use test_sizes::quick_and_long;
@@ -69,7 +71,7 @@ struct Heard {
 
 /// Runs a child, and kills it when it has acknowledged `lines` writes, while it is busy with others.
 fn run_child(path: &Path, mode: &str, lines: u64) -> Heard {
-    let mut child = Command::new(std::env::current_exe().expect("this is a program"))
+    let mut child = this_program::command()
         .args(["--exact", "child", "--nocapture"])
         .env("SPINNEY_CRASH_PATH", path)
         .env(CHILD, mode)

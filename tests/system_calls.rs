@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use spinney::{Durability, Store};
 use support::run::Run as _;
-use support::{SMALL_SEGMENT_BYTES, directory_on_disk, small_builder};
+use support::{SMALL_SEGMENT_BYTES, directory_on_disk, small_builder, this_program};
 
 /// Put before the C library: writes down each call that succeeded, once it has.
 const WITNESS: &str = r#"
@@ -240,19 +240,13 @@ fn lines(log: &Path, base: &Path) -> Vec<Line> {
 fn witnessed(task: &str) -> Vec<Line> {
     let directory = directory_on_disk();
     let base = directory.path().canonicalize().unwrap();
-    let [source, witness, log] = ["witness.c", "witness.so", "log"].map(|name| base.join(name));
-    fs::write(&source, WITNESS).unwrap();
+    let log = base.join("log");
     fs::write(&log, "").unwrap();
-    // Whoever builds this has what links it: a C compiler.
-    let built =
-        Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&witness, &source]).arg("-ldl").status();
-    assert!(built.unwrap().success());
-    let child = Command::new(std::env::current_exe().unwrap())
+    let child = this_program::command_with_preloaded(WITNESS, &base)
         .args(["--exact", "child"])
         .env(CHILD, task)
         .env(LOG, &log)
         .env(PATH, &base)
-        .env("LD_PRELOAD", &witness)
         .run();
     assert!(child.status.success(), "{}", String::from_utf8_lossy(&child.stdout));
     lines(&log, &base)

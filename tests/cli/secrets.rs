@@ -147,7 +147,7 @@ fn the_transcript_about_origins_is_correct() {
     }
     // The variable needs a process of its own.
     if std::env::var_os("WEB2__DB__URL").is_none() {
-        let mut test = std::process::Command::new(std::env::current_exe().unwrap());
+        let mut test = crate::support::this_program::command();
         test.args(["--exact", std::thread::current().name().unwrap()])
             .env("WEB2__DB__URL", "postgres://near");
         let text = String::from_utf8(test.run().stdout).unwrap();

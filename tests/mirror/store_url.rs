@@ -3,7 +3,6 @@
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::pin::Pin;
-use std::process::Command;
 use std::task::{Context, Waker};
 use std::time::Duration;
 use std::{fs, thread};
@@ -14,6 +13,7 @@ use spinney::{Error, Store, Waiter};
 use crate::support::addresses::{free_addresses, is_free};
 use crate::support::http_client::Client;
 use crate::support::run::Run as _;
+use crate::support::this_program;
 use crate::support::{directory, retry_while_locked, wait_until};
 
 /// A TTL that outlasts any test, so that a key which disappears must have been released.
@@ -258,7 +258,7 @@ fn a_waiting_member_says_why() {
 
     let data = directory();
     let [_, url] = joining_urls(data.path(), "request_timeout=20ms&wait=8s");
-    let mut child = Command::new(std::env::current_exe().unwrap());
+    let mut child = this_program::command();
     child.args(["--exact", thread::current().name().unwrap(), "--ignored", "--nocapture"]);
     let output = child.env("SPINNEY_TEST_REPLICA", "1").env("SPINNEY_STORE", url).run();
     let printed = String::from_utf8(output.stderr).unwrap();
@@ -331,7 +331,7 @@ fn variables_open_a_mirror_that_logs_in() {
     assert_eq!(status_of(address, "PUT", "/v2/auth/enable", None), 200);
 
     let run = |password| {
-        let mut child = Command::new(std::env::current_exe().unwrap());
+        let mut child = this_program::command();
         child.args(["--exact", thread::current().name().unwrap(), "--nocapture"]);
         child.env("SPINNEY_TEST_REPLICA", "1").env("SPINNEY_STORE", format!("http://{address}?user=root"));
         let output = child.env("SPINNEY_STORE_NAME", "web-7").env("SPINNEY_STORE_PASSWORD", password).run();

@@ -3,11 +3,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use spinney::{Error, Store};
 
 use crate::support::run::Run as _;
+use crate::support::this_program;
 use crate::support::{directory_on_disk, small_builder};
 
 /// Environment variable with the directory for the test's child process.
@@ -36,10 +36,7 @@ fn a_store_stays_in_the_directory_that_was_opened() {
     let path = directory.path();
     fs::create_dir(path.join("first")).unwrap();
     fs::create_dir_all(path.join("second/data")).unwrap();
-    let child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "data_directory::child"])
-        .env(PATH, path)
-        .run();
+    let child = this_program::command().args(["--exact", "data_directory::child"]).env(PATH, path).run();
     assert!(child.status.success(), "{}", String::from_utf8_lossy(&child.stdout));
     assert_eq!(fs::read_dir(path.join("second/data")).unwrap().count(), 0);
     assert_eq!(Store::open(path.join("first/data")).unwrap().list("/").unwrap().len(), 100);

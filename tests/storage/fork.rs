@@ -3,12 +3,12 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use spinney::{Error, Store};
 
 use crate::support::run::Run as _;
+use crate::support::this_program;
 use crate::support::{directory_on_disk, small_builder, wait_until};
 
 /// Preloaded library that makes `getppid` fork, so that a program without `unsafe` code can fork.
@@ -73,14 +73,9 @@ fn child() {
 #[test]
 fn a_fork_cannot_write_and_does_not_harm_its_parent() {
     let directory = directory_on_disk();
-    let [source, library] = ["fork.c", "fork.so"].map(|name| directory.path().join(name));
-    fs::write(&source, FORKING).unwrap();
-    let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status();
-    assert!(built.unwrap().success());
-    let child = Command::new(std::env::current_exe().unwrap())
+    let child = this_program::command_with_preloaded(FORKING, directory.path())
         .args(["--exact", "fork::child"])
         .env(PATH, directory.path())
-        .env("LD_PRELOAD", &library)
         .run();
     assert!(child.status.success(), "{}", String::from_utf8_lossy(&child.stdout));
     let results = fs::read_to_string(directory.path().join("results")).unwrap();

@@ -6,6 +6,7 @@
 //! | open members one by one, each with its own options | `members` |
 //! | keep a server or another process running beside the test | `launcher` |
 //! | run a command to its end | `run` |
+//! | run this test program again | `this_program` |
 //! | corrupt, throttle or reset connections, or disturb only one direction | `proxy`, and `links` for a whole cluster |
 //! | fill a disk, block its writes, or delay only its snapshots | `slow_disk` |
 //!
@@ -34,6 +35,7 @@ pub(crate) mod run;
 pub(crate) mod scripts;
 pub(crate) mod slow_disk;
 pub(crate) mod small_file_system;
+pub(crate) mod this_program;
 #[cfg(feature = "http")]
 pub(crate) mod transcripts;
 pub(crate) mod v3;
@@ -43,7 +45,6 @@ mod sizes;
 
 use std::ops::Range;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use spinney::{Builder, Error, Store, WalError};
@@ -205,7 +206,7 @@ pub(crate) fn in_own_process() -> bool {
     }
     let thread = std::thread::current();
     let name = thread.name().expect("the thread of a test has its name");
-    let mut child = Command::new(std::env::current_exe().unwrap());
+    let mut child = this_program::command();
     child.args(["--exact", name, "--nocapture"]).args(is_long_run().then_some("--include-ignored"));
     let output = child.env(OWN_PROCESS_VARIABLE, name).envs(MALLOC_VARIABLES).run();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

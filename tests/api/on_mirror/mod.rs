@@ -7,7 +7,6 @@ mod waiting;
 
 use std::cell::RefCell;
 use std::net::TcpListener;
-use std::process::Command;
 use std::time::Duration;
 
 use spinney::http::{Running, Server};
@@ -15,6 +14,7 @@ use spinney::{Connector, Error, Store};
 
 use crate::support::proxy::Proxy;
 use crate::support::run::Run as _;
+use crate::support::this_program;
 
 /// Variable that makes `any_store` return mirrors.
 pub(crate) const VARIABLE: &str = "SPINNEY_ON_MIRROR";
@@ -76,7 +76,7 @@ fn assert_not_mirrored<T>(result: Result<T, Error>, expected: &str) {
 /// Repeat one of them with `SPINNEY_ON_MIRROR=1 cargo test --all-features --test api NAME`.
 #[test]
 fn the_tests_of_stores_settings_and_locks_pass_on_a_mirror() {
-    let mut tests = Command::new(std::env::current_exe().unwrap());
+    let mut tests = this_program::command();
     tests.env(VARIABLE, "1").args(["store::", "waiting::", "settings::", "locks::"]);
     // These open no mirror, or open their own.
     for module in [

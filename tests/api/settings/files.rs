@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use serde::{Deserialize, Serialize};
 use spinney::{Error, Live, Origin, Secret, Store};
@@ -12,6 +11,7 @@ use tempfile::TempDir;
 
 use crate::any_store;
 use crate::support::run::Run as _;
+use crate::support::this_program;
 use crate::support::{directory, wait_until};
 
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
@@ -232,7 +232,7 @@ fn a_relative_file_is_followed_after_the_working_directory_has_changed() {
     let Ok(data) = std::env::var("DIRECTORY_WITH_SETTINGS") else {
         let data = directory();
         let name = "settings::files::a_relative_file_is_followed_after_the_working_directory_has_changed";
-        let mut alone = Command::new(std::env::current_exe().unwrap());
+        let mut alone = this_program::command();
         let output = alone.args(["--exact", name]).env("DIRECTORY_WITH_SETTINGS", data.path()).run();
         let printed = String::from_utf8_lossy(&output.stdout);
         assert!(printed.contains("test result: ok. 1 passed"), "{printed}");

@@ -1,12 +1,12 @@
 //! Environment variables for types that do not name their fields.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 
 use serde::Deserialize;
 
 use crate::any_store;
 use crate::support::run::Run as _;
+use crate::support::this_program;
 
 /// Whether the variables are set. If not, runs the calling test again in a process that has them.
 pub(super) fn has_variables(variables: &[(&str, &str)]) -> bool {
@@ -14,7 +14,7 @@ pub(super) fn has_variables(variables: &[(&str, &str)]) -> bool {
         return true;
     }
     let name = std::thread::current().name().unwrap().to_owned();
-    let mut again = Command::new(std::env::current_exe().unwrap());
+    let mut again = this_program::command();
     let output = again.args(["--exact", &name]).envs(variables.iter().copied()).run();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(printed.contains("test result: ok. 1 passed"), "{printed}");

@@ -150,7 +150,7 @@ fn removing_an_item_warns_that_the_file_fills_the_gap() {
 #[test]
 fn an_edit_that_a_variable_overrides_is_not_called_applied() {
     if std::env::var_os("PINNED__POOL").is_none() {
-        let mut test = Command::new(std::env::current_exe().unwrap());
+        let mut test = crate::support::this_program::command();
         test.env("PINNED__POOL", "10");
         let (code, out, _) = run(test, &["an_edit_that_a_variable_overrides_is_not_called_applied"], "");
         return assert!(code == 0 && out.contains("1 passed"), "{out}");

@@ -62,7 +62,7 @@ fn the_end_of_a_process_is_reported_at_once() {
     let hour = Duration::from_secs(3600);
     let patient = NetConfig { ping_interval: hour, silence_timeout: 2 * hour, ..options() };
     let one = Member::start_as(identity(1, 1), None, patient);
-    let mut command = std::process::Command::new(std::env::current_exe().unwrap());
+    let mut command = crate::support::this_program::command();
     let name = "net::ending::the_end_of_a_process_is_reported_at_once";
     let mut child = command
         .args(["--exact", name])

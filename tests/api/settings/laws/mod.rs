@@ -19,7 +19,6 @@ mod shapes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::panic::catch_unwind;
-use std::process::Command;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -28,6 +27,7 @@ use spinney::{Error, Live, Node, Store};
 use self::layers::{DIR, Files, Keys, Layers, NEWER, renamed};
 use self::shapes::{Backend, FORMER_NAMES, Fields, Flattened, Port, SECRET, Shape, TEXTS, Tagged, pick};
 use crate::support::run::Run as _;
+use crate::support::this_program;
 use crate::support::{Random, quick_and_long, seeds};
 
 /// Variable that is set in the process of a batch.
@@ -59,7 +59,7 @@ fn settings_keep_their_laws(count: u64) {
     let name = std::thread::current().name().unwrap().to_owned();
     for first in seeds.clone().step_by(BATCH_SEEDS as usize) {
         let count = BATCH_SEEDS.min(seeds.end - first);
-        let mut batch = Command::new(std::env::current_exe().unwrap());
+        let mut batch = this_program::command();
         batch.args(["--exact", &name, "--include-ignored", "--nocapture"]).env(BATCH_VARIABLE, "1");
         batch.env("SPINNEY_SEED", first.to_string()).env("SPINNEY_SEEDS", count.to_string());
         for seed in first..first + count {

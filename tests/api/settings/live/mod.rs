@@ -5,7 +5,6 @@ mod read_back;
 mod updates;
 
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::sync::{Mutex, mpsc};
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use spinney::{Error, Live, Origin, Secret, Store};
 
 use crate::any_store;
 use crate::support::run::Run as _;
+use crate::support::this_program;
 use crate::support::{directory, retry_while_locked, wait_until};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -342,7 +342,7 @@ fn values_that_are_too_large_for_a_record_still_count_for_the_floor() {
 fn a_variable_replaces_a_value_of_the_store_on_this_member() {
     if std::env::var("APP__WORKERS").is_err() {
         let name = "settings::live::a_variable_replaces_a_value_of_the_store_on_this_member";
-        let mut alone = Command::new(std::env::current_exe().unwrap());
+        let mut alone = this_program::command();
         let variables = [
             ("APP__WORKERS", "7"),
             ("APP__GREETING", ""),

@@ -1,0 +1,35 @@
+//! Starts the running test program again, for a test that needs a process of its own.
+#![allow(dead_code, reason = "not every test program loads C code")]
+
+use std::env;
+use std::path::Path;
+use std::process::Command;
+
+/// Returns a command that starts this test program.
+///
+/// The kernel cannot start a program for another processor. In that case, `SPINNEY_EMULATOR` names the emulator.
+pub(crate) fn command() -> Command {
+    let program = env::current_exe().expect("this program has a path");
+    let Some(emulator) = env::var_os("SPINNEY_EMULATOR") else { return Command::new(program) };
+
+    let mut command = Command::new(emulator);
+    command.arg(program);
+    command
+}
+
+/// Like [`command`], but the functions in the C code `source` take the place of those in the C library.
+///
+/// The code is compiled into `directory`, by the compiler in the variable `CC` if that is set.
+pub(crate) fn command_with_preloaded(source: &str, directory: &Path) -> Command {
+    let source_path = directory.join("preloaded.c");
+    let library = directory.join("preloaded.so");
+    std::fs::write(&source_path, source).expect("the directory is writable");
+
+    let mut compiler = Command::new(env::var_os("CC").unwrap_or_else(|| "cc".into()));
+    compiler.args(["-shared", "-fPIC", "-o"]).args([&library, &source_path]).arg("-ldl");
+    assert!(compiler.status().expect("a C compiler is installed").success());
+
+    let mut command = command();
+    command.env("LD_PRELOAD", library);
+    command
+}
