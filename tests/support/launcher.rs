@@ -147,7 +147,7 @@ pub(crate) fn spinney() -> Command {
 ///
 /// This is how a test runs its own code in a process that it can freeze or kill.
 pub(crate) fn ignored_test(name: &str) -> Command {
-    let mut command = super::this_program::command();
+    let mut command = Command::new(std::env::current_exe().expect("this program has a path"));
     command.args(["--exact", name, "--ignored", "--nocapture"]);
     command
 }
