@@ -25,7 +25,9 @@ pub(crate) fn command_with_preloaded(source: &str, directory: &Path) -> Command 
     let library = directory.join("preloaded.so");
     std::fs::write(&source_path, source).expect("the directory is writable");
 
-    let mut compiler = Command::new(env::var_os("CC").unwrap_or_else(|| "cc".into()));
+    // The shell splits a value such as `ccache gcc`.
+    let mut compiler = Command::new("sh");
+    compiler.args(["-c", r#"exec ${CC:-cc} "$@""#, "sh"]);
     compiler.args(["-shared", "-fPIC", "-o"]).args([&library, &source_path]).arg("-ldl");
     assert!(compiler.status().expect("a C compiler is installed").success());
 
