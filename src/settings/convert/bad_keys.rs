@@ -37,7 +37,7 @@ impl BadKeys {
     /// Lists the keys of `content` that `reader` cannot deserialize. serde stops at the first error, so a
     /// scratch copy takes that key from the valid settings `good`, or drops it if `good` lacks it, and is
     /// read again. Gives up after [`REPLACEMENTS_MAX`] replacements, or if nothing is left to replace.
-    pub(crate) fn find<T>(reader: &SettingsReader<T>, content: &Node, good: &Node) -> Self {
+    pub(crate) fn find(reader: &SettingsReader, content: &Node, good: &Node) -> Self {
         let mut bad_keys =
             Self { found: Vec::new(), doubtful: Vec::new(), replaced: Vec::new(), repaired: None };
         let mut scratch = content.clone();

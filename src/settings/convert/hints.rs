@@ -108,6 +108,14 @@ impl ChoicePoint {
     }
 }
 
+/// Why a value is deserialized.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PassKind {
+    Real,
+    /// The input was changed by an [`Experiment`], so the value must not be used.
+    Experiment,
+}
+
 /// The state of a backtracking search that deserializes one value repeatedly. Each attempt presents ambiguous
 /// text differently, such as `42` as a number instead of a string, until the target type accepts it.
 #[derive(Default)]
@@ -172,6 +180,23 @@ impl<'de> Hints<'de> {
         is_part: bool,
         mut pass: impl FnMut() -> Result<V, ReadError>,
     ) -> Result<V, ReadError> {
+        // This function is compiled for the type of each field, so it leaves the work to one that is compiled once.
+        let mut value = None;
+        self.repeat_until_accepted(is_part, &mut |kind| {
+            let read = pass()?;
+            if kind == PassKind::Real {
+                value = Some(read);
+            }
+            Ok(())
+        })?;
+        Ok(value.expect("the last real pass has succeeded"))
+    }
+
+    fn repeat_until_accepted(
+        &self,
+        is_part: bool,
+        pass: &mut dyn FnMut(PassKind) -> Result<(), ReadError>,
+    ) -> Result<(), ReadError> {
         // Deserializing this value may take several attempts. Each appends to the lists of dummy values
         // passed, keys ignored and non-secret keys read. Remember their lengths, so that a retry can discard
         // its own entries and keep those of other values.
@@ -181,7 +206,7 @@ impl<'de> Hints<'de> {
 
         let mut search = ChoiceSearch::default();
         loop {
-            let (result, refusals) = Refusal::during(&mut pass);
+            let (result, refusals) = Refusal::during(|| pass(PassKind::Real));
             let flattened = self.flattened.take();
             if is_part && result.is_ok() && refusals.is_empty() && search.steps.is_empty() {
                 return result;
@@ -191,10 +216,11 @@ impl<'de> Hints<'de> {
             self.probes.borrow_mut().truncate(probes);
             match (step, result) {
                 (Some(step), _) => search.steps.push(step),
-                (None, Ok(value)) => {
-                    let swallowed = flattened
-                        .and_then(|source| self.swallowed_error(source, &refusals, &mut || pass().is_ok()));
-                    let Some(error) = swallowed else { return Ok(value) };
+                (None, Ok(())) => {
+                    let mut experiment = || pass(PassKind::Experiment).is_ok();
+                    let swallowed =
+                        flattened.and_then(|source| self.swallowed_error(source, &refusals, &mut experiment));
+                    let Some(error) = swallowed else { return Ok(()) };
                     // Do not backtrack, because that would only find another way to make the `Option` `None`.
                     search.steps.push(self.next_step(&refusals, probes, Some(&error)).ok_or(error)?);
                 }

@@ -13,14 +13,25 @@ use crate::engine::{Deadline, Refusal};
 use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::convert::content::Content;
-use crate::settings::convert::ser;
+use crate::settings::convert::ser::{self, WriteError};
 use crate::settings::guard::Guard;
-use crate::settings::live::handle::{Live, SharedSettings};
+use crate::settings::live::handle::Live;
+use crate::settings::live::shared::SharedSettings;
+use crate::settings::live::value::{AnyValue, ONE_TYPE};
 use crate::store::{Store, Transaction, View, Waiter};
 
 /// How often an update is tried without blocking other writers. If it loses the race every time, it makes the
 /// other writers on this member wait until it is done.
 const OPTIMISTIC_TRIES_MAX: usize = 10;
+
+/// The parts of an update that need the type of the settings.
+struct Editor {
+    /// The program's function, which changes a value.
+    edit: Box<dyn Fn(&mut AnyValue) + Send>,
+    /// Returns a copy of the active value.
+    copy_active: Box<dyn Fn() -> AnyValue + Send>,
+    serialize: fn(&AnyValue) -> Result<Content, WriteError>,
+}
 
 impl<T: Send + Sync + 'static> Live<T> {
     /// Calls `edit` on the current value, and writes the keys that it has changed in one transaction.
@@ -67,7 +78,18 @@ impl<T: Send + Sync + 'static> Live<T> {
     where
         T: Serialize + Clone,
     {
-        let shared = Arc::clone(&self.0);
+        let live = self.clone();
+        self.shared.update(Editor {
+            edit: Box::new(move |value| edit(value.downcast_mut().expect(ONE_TYPE))),
+            copy_active: Box::new(move || Box::new(T::clone(&live.load()))),
+            serialize: |value| ser::content_with_marked_secrets(value.downcast_ref::<T>().expect(ONE_TYPE)),
+        })
+    }
+}
+
+impl SharedSettings {
+    fn update(self: &Arc<Self>, editor: Editor) -> Waiter<Index> {
+        let shared = Arc::clone(self);
         Waiter::new(async move {
             let store = shared.store.upgrade().ok_or(Error::Closed)?;
             let deadline = store.engine().deadline();
@@ -80,7 +102,7 @@ impl<T: Send + Sync + 'static> Live<T> {
                     break;
                 }
                 let view = store.view();
-                let Some(transaction) = shared.edited(&store, &view, &edit)? else {
+                let Some(transaction) = shared.edited(&store, &view, &editor)? else {
                     return Ok(shared.catch_up(&store, &view));
                 };
                 match store.engine().submit_until(transaction.into_command()?, deadline).await {
@@ -90,25 +112,20 @@ impl<T: Send + Sync + 'static> Live<T> {
                 }
             }
 
-            shared.update_in_turn(&store, edit, deadline).await?;
+            shared.update_in_turn(&store, editor, deadline).await?;
             Ok(shared.apply_newest(&store))
         })
     }
-}
 
-impl<T: Send + Sync + 'static> SharedSettings<T> {
-    /// The fallback for an update that keeps conflicting with other writers. Runs `edit` and writes the
+    /// The fallback for an update that keeps conflicting with other writers. Runs the edit and writes the
     /// result on the thread that validates this process's writes to the settings directory, so that those
-    /// writes have to wait. A panic in `edit` is passed back to the caller.
+    /// writes have to wait. A panic in the edit is passed back to the caller.
     async fn update_in_turn(
         self: &Arc<Self>,
         store: &Store,
-        edit: impl Fn(&mut T) + Send + 'static,
+        editor: Editor,
         deadline: Deadline,
-    ) -> Result<(), Error>
-    where
-        T: Serialize + Clone,
-    {
+    ) -> Result<(), Error> {
         let _turns = Guard::serialize_writes(store, self.dir.clone())?;
         let panic = Arc::new(Mutex::new(None));
         let caller = Arc::downgrade(&panic);
@@ -118,7 +135,7 @@ impl<T: Send + Sync + 'static> SharedSettings<T> {
             let Some(panic) = caller.upgrade() else { return Ok(None) };
             let store = shared.store.upgrade().ok_or(Error::Closed)?;
             let prepare =
-                || shared.edited(&store, &store.view(), &edit)?.map(Transaction::into_command).transpose();
+                || shared.edited(&store, &store.view(), &editor)?.map(Transaction::into_command).transpose();
             catch_unwind(AssertUnwindSafe(prepare)).unwrap_or_else(|payload| {
                 *panic.lock() = Some(payload);
                 Ok(None)
@@ -133,32 +150,29 @@ impl<T: Send + Sync + 'static> SharedSettings<T> {
         Ok(())
     }
 
-    /// Runs `edit` on the settings in `view`, and returns the transaction that writes the changes, or `None`
+    /// Runs the edit on the settings in `view`, and returns the transaction that writes the changes, or `None`
     /// if nothing changes. Fails if the edited value does not pass the program's validation, cannot be stored
     /// so that it reads back the same, would copy a secret from the settings file or the environment into the
     /// store, or would delete the key of a lock or lease.
     ///
-    /// If the settings in `view` are invalid, `edit` runs on the last good value instead.
+    /// If the settings in `view` are invalid, the edit runs on the last good value instead.
     fn edited<'a>(
         &self,
         store: &'a Store,
         view: &View,
-        edit: &impl Fn(&mut T),
-    ) -> Result<Option<Transaction<'a>>, Error>
-    where
-        T: Serialize + Clone,
-    {
+        editor: &Editor,
+    ) -> Result<Option<Transaction<'a>>, Error> {
         let dir = &self.dir;
         let node = self.node(view.root());
         let reader = &self.reader;
-        let content = |value: &T| ser::content_with_marked_secrets(value).map_err(|error| error.refusal(dir));
+        let content = |value: &AnyValue| (editor.serialize)(value).map_err(|error| error.refusal(dir));
 
         // Serialize the value before and after the edit, to see what has changed.
         let stored = reader.read_and_check(node.clone(), view.index());
         let is_good = stored.is_ok();
-        let mut value = stored.map_or_else(|_| self.current.load().value.clone(), |snapshot| snapshot.value);
+        let mut value = stored.map_or_else(|_| (editor.copy_active)(), |checked| checked.value);
         let before = content(&value)?;
-        edit(&mut value);
+        (editor.edit)(&mut value);
         let after = content(&value)?;
         if is_good && before == after {
             return Ok(None);
@@ -204,7 +218,7 @@ impl<T: Send + Sync + 'static> SharedSettings<T> {
     /// Reloads the settings from `view`, unless they are already up to date. Returns the store index of
     /// `view`.
     pub(crate) fn catch_up(self: &Arc<Self>, store: &Store, view: &View) -> Index {
-        if self.node(view.root()) != self.current.load().node {
+        if self.node(view.root()) != self.current.info().node {
             self.apply(store, view);
         }
         view.index()

@@ -18,7 +18,7 @@ use crate::settings::live::reader::SettingsReader;
 /// A list is stored as keys named `0`, `1` and so on, and the settings file's list fills any gaps in those
 /// numbers. Refuses the edit from `before` to `after` if it opens such a gap in a stored list that had none,
 /// because deleting an item would then bring in the file's item.
-pub(super) fn check<T>(reader: &SettingsReader<T>, before: &Node, after: &Node) -> Result<(), Refusal> {
+pub(super) fn check(reader: &SettingsReader, before: &Node, after: &Node) -> Result<(), Refusal> {
     match &reader.file {
         Some(file) if !directory::is_missing(before) => check_below(&file.content(), before, after),
         _ => Ok(()),

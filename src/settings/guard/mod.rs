@@ -36,10 +36,10 @@ impl Guard {
     /// Starts rejecting writes through this store that would make the typed settings in `dir` invalid. The
     /// caller keeps `active` set to the directory content that the program currently runs with, because a
     /// return to that content is always allowed.
-    pub(super) fn for_settings<T: 'static>(
+    pub(super) fn for_settings(
         store: &Store,
         dir: &Key,
-        reader: Arc<SettingsReader<T>>,
+        reader: Arc<SettingsReader>,
         active: Arc<Mutex<Node>>,
     ) -> Result<Self, Error> {
         let missing = directory::empty(dir);

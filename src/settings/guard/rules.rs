@@ -16,8 +16,8 @@ use crate::settings::live::reader::SettingsReader;
 /// the write adds a mistake: a value that cannot be deserialized or fails the program's validation, or a gap
 /// in a list that the settings file would fill. `active` is the content that this process currently runs
 /// with, and restoring it is always allowed.
-pub(in crate::settings) fn check_edit<T>(
-    reader: &SettingsReader<T>,
+pub(in crate::settings) fn check_edit(
+    reader: &SettingsReader,
     before: &Node,
     after: &Node,
     active: &Node,
@@ -37,12 +37,7 @@ pub(in crate::settings) fn check_edit<T>(
 /// Refuses the edit from `before` to `after` if the settings no longer deserialize or pass the program's
 /// validation. If they were invalid already, refuses only new mistakes, so that they can be repaired in
 /// steps. `active` is the valid content in use, which stands in for unreadable keys during the check.
-fn check_values<T>(
-    reader: &SettingsReader<T>,
-    before: &Node,
-    after: &Node,
-    active: &Node,
-) -> Result<(), Refusal> {
+fn check_values(reader: &SettingsReader, before: &Node, after: &Node, active: &Node) -> Result<(), Refusal> {
     let Err(refusal) = read_and_check(reader, after) else { return Ok(()) };
     if read_and_check(reader, before).is_ok() {
         return Err(refusal);
@@ -84,7 +79,7 @@ fn check_values<T>(
     Ok(())
 }
 
-fn read_and_check<T>(reader: &SettingsReader<T>, content: &Node) -> Result<(), Refusal> {
+fn read_and_check(reader: &SettingsReader, content: &Node) -> Result<(), Refusal> {
     match reader.read_and_check(content.clone(), Index::default()) {
         Ok(_) => Ok(()),
         Err(problem) => Err(Refusal { key: problem.key, reason: problem.reason }),

@@ -31,7 +31,7 @@ impl LocalKey {
     /// Lists where `key`, or a key below it, is set outside the store: one entry if the settings file sets
     /// it, and one for each environment variable that does. `dir` is the settings directory.
     #[cfg_attr(not(feature = "settings-file"), allow(unused_variables))]
-    pub(crate) fn find_all<T>(reader: &SettingsReader<T>, dir: &Key, key: &Key) -> Vec<Self> {
+    pub(crate) fn find_all(reader: &SettingsReader, dir: &Key, key: &Key) -> Vec<Self> {
         let mut found = Vec::new();
         #[cfg(feature = "settings-file")]
         if let Some(file) = &reader.file

@@ -1,6 +1,7 @@
 //! [`SettingsBuilder`]: the options of typed settings.
 
 use std::fmt::{self, Display};
+use std::marker::PhantomData;
 #[cfg(feature = "settings-file")]
 use std::path::Path;
 
@@ -8,12 +9,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::reader::SettingsReader;
+use super::value::ONE_TYPE;
 use crate::base::model::key::Key;
 use crate::error::Error;
 #[cfg(feature = "settings-file")]
 use crate::settings::convert::ser;
-use crate::settings::convert::source::Layers;
-use crate::settings::convert::{de, shape};
 use crate::settings::edit::first_values::FirstValues;
 use crate::settings::layers::environment::Environment;
 #[cfg(feature = "settings-file")]
@@ -23,15 +23,21 @@ use crate::store::{self, Store};
 /// The options for settings that have not been started yet. Created by [`Store::settings`].
 #[must_use = "call `start` to read the settings"]
 pub struct SettingsBuilder<T> {
+    pub(in crate::settings) inner: UntypedBuilder,
+    _type: PhantomData<fn(T) -> T>,
+}
+
+/// The content of a [`SettingsBuilder`]. See [`value`](super::value) for why it has no type parameter.
+pub(in crate::settings) struct UntypedBuilder {
     store: Store,
     dir: Result<Key, Error>,
-    reader: SettingsReader<T>,
+    reader: SettingsReader,
     /// The name prefix of the environment variables that override values in the store.
     environment: Option<String>,
     /// The name prefix of the environment variables that supply defaults for keys missing from the store.
     environment_defaults: Option<String>,
     has_guard: bool,
-    first_values: Option<Result<FirstValues<T>, Error>>,
+    first_values: Option<Result<FirstValues, Error>>,
     #[cfg(feature = "settings-file")]
     file: Option<FileOptions>,
 }
@@ -68,28 +74,18 @@ impl Store {
         &self,
         dir: impl AsRef<str>,
     ) -> SettingsBuilder<T> {
-        let dir = store::parse(dir.as_ref());
-        let read = |layers: Layers<'_>| de::read_layers(layers);
-        let reader = SettingsReader {
-            read,
-            trace: shape::trace::<T>,
-            checks: Vec::new(),
-            environment: None,
-            environment_defaults: None,
-            #[cfg(feature = "settings-file")]
-            file: None,
-        };
-        SettingsBuilder {
+        let inner = UntypedBuilder {
             store: self.clone(),
-            dir,
-            reader,
+            dir: store::parse(dir.as_ref()),
+            reader: SettingsReader::new::<T>(),
             environment: None,
             environment_defaults: None,
             has_guard: false,
             first_values: None,
             #[cfg(feature = "settings-file")]
             file: None,
-        }
+        };
+        SettingsBuilder { inner, _type: PhantomData }
     }
 }
 
@@ -139,8 +135,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     where
         T: Serialize + DeserializeOwned,
     {
-        if let Ok(dir) = &self.dir {
-            self.first_values = Some(FirstValues::new(dir, &values));
+        if let Ok(dir) = &self.inner.dir {
+            self.inner.first_values = Some(FirstValues::new(dir, &values));
         }
         self
     }
@@ -159,7 +155,9 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn check<E: Display>(mut self, check: impl Fn(&T) -> Result<(), E> + Send + Sync + 'static) -> Self {
-        self.reader.checks.push(Box::new(move |value| check(value).map_err(|error| error.to_string())));
+        self.inner.reader.checks.push(Box::new(move |value| {
+            check(value.downcast_ref().expect(ONE_TYPE)).map_err(|error| error.to_string())
+        }));
         self
     }
 
@@ -171,7 +169,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// The guard cannot stop an edit made through another process. Such an edit is stored, but if processes
     /// that use this option then refuse to apply it, the web page and `spinney --verify` undo it.
     pub fn guard(mut self) -> Self {
-        self.has_guard = true;
+        self.inner.has_guard = true;
         self
     }
 
@@ -185,7 +183,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// `rename_all` can produce is tried. Camel case works there only for names of up to four words and 25
     /// letters.
     pub fn environment(mut self, prefix: &str) -> Self {
-        self.environment = Some(prefix.to_owned());
+        self.inner.environment = Some(prefix.to_owned());
         self
     }
 
@@ -195,7 +193,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// The variables are named and read as for [`SettingsBuilder::environment`]. A program can use both, with
     /// different prefixes. If the store contains a list, all variables for that list are ignored.
     pub fn environment_defaults(mut self, prefix: &str) -> Self {
-        self.environment_defaults = Some(prefix.to_owned());
+        self.inner.environment_defaults = Some(prefix.to_owned());
         self
     }
 
@@ -253,7 +251,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
             let content = ser::content_of_file(&value).map_err(|error| error.to_string())?;
             if content.existing().is_some() { Ok(content) } else { Err("the file has no content".to_owned()) }
         };
-        self.file =
+        self.inner.file =
             Some(FileOptions { path: path.as_ref().to_owned(), parse: Box::new(parse), is_optional: false });
         self
     }
@@ -270,14 +268,16 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         parse: impl Fn(&str) -> Result<V, E> + Send + Sync + 'static,
     ) -> Self {
         let mut builder = self.file(path, parse);
-        if let Some(file) = &mut builder.file {
+        if let Some(file) = &mut builder.inner.file {
             file.is_optional = true;
         }
         builder
     }
+}
 
-    /// Like [`SettingsBuilder::prepare`], but does not block the caller while the settings file is read.
-    pub(crate) async fn prepare_async(self) -> Result<PreparedSettings<T>, Error> {
+impl UntypedBuilder {
+    /// Like [`UntypedBuilder::prepare`], but does not block the caller while the settings file is read.
+    pub(crate) async fn prepare_async(self) -> Result<PreparedSettings, Error> {
         #[cfg(feature = "settings-file")]
         if self.file.is_some() {
             return store::Waiter::on_thread("spinney-settings", move || self.prepare()).await;
@@ -287,7 +287,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 
     /// Loads the environment variables and the settings file, and returns everything needed to read the
     /// directory.
-    pub(crate) fn prepare(self) -> Result<PreparedSettings<T>, Error> {
+    pub(crate) fn prepare(self) -> Result<PreparedSettings, Error> {
         let dir = self.dir?;
         self.store.engine().check_mirrored(&dir)?;
 
@@ -308,16 +308,16 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 }
 
 /// The options of a [`SettingsBuilder`], after its environment variables and its file were read.
-pub(crate) struct PreparedSettings<T> {
+pub(crate) struct PreparedSettings {
     pub(crate) store: Store,
     pub(crate) dir: Key,
-    pub(crate) reader: SettingsReader<T>,
+    pub(crate) reader: SettingsReader,
     pub(crate) has_guard: bool,
-    pub(crate) first_values: Option<FirstValues<T>>,
+    pub(crate) first_values: Option<FirstValues>,
 }
 
 impl<T> fmt::Debug for SettingsBuilder<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SettingsBuilder").field("dir", &self.dir).finish_non_exhaustive()
+        f.debug_struct("SettingsBuilder").field("dir", &self.inner.dir).finish_non_exhaustive()
     }
 }

@@ -7,9 +7,10 @@
 //! Read the modules in the order in which settings pass through them:
 //!
 //! - [`builder`] collects the options.
-//! - [`reader`] turns a directory into a checked Rust value.
+//! - [`reader`] turns a directory into a checked Rust [`value`].
 //! - [`start`] finds the value to start with, and falls back to earlier content if the current one is bad.
-//! - [`handle`] gives the program access to the active value, and replaces it after each good edit.
+//! - [`shared`] replaces the active value after each good edit.
+//! - [`handle`] gives the program access to it.
 //! - [`receivers`] lets the program wait for a new value or a new problem.
 //!
 //! [`directory`] contains helpers for the directory nodes that all of them work on.
@@ -19,6 +20,8 @@ pub(super) mod directory;
 pub(super) mod handle;
 pub(super) mod reader;
 pub(super) mod receivers;
+pub(super) mod shared;
 pub(super) mod start;
 #[cfg(feature = "tracing")]
 mod trace;
+pub(super) mod value;

@@ -1,23 +1,25 @@
 //! Merges the values from the store, the environment and the settings file, deserializes them, and runs the
 //! program's checks on the result.
 
-use std::collections::HashSet;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
+use serde::de::DeserializeOwned;
+
+use super::value::{self, AnyValue, CheckedValue, ValueInfo, ValueSlot, ValueVersion};
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::engine::Refusal;
 use crate::settings::Problem;
-use crate::settings::convert::de::Reading;
+use crate::settings::convert::de::{self, Reading};
 use crate::settings::convert::read_error::ReadError;
-use crate::settings::convert::shape::Shape;
+use crate::settings::convert::shape::{self, Shape};
 use crate::settings::convert::source::{Layer, Layers, Source, is_variable_for};
 use crate::settings::layers::environment::Environment;
 #[cfg(feature = "settings-file")]
 use crate::settings::layers::file::{self, FileLayer};
-use crate::settings::reports::record::Record;
 
 /// Source of a setting's value. `Display` names it, such as `environment variable APP__PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,12 +48,16 @@ impl fmt::Display for Origin {
     }
 }
 
-/// Turns the content of a settings directory into a validated `T`.
-pub(crate) struct SettingsReader<T> {
-    pub(crate) read: Read<T>,
-    /// Finds out what `T` expects at a path of names: a struct, a list, a plain value, and so on.
+/// Turns the content of a settings directory into a validated value of the program's type.
+pub(crate) struct SettingsReader {
+    /// The name of the type, which the record of first values contains.
+    pub(crate) type_name: &'static str,
+    /// Deserializes the type from the store's values and the other sources.
+    pub(crate) read: fn(Layers<'_>) -> Result<Reading<AnyValue>, ReadError>,
+    /// Finds out what the type expects at a path of names: a struct, a list, a plain value, and so on.
     pub(crate) trace: fn(&[&str]) -> Shape,
-    pub(crate) checks: Vec<Box<Check<T>>>,
+    pub(super) new_slot: fn(CheckedValue) -> Arc<dyn ValueSlot>,
+    pub(crate) checks: Vec<Box<Check>>,
     /// Environment variables that override values in the store.
     pub(crate) environment: Option<Environment>,
     /// Environment variables that supply defaults. The store overrides them, and they override the file.
@@ -60,49 +66,31 @@ pub(crate) struct SettingsReader<T> {
     pub(crate) file: Option<FileLayer>,
 }
 
-/// A function that deserializes a `T` from the store's values and the other sources.
-type Read<T> = fn(Layers<'_>) -> Result<Reading<T>, ReadError>;
-
 /// A validation function of the program. Its error is the reason for rejecting the value.
-type Check<T> = dyn Fn(&T) -> Result<(), String> + Send + Sync;
+type Check = dyn Fn(&AnyValue) -> Result<(), String> + Send + Sync;
 
-/// Identifies a version of the settings by the store index and the number of reloads of the settings file at
-/// which it was read. Versions are ordered by `index` first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ValueVersion {
-    /// The index of the store when the value was read.
-    pub(crate) index: Index,
-    /// How many times the settings file had been reloaded when this value of the settings was read.
-    pub(crate) file_changes: u64,
-}
-
-/// A value of the settings that has passed all checks, together with what was learned while reading it.
-pub(crate) struct CheckedValue<T> {
-    pub(crate) value: T,
-    pub(crate) version: ValueVersion,
-    /// The directory in the store that the value was read from.
-    pub(crate) node: Node,
-    /// The keys in the store, the file and the environment that the type does not use.
-    pub(crate) unknown: Vec<Key>,
-    /// The keys that are known not to be secret. Only their values may be copied into the status [`Record`]
-    /// that this member publishes in the store.
-    plain: HashSet<Key>,
-    /// The keys that the type has read as secrets.
-    pub(crate) secrets: HashSet<Key>,
-}
-
-impl<T> CheckedValue<T> {
-    /// Builds the status record that tells other members that this process runs with this value. `problem` is
-    /// its reason for refusing a newer edit, and `has_guard` says whether it validates writes before they are
-    /// stored.
-    pub(crate) fn record(&self, problem: Option<Problem>, has_guard: bool) -> Record {
-        Record::new(&self.node, &self.plain, self.version.index, problem, has_guard)
+impl SettingsReader {
+    /// Returns a reader for the type `T`, without checks, environment variables or a file.
+    pub(super) fn new<T: DeserializeOwned + Send + Sync + 'static>() -> Self {
+        let read = |layers: Layers<'_>| {
+            let Reading { value, unknown, plain, secrets } = de::read_layers::<T>(layers)?;
+            Ok(Reading { value: Box::new(value) as AnyValue, unknown, plain, secrets })
+        };
+        Self {
+            type_name: std::any::type_name::<T>(),
+            read,
+            trace: shape::trace::<T>,
+            new_slot: value::new_slot::<T>,
+            checks: Vec::new(),
+            environment: None,
+            environment_defaults: None,
+            #[cfg(feature = "settings-file")]
+            file: None,
+        }
     }
-}
 
-impl<T> SettingsReader<T> {
     /// Deserializes and validates the directory `node`, which was read from the store at `index`.
-    pub(crate) fn read_and_check(&self, node: Node, index: Index) -> Result<CheckedValue<T>, Problem> {
+    pub(crate) fn read_and_check(&self, node: Node, index: Index) -> Result<CheckedValue, Problem> {
         let content = self.with_file(&node);
         self.read_and_check_merged(node, &content, index)
     }
@@ -114,7 +102,7 @@ impl<T> SettingsReader<T> {
         node: Node,
         content: &Node,
         index: Index,
-    ) -> Result<CheckedValue<T>, Problem> {
+    ) -> Result<CheckedValue, Problem> {
         let problem = |key: &Key, reason| Problem { key: key.clone(), index, reason };
         let Reading { value, unknown, plain, secrets } =
             self.read(&node, content).map_err(|Refusal { key, reason }| problem(&key, reason))?;
@@ -133,12 +121,12 @@ impl<T> SettingsReader<T> {
         }
 
         let version = ValueVersion { index, file_changes: 0 };
-        Ok(CheckedValue { value, version, node, unknown, plain, secrets })
+        Ok(CheckedValue { value, info: ValueInfo { version, node, unknown, plain, secrets } })
     }
 
     /// Deserializes the settings without running the program's checks. `node` is the directory in the store,
     /// and `content` is `node` merged with the settings file.
-    pub(crate) fn read(&self, node: &Node, content: &Node) -> Result<Reading<T>, Refusal> {
+    pub(crate) fn read(&self, node: &Node, content: &Node) -> Result<Reading<AnyValue>, Refusal> {
         let read = || (self.read)(self.layers(node, content));
         let (key, reason) = match catch_unwind(AssertUnwindSafe(read)) {
             Ok(Ok(reading)) => return Ok(reading),

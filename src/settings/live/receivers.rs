@@ -5,29 +5,33 @@
 
 use std::fmt;
 use std::future::poll_fn;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use crossbeam_channel::RecvTimeoutError;
 
-use super::handle::{Current, FollowProgress, Live, SharedSettings};
-use super::reader::ValueVersion;
+use super::handle::{Current, Live};
+use super::shared::{FollowProgress, SharedSettings};
+use super::value::ValueVersion;
 use crate::settings::Problem;
 use crate::store::{block_for, block_on};
 
 /// A stream that yields the newest value of the settings whenever it changes. Created by [`Live::updates`].
 pub struct Updates<T> {
-    listener: SettingsListener<T>,
+    live: Live<T>,
+    listener: SettingsListener,
     /// The version of the settings that this stream last yielded, or `None` if it has yielded nothing yet.
     seen: Option<ValueVersion>,
 }
 
 /// A stream that tells when the settings refuse an edit, and when that is over. Created by [`Live::problems`].
 pub struct Problems<T> {
-    listener: SettingsListener<T>,
+    listener: SettingsListener,
     /// The problem that this stream last yielded, unless it has also yielded its end.
     seen: Option<Problem>,
+    _type: PhantomData<fn(T) -> T>,
 }
 
 impl<T: Send + Sync + 'static> Live<T> {
@@ -36,7 +40,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// it.
     #[must_use]
     pub fn updates(&self) -> Updates<T> {
-        Updates { listener: SettingsListener::new(&self.0), seen: None }
+        Updates { live: self.clone(), listener: SettingsListener::new(&self.shared), seen: None }
     }
 
     /// Returns a stream of the changes of [`Live::problem`]. It yields `Some(problem)` when the store or the
@@ -60,7 +64,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// ```
     #[must_use]
     pub fn problems(&self) -> Problems<T> {
-        Problems { listener: SettingsListener::new(&self.0), seen: None }
+        Problems { listener: SettingsListener::new(&self.shared), seen: None, _type: PhantomData }
     }
 }
 
@@ -99,12 +103,13 @@ impl<T: Send + Sync + 'static> Updates<T> {
     /// Polls for the next value, for a future or stream of your own: see [`Updates::recv`].
     pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<Current<T>>> {
         self.listener.poll(context, |_| {
-            let current = self.listener.shared.current.load();
-            if Some(current.version) == self.seen {
+            let current = self.live.load();
+            let version = current.0.info.version;
+            if Some(version) == self.seen {
                 return Poll::Pending;
             }
-            self.seen = Some(current.version);
-            Poll::Ready(Current(current))
+            self.seen = Some(version);
+            Poll::Ready(current)
         })
     }
 }
@@ -155,14 +160,14 @@ impl<T: Send + Sync + 'static> Problems<T> {
 }
 
 /// Lets one thread or task sleep until the settings have processed their next edit.
-struct SettingsListener<T> {
-    shared: Arc<SharedSettings<T>>,
+struct SettingsListener {
+    shared: Arc<SharedSettings>,
     /// The key under which this listener registers its waker in [`FollowProgress::wakers`].
     number: u64,
 }
 
-impl<T> SettingsListener<T> {
-    fn new(shared: &Arc<SharedSettings<T>>) -> Self {
+impl SettingsListener {
+    fn new(shared: &Arc<SharedSettings>) -> Self {
         let mut progress = shared.progress.lock();
         progress.listeners_created += 1;
         Self { shared: Arc::clone(shared), number: progress.listeners_created }
@@ -192,7 +197,7 @@ impl<T> SettingsListener<T> {
     }
 }
 
-impl<T> Drop for SettingsListener<T> {
+impl Drop for SettingsListener {
     fn drop(&mut self) {
         // The variable keeps the waker alive until the lock is released, because dropping a waker can drop
         // another listener, which takes the same lock.

@@ -20,7 +20,8 @@ use crate::settings::convert::shape::{Shape, ShapeKind};
 use crate::settings::convert::source::{Layer, Source};
 use crate::settings::layers::unknown::LocalKey;
 use crate::settings::live::directory;
-use crate::settings::live::reader::{CheckedValue, SettingsReader};
+use crate::settings::live::reader::SettingsReader;
+use crate::settings::live::value::ValueInfo;
 
 /// The first byte of an encoded [`KeyReport`], which identifies its format. It starts at 3 because members'
 /// status records, which are stored in the same directory, use 1 and 2.
@@ -67,7 +68,7 @@ impl KeyReport {
     /// Encodes a report of the keys that the settings type reads and ignores, based on `active`, the value
     /// that the program runs with. Ignored keys are taken from `newest`, the directory's latest content,
     /// because a misspelt key may be the reason why that content was refused.
-    pub(crate) fn encode<T>(reader: &SettingsReader<T>, active: &CheckedValue<T>, newest: &Node) -> Vec<u8> {
+    pub(crate) fn encode(reader: &SettingsReader, active: &ValueInfo, newest: &Node) -> Vec<u8> {
         let mut report = KeyWalk::run(reader, active, &active.node);
         if !newest.is_same(&active.node) {
             report.unknown = KeyWalk::run(reader, active, newest).unknown;
@@ -133,9 +134,9 @@ impl KeyReport {
 
 /// Builds a [`KeyReport`] by walking the settings depth first. It visits the keys that exist in any source,
 /// and the keys that the type would read if they existed.
-struct KeyWalk<'a, T> {
-    reader: &'a SettingsReader<T>,
-    active: &'a CheckedValue<T>,
+struct KeyWalk<'a> {
+    reader: &'a SettingsReader,
+    active: &'a ValueInfo,
     /// The settings directory as it is in the store, without values from the settings file or the
     /// environment.
     stored: &'a Node,
@@ -163,10 +164,10 @@ enum KeyList {
     Unknown,
 }
 
-impl<'a, T> KeyWalk<'a, T> {
+impl<'a> KeyWalk<'a> {
     /// Lists the keys that the settings type reads, ignores and treats as secret. `node` is the settings
     /// directory in the store, and `active` is the value that the program runs with.
-    fn run(reader: &SettingsReader<T>, active: &CheckedValue<T>, node: &Node) -> KeyReport {
+    fn run(reader: &SettingsReader, active: &ValueInfo, node: &Node) -> KeyReport {
         let content = reader.with_file(node);
         let source = Source::new(reader.layers(node, &content));
         let exists = source.has_variables() || !directory::is_missing(&content);

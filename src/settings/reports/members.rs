@@ -13,6 +13,7 @@ use crate::base::model::key::Key;
 use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::live::handle::Live;
+use crate::settings::live::shared::SharedSettings;
 use crate::store::{Store, Waiter, WeakStore};
 
 /// State of settings on one member, or on all mirrors of one member, from [`Live::members`].
@@ -68,7 +69,7 @@ impl<T: Send + Sync + 'static> Live<T> {
 
     /// Like [`Live::members`], but can be awaited.
     pub fn members_async(&self) -> Waiter<Vec<Applied>> {
-        ask_for_members(self.0.store.clone(), self.0.dir.clone())
+        ask_for_members(self.shared.store.clone(), self.shared.dir.clone())
     }
 
     /// Waits until all reachable members that follow the settings have applied the change `index`.
@@ -92,12 +93,18 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// [`Error::Refused`] as soon as a member refuses the change. The error contains the member's name and
     /// its reason.
     pub fn applied(&self, index: Index) -> Waiter<()> {
-        let shared = Arc::clone(&self.0);
+        self.shared.applied(index)
+    }
+}
+
+impl SharedSettings {
+    fn applied(self: &Arc<Self>, index: Index) -> Waiter<()> {
+        let shared = Arc::clone(self);
         Waiter::new(async move {
             let store = shared.store.upgrade().ok_or(Error::Closed)?;
             #[cfg(feature = "connect")]
             if let Some(mirror) = store.engine().mirror() {
-                return super::mirrored::applied(&store, mirror, Live(shared), index).await;
+                return super::mirrored::applied(&store, mirror, &shared, index).await;
             }
             applied(store, shared.dir.clone(), index).await
         })

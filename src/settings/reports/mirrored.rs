@@ -7,9 +7,8 @@ use crate::settings::Applied;
 use crate::store::Store;
 #[cfg(feature = "connect")]
 use {
-    crate::base::model::ids::Index,
-    crate::engine::MirrorEngine,
-    crate::settings::{Live, Problem},
+    crate::base::model::ids::Index, crate::engine::MirrorEngine, crate::settings::Problem,
+    crate::settings::live::shared::SharedSettings, std::sync::Arc,
 };
 #[cfg(feature = "http")]
 use {
@@ -39,16 +38,16 @@ pub(crate) fn saved_state(store: &Store, dir: &Key, saved: &SavedState) -> Resul
     }
 }
 
-/// Implements [`Live::applied`] on a mirror, by asking its member to wait for the change `index`. A request
+/// Implements [`Live::applied`](crate::Live::applied) on a mirror, by asking its member to wait for the change `index`. A request
 /// that times out is repeated, so that the call as a whole has no deadline, just as on a member.
 #[cfg(feature = "connect")]
-pub(crate) async fn applied<T: Send + Sync + 'static>(
+pub(crate) async fn applied(
     store: &Store,
     mirror: &MirrorEngine,
-    live: Live<T>,
+    settings: &Arc<SharedSettings>,
     index: Index,
 ) -> Result<(), Error> {
-    while let Err(error) = mirror.wait_until_applied(live.0.dir.clone(), index).await {
+    while let Err(error) = mirror.wait_until_applied(settings.dir.clone(), index).await {
         if !matches!(error.root_cause(), Error::TimedOut | Error::NoLeader | Error::NotConnected { .. }) {
             return Err(error);
         }
@@ -57,10 +56,10 @@ pub(crate) async fn applied<T: Send + Sync + 'static>(
     // The member has confirmed the edit for the mirrors whose status it has published, but this mirror may
     // not be among them yet. The caller expects the local value to be up to date too, so update and check it
     // here.
-    live.0.catch_up(store, &store.view());
-    let edit = super::members::last_change(store, &live.0.dir, index);
-    if let Some(problem) = live.problem()
-        && live.load().index() < edit
+    settings.catch_up(store, &store.view());
+    let edit = super::members::last_change(store, &settings.dir, index);
+    if let Some(problem) = settings.problem()
+        && settings.current.info().version.index < edit
         && edit <= problem.index
     {
         let Problem { key, reason, .. } = problem;

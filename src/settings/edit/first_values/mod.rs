@@ -25,25 +25,26 @@ use crate::base::model::key::Key;
 use crate::error::Error;
 use crate::settings::convert::content::Content;
 use crate::settings::convert::{de, ser};
+use crate::settings::live::value::{AnyValue, ONE_TYPE};
 
 /// The path of the whole value. It counts as a field, because settings can also be one map, list or number.
 pub(crate) const WHOLE: &str = "";
 
 /// The first values of a settings directory, in the form of keys.
-pub(crate) struct FirstValues<T> {
+pub(crate) struct FirstValues {
     content: Content,
     /// The paths of the fields, such as `/pool/max`. They do not depend on the stored values, so a version that
     /// restarts never finds a new one.
     fields: BTreeSet<String>,
-    serialize: fn(&T) -> Option<Content>,
+    serialize: fn(&AnyValue) -> Option<Content>,
 }
 
-impl<T> FirstValues<T> {
+impl FirstValues {
     /// Converts `value` to keys below `dir`. Fails if that is impossible, or if they would be read as another value.
-    pub(crate) fn new(dir: &Key, value: &T) -> Result<Self, Error>
-    where
-        T: Serialize + DeserializeOwned,
-    {
+    pub(crate) fn new<T: Serialize + DeserializeOwned + 'static>(
+        dir: &Key,
+        value: &T,
+    ) -> Result<Self, Error> {
         let serialize =
             |value: &T| ser::content_with_marked_secrets(value).map_err(|error| error.refusal(dir));
         let mut content = serialize(value)?;
@@ -63,7 +64,8 @@ impl<T> FirstValues<T> {
             }
         }
         fields.insert(WHOLE.to_owned());
-        Ok(Self { content, fields, serialize: |value| ser::content(value).ok() })
+        let serialize = |value: &AnyValue| ser::content(value.downcast_ref::<T>().expect(ONE_TYPE)).ok();
+        Ok(Self { content, fields, serialize })
     }
 
     pub(crate) fn fields(&self) -> &BTreeSet<String> {

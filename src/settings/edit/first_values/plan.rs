@@ -1,7 +1,5 @@
 //! Decides which first values a directory gets, and what its record says afterwards. This module does no I/O.
 
-use std::any::type_name;
-
 use super::record::FieldRecord;
 use super::{FirstValues, WHOLE, is_within};
 use crate::base::model::key::{self, Key};
@@ -11,6 +9,7 @@ use crate::settings::convert::content::{Children, Content};
 use crate::settings::convert::source::{Layers, Source, is_variable_for};
 use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
+use crate::settings::live::value::AnyValue;
 
 /// A settings directory after it has received its first values. The content may still be invalid.
 pub(crate) struct FirstValuesPlan {
@@ -27,9 +26,9 @@ pub(crate) struct FirstValuesPlan {
 }
 
 /// The inputs of a [`FirstValuesPlan`].
-pub(crate) struct FirstValuesPlanner<'a, T> {
-    pub(crate) first: &'a FirstValues<T>,
-    pub(crate) reader: &'a SettingsReader<T>,
+pub(crate) struct FirstValuesPlanner<'a> {
+    pub(crate) first: &'a FirstValues,
+    pub(crate) reader: &'a SettingsReader,
     pub(crate) stored: &'a Node,
     pub(crate) record: &'a FieldRecord,
 }
@@ -42,7 +41,7 @@ struct NewFields {
     without_value: Vec<String>,
 }
 
-impl<T> FirstValuesPlanner<'_, T> {
+impl FirstValuesPlanner<'_> {
     pub(crate) fn plan(&self) -> FirstValuesPlan {
         let mut content =
             if directory::is_missing(self.stored) { Content::Missing(0) } else { Content::of(self.stored) };
@@ -88,7 +87,7 @@ impl<T> FirstValuesPlanner<'_, T> {
     /// then only look new, and it has to keep running with the keys as they are.
     fn may_be_another_program(&self) -> bool {
         self.record.is_inherited()
-            && !self.record.types.contains(type_name::<T>())
+            && !self.record.types.contains(self.reader.type_name)
             && self.read(&Content::of(self.stored)).is_ok()
     }
 
@@ -234,7 +233,7 @@ impl<T> FirstValuesPlanner<'_, T> {
 
         let mut types = self.record.types.clone();
         if self.record.is_inherited() {
-            types.insert(type_name::<T>().to_owned());
+            types.insert(self.reader.type_name.to_owned());
         }
         FieldRecord { fields, is_reconstructed: false, types }
     }
@@ -264,7 +263,7 @@ impl<T> FirstValuesPlanner<'_, T> {
         self.reader.missing_key(&content.to_node(self.stored.key()))
     }
 
-    fn read(&self, content: &Content) -> Result<T, Refusal> {
+    fn read(&self, content: &Content) -> Result<AnyValue, Refusal> {
         let node = content.to_node(self.stored.key());
         self.reader.read(&node, &self.reader.with_file(&node)).map(|reading| reading.value)
     }

@@ -10,7 +10,7 @@ use crate::settings::convert::content::{self, Content};
 /// How many old keys, and how many new ones, an error message names.
 const NAMED_KEYS_MAX: usize = 8;
 
-impl<T> FirstValuesPlanner<'_, T> {
+impl FirstValuesPlanner<'_> {
     /// Refuses this version if it stops reading a stored key, and adds the fields `new_names`, which have no key yet.
     /// They need not have the same parent, because a field can also move to another struct.
     pub(super) fn possible_rename(&self, content: &Content, new_names: &[String]) -> Option<Refusal> {

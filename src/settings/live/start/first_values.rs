@@ -12,7 +12,7 @@ use crate::settings::edit::first_values::record::{FieldRecord, RECORD_NAME, Reco
 use crate::settings::edit::first_values::{FirstValues, WHOLE, is_within, without_a_server};
 use crate::settings::edit::write::{Changes, Depends};
 use crate::settings::live::directory;
-use crate::settings::live::handle::StartingValue;
+use crate::settings::live::shared::StartingValue;
 use crate::settings::{Origin, Problem};
 use crate::store::{Store, View};
 
@@ -20,13 +20,13 @@ use crate::store::{Store, View};
 /// another one finds nothing left to write at its next attempt, so a few are enough.
 const RETRIES_MAX: usize = 20;
 
-impl<T> StartSearch<'_, T> {
+impl StartSearch<'_> {
     /// Like [`StartSearch::run`], but first writes those of the `first` values that are due.
     pub(super) async fn run_with_first_values(
         &self,
         own_record: &str,
-        first: &FirstValues<T>,
-    ) -> Result<StartingValue<T>, Error> {
+        first: &FirstValues,
+    ) -> Result<StartingValue, Error> {
         let mut retries = 0;
         loop {
             let view = self.store.view();
@@ -79,7 +79,7 @@ impl<T> StartSearch<'_, T> {
     /// Returns the plan that a start would carry out in `view`.
     pub(super) async fn predict_first_values(
         &self,
-        first: &FirstValues<T>,
+        first: &FirstValues,
         view: &View,
     ) -> Result<Option<FirstValuesPlan>, Error> {
         // A dry run is no replica, so no member's record is its own.
@@ -100,7 +100,7 @@ impl<T> StartSearch<'_, T> {
     /// for a field that the record shows to be new.
     async fn plan_first_values(
         &self,
-        first: &FirstValues<T>,
+        first: &FirstValues,
         view: &View,
         goes_back: bool,
     ) -> Result<Option<FirstValuesPlan>, Error> {
@@ -123,7 +123,7 @@ impl<T> StartSearch<'_, T> {
     /// run with it, the absence of a key is an active setting, so no field counts as new.
     async fn reconstruct_record(
         &self,
-        first: &FirstValues<T>,
+        first: &FirstValues,
         stored: &Node,
         view: &View,
     ) -> Result<FieldRecord, Error> {
@@ -141,7 +141,7 @@ impl<T> StartSearch<'_, T> {
             record.fields.entry(WHOLE.to_owned()).or_default();
         }
         if was_used {
-            record.types.insert(std::any::type_name::<T>().to_owned());
+            record.types.insert(self.reader.type_name.to_owned());
         }
         Ok(record)
     }

@@ -21,9 +21,12 @@ pub(crate) mod on_mirror;
 pub(crate) mod plan;
 pub(crate) mod search;
 
-use super::builder::{PreparedSettings, SettingsBuilder};
+use std::sync::Arc;
+
+use super::builder::{PreparedSettings, SettingsBuilder, UntypedBuilder};
 use super::directory;
 use super::handle::Live;
+use super::shared::SharedSettings;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::SettingsProgress;
@@ -58,58 +61,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// [`Error::Unavailable`] if a mirror loses the connection to its member while it asks for earlier
     /// values. The errors of [`Store::set`] if [first values](SettingsBuilder::first_values) cannot be written.
     pub fn start(self) -> Waiter<Live<T>> {
-        Waiter::new(async move {
-            let PreparedSettings { store, dir, reader, has_guard, first_values } =
-                self.prepare_async().await?;
-            let has_leader = catch_up(&store).await?;
-
-            let own = OwnRecordKey::reserve(&store, &dir);
-            let own_record = own.key(&store);
-            let cached = cached_states(&store, &dir);
-            let search = StartSearch { store: &store, dir: &dir, reader: &reader, cached, has_leader };
-            let first = match &first_values {
-                Some(first_values) => search.run_with_first_values(&own_record, first_values).await?,
-                None => search.run(&own_record).await?,
-            };
-
-            // A process that starts while the settings are invalid falls back to earlier ones, but normally
-            // no further than the newest that anyone has applied. We are about to overwrite the record of
-            // what this member applied in its previous run. If that is newer than what we start with,
-            // preserve its index in a permanent key.
-            if let Some(lost) = newer_recorded_index(&store, &own_record, first.snapshot.version.index) {
-                if has_leader {
-                    // Before it restarted, this member used newer settings than it can now, those at the
-                    // index `lost`. Other starting processes need that index to know how far back they may
-                    // go, so save it before the status record that holds it is overwritten. Ignore an error:
-                    // if the store accepts no writes, the record is not overwritten either.
-                    let _ = mark::raise(&store, &dir, lost).await;
-                } else {
-                    drop(mark::submit(&store, &dir, lost));
-                }
-            }
-
-            let (live, recorded) = Live::start(&store, dir.clone(), reader, has_guard, own, first)?;
-            if !has_leader {
-                // No leader has answered, so the write that tells other members which settings this one uses
-                // cannot commit yet. Retry it in the background, so that the program can start anyway.
-                live.0.retry_record(recorded);
-            } else if let Some(recorded) = recorded {
-                match recorded.await {
-                    Ok(_) => {
-                        // Delete status records and saved settings that nobody needs any more. While the
-                        // current settings are invalid, keep the records of removed members, because they may
-                        // contain the only valid values.
-                        members::clean_up_records(&store, &dir, live.problem().is_none());
-                        fleet::clean_up_copies(&store, &dir);
-                    }
-                    Err(error) if matches!(error.root_cause(), Error::Closed) => return Err(error),
-                    // This member's status record could not be written, for example because the store is
-                    // read-only or full. The settings work without it, so carry on.
-                    Err(_) => {}
-                }
-            }
-            Ok(live)
-        })
+        let started = self.inner.start();
+        Waiter::new(async move { started.await.map(Live::new) })
     }
 
     /// Checks whether this program accepts the current settings, without following them or leaving a report.
@@ -140,6 +93,68 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn dry_run(self) -> Waiter<Vec<Problem>> {
+        self.inner.dry_run()
+    }
+}
+
+impl UntypedBuilder {
+    fn start(self) -> Waiter<Arc<SharedSettings>> {
+        Waiter::new(async move {
+            let PreparedSettings { store, dir, reader, has_guard, first_values } =
+                self.prepare_async().await?;
+            let has_leader = catch_up(&store).await?;
+
+            let own = OwnRecordKey::reserve(&store, &dir);
+            let own_record = own.key(&store);
+            let cached = cached_states(&store, &dir);
+            let search = StartSearch { store: &store, dir: &dir, reader: &reader, cached, has_leader };
+            let first = match &first_values {
+                Some(first_values) => search.run_with_first_values(&own_record, first_values).await?,
+                None => search.run(&own_record).await?,
+            };
+
+            // A process that starts while the settings are invalid falls back to earlier ones, but normally
+            // no further than the newest that anyone has applied. We are about to overwrite the record of
+            // what this member applied in its previous run. If that is newer than what we start with,
+            // preserve its index in a permanent key.
+            if let Some(lost) = newer_recorded_index(&store, &own_record, first.checked.info.version.index) {
+                if has_leader {
+                    // Before it restarted, this member used newer settings than it can now, those at the
+                    // index `lost`. Other starting processes need that index to know how far back they may
+                    // go, so save it before the status record that holds it is overwritten. Ignore an error:
+                    // if the store accepts no writes, the record is not overwritten either.
+                    let _ = mark::raise(&store, &dir, lost).await;
+                } else {
+                    drop(mark::submit(&store, &dir, lost));
+                }
+            }
+
+            let (shared, recorded) =
+                SharedSettings::start(&store, dir.clone(), reader, has_guard, own, first)?;
+            if !has_leader {
+                // No leader has answered, so the write that tells other members which settings this one uses
+                // cannot commit yet. Retry it in the background, so that the program can start anyway.
+                shared.retry_record(recorded);
+            } else if let Some(recorded) = recorded {
+                match recorded.await {
+                    Ok(_) => {
+                        // Delete status records and saved settings that nobody needs any more. While the
+                        // current settings are invalid, keep the records of removed members, because they may
+                        // contain the only valid values.
+                        members::clean_up_records(&store, &dir, shared.problem().is_none());
+                        fleet::clean_up_copies(&store, &dir);
+                    }
+                    Err(error) if matches!(error.root_cause(), Error::Closed) => return Err(error),
+                    // This member's status record could not be written, for example because the store is
+                    // read-only or full. The settings work without it, so carry on.
+                    Err(_) => {}
+                }
+            }
+            Ok(shared)
+        })
+    }
+
+    fn dry_run(self) -> Waiter<Vec<Problem>> {
         Waiter::new(async move {
             let PreparedSettings { store, dir, reader, first_values, .. } = self.prepare_async().await?;
             let view = store.latest().await?;

@@ -16,8 +16,9 @@ use crate::engine::Clock;
 use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::live::directory;
-use crate::settings::live::handle::StartingValue;
-use crate::settings::live::reader::{CheckedValue, SettingsReader};
+use crate::settings::live::reader::SettingsReader;
+use crate::settings::live::shared::StartingValue;
+use crate::settings::live::value::CheckedValue;
 use crate::store::Store;
 
 /// When a starting process cannot read the current settings, it waits at most this long for the running
@@ -36,10 +37,10 @@ const RETRIES_MAX: usize = 10;
 
 /// Searches for the values that a replica starts with: the current ones if they are good, and otherwise
 /// earlier ones.
-pub(in crate::settings) struct StartSearch<'a, T> {
+pub(in crate::settings) struct StartSearch<'a> {
     pub(in crate::settings) store: &'a Store,
     pub(in crate::settings) dir: &'a Key,
-    pub(in crate::settings) reader: &'a SettingsReader<T>,
+    pub(in crate::settings) reader: &'a SettingsReader,
     /// The earlier settings in a mirror's cache, as pairs of status and directory content. Empty on a member.
     pub(in crate::settings) cached: Vec<(SettingsProgress, Node)>,
     /// Whether a leader has confirmed that the local data is up to date. Without a leader, other processes
@@ -48,18 +49,18 @@ pub(in crate::settings) struct StartSearch<'a, T> {
     pub(in crate::settings) has_leader: bool,
 }
 
-impl<T> StartSearch<'_, T> {
+impl StartSearch<'_> {
     /// Returns the current settings if they are valid, and otherwise the newest earlier ones that this
     /// process may start with. `own_record` is the key at which a member publishes the status of these
     /// settings. Fails if there are none that it can use.
-    pub(super) async fn run(&self, own_record: &str) -> Result<StartingValue<T>, Error> {
+    pub(super) async fn run(&self, own_record: &str) -> Result<StartingValue, Error> {
         let deadline = Clock::deadline(REPORT_WAIT_MAX);
         let mut pause = FIRST_PAUSE;
         let mut retries = 0;
         loop {
             let (content, index) = self.current_content();
             let problem = match self.reader.read_and_check(content.clone(), index) {
-                Ok(snapshot) => return Ok(StartingValue { snapshot, problem: None, content, index }),
+                Ok(checked) => return Ok(StartingValue { checked, problem: None, content, index }),
                 Err(problem) => problem,
             };
 
@@ -74,8 +75,8 @@ impl<T> StartSearch<'_, T> {
                 continue;
             }
 
-            if let Some(snapshot) = self.first_readable(&plan).await? {
-                return Ok(StartingValue { snapshot, problem: Some(problem), content, index });
+            if let Some(checked) = self.first_readable(&plan).await? {
+                return Ok(StartingValue { checked, problem: Some(problem), content, index });
             }
 
             // No usable settings were found. If the directory was edited during the search, try again. That
@@ -145,7 +146,7 @@ impl<T> StartSearch<'_, T> {
     pub(in crate::settings) async fn first_readable(
         &self,
         plan: &FallbackPlan,
-    ) -> Result<Option<CheckedValue<T>>, Error> {
+    ) -> Result<Option<CheckedValue>, Error> {
         for candidate in &plan.candidates {
             let content = match self.load(candidate).await {
                 Ok(Some(content)) => content,
@@ -157,8 +158,8 @@ impl<T> StartSearch<'_, T> {
             if directory::is_missing(&content) && !candidate.may_be_missing {
                 continue;
             }
-            if let Ok(snapshot) = self.reader.read_and_check(content, candidate.index) {
-                return Ok(Some(snapshot));
+            if let Ok(checked) = self.reader.read_and_check(content, candidate.index) {
+                return Ok(Some(checked));
             }
         }
         Ok(None)

@@ -11,8 +11,9 @@ use crate::base::model::settings_fallback::{FallbackPlan, SettingsProgress};
 use crate::base::node::Node;
 use crate::settings::guard::rules;
 use crate::settings::layers::environment::Environment;
-use crate::settings::live::reader::{CheckedValue, SettingsReader};
+use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::start::search::StartSearch;
+use crate::settings::live::value::{AnyValue, CheckedValue};
 use crate::settings::reports::record::Record;
 use crate::settings::{Problem, SettingsBuilder};
 use crate::store::{Store, block_on};
@@ -54,86 +55,80 @@ pub(super) struct Active {
     pub(super) record: Record,
 }
 
-impl<Pool, Timeout> From<CheckedValue<App<Pool, Timeout>>> for Active {
-    fn from(snapshot: CheckedValue<App<Pool, Timeout>>) -> Self {
-        let record = snapshot.record(None, false);
-        Self { index: snapshot.version.index, content: snapshot.node, hosts: snapshot.value.hosts, record }
-    }
+/// One version of the program.
+pub(super) struct Program {
+    reader: SettingsReader,
+    /// Returns the field `hosts` of this version's type.
+    hosts: fn(&AnyValue) -> Vec<String>,
 }
 
-/// A [`SettingsReader`] with its settings type erased, so that the model can treat all versions of the
-/// program alike.
-pub(super) trait Program {
-    fn load(&self, content: &Node, index: Index) -> Result<Active, Problem>;
+impl Program {
+    fn new<Pool: 'static, Timeout: 'static>(builder: SettingsBuilder<App<Pool, Timeout>>) -> Self {
+        Self {
+            reader: builder.inner.prepare().unwrap().reader,
+            hosts: |value| value.downcast_ref::<App<Pool, Timeout>>().unwrap().hosts.clone(),
+        }
+    }
+
+    fn active(&self, CheckedValue { value, info }: CheckedValue) -> Active {
+        let record = info.record(None, false);
+        Active { index: info.version.index, content: info.node, hosts: (self.hosts)(&value), record }
+    }
+
+    pub(super) fn load(&self, content: &Node, index: Index) -> Result<Active, Problem> {
+        self.reader.read_and_check(content.clone(), index).map(|checked| self.active(checked))
+    }
 
     /// Tries the earlier settings that `plan` lists, and returns the first that this version of the program
     /// can read, if any.
-    fn go_back(
-        &self,
-        store: &Store,
-        cached: Vec<(SettingsProgress, Node)>,
-        plan: &FallbackPlan,
-    ) -> Option<Active>;
-
-    fn guard_accepts(&self, before: &Node, after: &Node, active: &Node) -> bool;
-
-    fn accepts(&self, content: &Node) -> bool {
-        self.load(content, Index::default()).is_ok()
-    }
-}
-
-impl<Pool, Timeout> Program for SettingsReader<App<Pool, Timeout>> {
-    fn load(&self, content: &Node, index: Index) -> Result<Active, Problem> {
-        self.read_and_check(content.clone(), index).map(Active::from)
-    }
-
-    fn go_back(
+    pub(super) fn go_back(
         &self,
         store: &Store,
         cached: Vec<(SettingsProgress, Node)>,
         plan: &FallbackPlan,
     ) -> Option<Active> {
-        let search = StartSearch { store, dir: &dir(), reader: self, cached, has_leader: true };
+        let search = StartSearch { store, dir: &dir(), reader: &self.reader, cached, has_leader: true };
         let mut found = std::pin::pin!(search.first_readable(plan));
-        block_on(|context| found.as_mut().poll(context)).unwrap().map(Active::from)
+        block_on(|context| found.as_mut().poll(context)).unwrap().map(|checked| self.active(checked))
     }
 
-    fn guard_accepts(&self, before: &Node, after: &Node, active: &Node) -> bool {
-        rules::check_edit(self, before, after, active).is_ok()
+    pub(super) fn guard_accepts(&self, before: &Node, after: &Node, active: &Node) -> bool {
+        rules::check_edit(&self.reader, before, after, active).is_ok()
+    }
+
+    pub(super) fn accepts(&self, content: &Node) -> bool {
+        self.load(content, Index::default()).is_ok()
     }
 }
 
 pub(super) struct Programs {
-    old: SettingsReader<App<u32, u32>>,
-    new: SettingsReader<App<u32, Duration>>,
-    strict: SettingsReader<App<u32, u32>>,
-    lax: SettingsReader<App<String, String>>,
-    with_variable: SettingsReader<App<u32, u32>>,
+    old: Program,
+    new: Program,
+    strict: Program,
+    lax: Program,
+    with_variable: Program,
 }
 
 impl Programs {
     pub(super) fn new() -> Self {
-        fn reader<T: Send + Sync + 'static>(builder: SettingsBuilder<T>) -> SettingsReader<T> {
-            builder.prepare().unwrap().reader
-        }
         let store = Store::in_memory();
         let file = tempfile::NamedTempFile::new().unwrap();
         let parse = |_: &str| Ok::<_, String>(serde_json::json!({ "hosts": [HOST_OF_THE_FILE] }));
         let check = |app: &App<u32, u32>| if app.pool <= 50 { Ok(()) } else { Err("the pool is too large") };
 
-        let mut with_variable = reader(store.settings(dir()));
+        let mut with_variable = Program::new::<u32, u32>(store.settings(dir()));
         let variables = [("APP__POOL".into(), "5".into())];
-        with_variable.environment = Environment::read(&dir(), "APP", variables.into_iter());
+        with_variable.reader.environment = Environment::read(&dir(), "APP", variables.into_iter());
         Self {
-            old: reader(store.settings(dir()).file(file.path(), parse)),
-            new: reader(store.settings(dir())),
-            strict: reader(store.settings(dir()).check(check)),
-            lax: reader(store.settings(dir())),
+            old: Program::new::<u32, u32>(store.settings(dir()).file(file.path(), parse)),
+            new: Program::new::<u32, Duration>(store.settings(dir())),
+            strict: Program::new::<u32, u32>(store.settings(dir()).check(check)),
+            lax: Program::new::<String, String>(store.settings(dir())),
             with_variable,
         }
     }
 
-    pub(super) fn of(&self, version: Version) -> &dyn Program {
+    pub(super) fn of(&self, version: Version) -> &Program {
         match version {
             Version::Old => &self.old,
             Version::New => &self.new,

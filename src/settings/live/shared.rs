@@ -1,0 +1,455 @@
+//! [`SharedSettings`]: the background work that keeps the value of settings up to date.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::task::Waker;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::directory;
+use super::reader::SettingsReader;
+#[cfg(feature = "tracing")]
+use super::trace;
+use super::value::{CheckedValue, ValueSlot, ValueVersion};
+use crate::base::model::event::{Change, Event};
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::base::problem::{ProblemKind, ProblemSlot};
+use crate::engine::Pending;
+use crate::error::Error;
+use crate::settings::Problem;
+use crate::settings::guard::Guard;
+#[cfg(feature = "settings-file")]
+use crate::settings::layers::file::{self, Reload};
+#[cfg(feature = "settings-file")]
+use crate::settings::layers::file_watcher::FileWatcher;
+use crate::settings::reports::fleet;
+use crate::settings::reports::keys::KeyReport;
+use crate::settings::reports::record::{self, OwnRecordKey};
+use crate::state::watch::Subscription;
+use crate::store::{Store, View, WeakStore};
+#[cfg(feature = "connect")]
+use {
+    crate::base::model::settings_fallback::SettingsProgress,
+    crate::engine::mirror::client::CachedSettings,
+    crate::engine::mirror::protocol::{ReportedSettings, SentNode},
+};
+
+/// The pending write of the record in which a member publishes the status of its settings. It is `None` on a
+/// mirror, which sends a report to its member instead, and resends it after each reconnect.
+type RecordWrite = Option<Pending<Arc<Change>>>;
+
+/// The value that settings start with.
+pub(crate) struct StartingValue {
+    pub(crate) checked: CheckedValue,
+    /// Why the directory's current content is invalid, or `None` if it is valid. If it is invalid, the
+    /// settings start with earlier values, which are in `checked`.
+    pub(crate) problem: Option<Problem>,
+    /// The directory's latest content at startup, read at `index`, even if it is invalid and the program
+    /// starts with earlier values. The watch for changes begins after that index.
+    pub(crate) content: Node,
+    pub(crate) index: Index,
+}
+
+/// The state shared by all clones of a [`Live`](super::handle::Live) and the threads that update its value.
+pub(crate) struct SharedSettings {
+    pub(crate) dir: Key,
+    pub(crate) store: WeakStore,
+    pub(crate) reader: Arc<SettingsReader>,
+    pub(crate) current: Arc<dyn ValueSlot>,
+    /// The directory content that the program's current value was read from. It is shared with the guard that
+    /// validates writes, which always allows a return to this content.
+    active_content: Arc<Mutex<Node>>,
+    pub(super) progress: Mutex<FollowProgress>,
+    /// How many times the settings file has been reloaded successfully since the start.
+    file_changes: AtomicU64,
+    #[cfg(feature = "settings-file")]
+    file_watcher: OnceLock<FileWatcher>,
+    /// Rejects writes through this process that would make the settings invalid. It is `None` unless the
+    /// program called `SettingsBuilder::guard`.
+    guard: Option<Guard>,
+    /// The key at which these settings publish their status for other replicas.
+    record_key: OwnRecordKey,
+    /// Shows a refused edit among the store's problems.
+    refusal: ProblemSlot,
+    /// Watches the directory. Its callback holds only a weak reference to this struct between events,
+    /// so it does not keep the settings alive.
+    follower: OnceLock<Subscription>,
+}
+
+/// Tracks which edits the settings have processed, and who is waiting for the next value.
+pub(super) struct FollowProgress {
+    /// The newest version of the settings that this process has read, whether it was valid or not.
+    seen: ValueVersion,
+    /// The last store index at which the directory is known to have contained the values that the program
+    /// currently runs with.
+    active_until: Index,
+    /// Why the newest content of the store was refused, or `None` if it is active.
+    problem: Option<Problem>,
+    /// The encoded [`KeyReport`], which tells other replicas which keys these settings read and ignore.
+    keys: Vec<u8>,
+    /// Why the current text of the settings file was refused, if it was.
+    #[cfg(feature = "settings-file")]
+    file_problem: Option<Problem>,
+    /// The wakers of the tasks and threads that wait for the next value or problem, by listener number.
+    pub(super) wakers: BTreeMap<u64, Waker>,
+    /// A counter that gives each new listener a unique number.
+    pub(super) listeners_created: u64,
+    /// Whether the store is closed, so that no value will follow.
+    pub(super) has_ended: bool,
+}
+
+impl FollowProgress {
+    /// Returns why the newest edit is not active. A problem in the store takes precedence over one in the
+    /// settings file.
+    pub(super) fn any_problem(&self) -> Option<Problem> {
+        #[cfg(feature = "settings-file")]
+        return self.problem.clone().or_else(|| self.file_problem.clone());
+        #[cfg(not(feature = "settings-file"))]
+        return self.problem.clone();
+    }
+}
+
+/// Unlocks `progress`, and then wakes all threads and tasks that wait for a new value or problem. The order
+/// matters, because a waker can run code of the program, which may need the lock.
+fn unlock_and_wake(mut progress: MutexGuard<'_, FollowProgress>) {
+    let wakers = std::mem::take(&mut progress.wakers);
+    drop(progress);
+    wakers.into_values().for_each(Waker::wake);
+}
+
+impl SharedSettings {
+    /// Makes `first` the value that the program sees, and starts watching the directory and the settings
+    /// file. Returns the settings, and the pending write that announces the value to other replicas.
+    pub(crate) fn start(
+        store: &Store,
+        dir: Key,
+        reader: SettingsReader,
+        has_guard: bool,
+        own: OwnRecordKey,
+        first: StartingValue,
+    ) -> Result<(Arc<Self>, RecordWrite), Error> {
+        let StartingValue { checked, problem, content, index } = first;
+        #[cfg(feature = "tracing")]
+        {
+            if let Some(problem) = &problem {
+                trace::refused(problem);
+            }
+            trace::applied(&dir, checked.info.version.index);
+        }
+
+        let reader = Arc::new(reader);
+        let active_content = Arc::new(Mutex::new(checked.info.node.clone()));
+        let mut guard = None;
+        if has_guard {
+            guard = Some(Guard::for_settings(store, &dir, Arc::clone(&reader), Arc::clone(&active_content))?);
+        }
+
+        let progress = FollowProgress {
+            seen: ValueVersion { index, file_changes: 0 },
+            active_until: checked.info.version.index,
+            problem,
+            keys: KeyReport::encode(&reader, &checked.info, &content),
+            #[cfg(feature = "settings-file")]
+            file_problem: None,
+            wakers: BTreeMap::new(),
+            listeners_created: 0,
+            has_ended: false,
+        };
+        #[cfg(feature = "tracing")]
+        trace::unknown_keys(&progress.keys, &[]);
+
+        // Watch from just after the content that was read, so that no edit is missed.
+        let watch = store.watch(&dir).recursive().since(index.next()).start()?;
+        let shared = Arc::new(SharedSettings {
+            dir,
+            store: store.downgrade(),
+            current: (reader.new_slot)(checked),
+            reader,
+            active_content,
+            progress: Mutex::new(progress),
+            file_changes: AtomicU64::new(0),
+            #[cfg(feature = "settings-file")]
+            file_watcher: OnceLock::new(),
+            guard,
+            record_key: own,
+            refusal: store.engine().problem_slot(ProblemKind::SettingsRefused),
+            follower: OnceLock::new(),
+        });
+        let recorded = shared.publish(store, &shared.progress.lock());
+
+        let follower = DirectoryFollower(Arc::downgrade(&shared));
+        let subscription = watch.on_event(move |event| follower.follow(&event));
+        let _ = shared.follower.set(subscription.map_err(|source| Error::NoThread { source })?);
+
+        #[cfg(feature = "settings-file")]
+        if let Some(file) = &shared.reader.file {
+            let weak = Arc::downgrade(&shared);
+            let reload = move |text| {
+                if let Some(shared) = weak.upgrade() {
+                    shared.reload_file(text);
+                }
+            };
+            let _ = shared.file_watcher.set(FileWatcher::start(&file.absolute, reload)?);
+        }
+        Ok((shared, recorded))
+    }
+
+    /// Reads the directory in `view` and makes it the active value, or records the problem if it is bad. No
+    /// lock is held while the program's deserialization code and checks run. The result is discarded if the
+    /// same or a newer version has already been processed. A pending edit of the settings file is tried
+    /// first.
+    pub(crate) fn apply(self: &Arc<Self>, store: &Store, view: &View) {
+        #[cfg(feature = "settings-file")]
+        if let Err(problem) = self.accept_file_edit(view) {
+            self.progress.lock().file_problem = Some(problem);
+        }
+
+        let node = self.node(view.root());
+        // Deserializing and validating the settings runs the program's own code, so do it before locking
+        // `progress`. Start over if the settings file was reloaded in the meantime.
+        let (mut progress, version, result, keys) = loop {
+            let file_changes = self.file_changes.load(Ordering::Acquire);
+            let version = ValueVersion { index: view.index(), file_changes };
+            let result = self.reader.read_and_check(node.clone(), view.index());
+            let keys = match &result {
+                Ok(checked) => KeyReport::encode(&self.reader, &checked.info, &node),
+                Err(_) => KeyReport::encode(&self.reader, &self.current.info(), &node),
+            };
+            let progress = self.progress.lock();
+            if file_changes == self.file_changes.load(Ordering::Acquire) {
+                break (progress, version, result, keys);
+            }
+        };
+
+        // Discard what we have read if another thread has already processed this version of the settings, or
+        // a newer one. The problem of the settings file may still have changed above.
+        if version <= progress.seen {
+            unlock_and_wake(progress);
+            return;
+        }
+        #[cfg(feature = "tracing")]
+        trace::unknown_keys(&keys, &progress.keys);
+        progress.seen = version;
+        progress.keys = keys;
+
+        progress.problem = match result {
+            Ok(mut checked) => {
+                checked.info.version = version;
+                progress.active_until = view.index();
+                *self.active_content.lock() = checked.info.node.clone();
+                self.current.replace(checked);
+                #[cfg(feature = "tracing")]
+                trace::applied(&self.dir, version.index);
+                None
+            }
+            Err(problem) => {
+                #[cfg(feature = "tracing")]
+                trace::refused(&problem);
+                Some(problem)
+            }
+        };
+
+        // Publish this process's status whether it accepted or refused the edit.
+        let recorded = self.publish(store, &progress);
+        unlock_and_wake(progress);
+        self.retry_record(recorded);
+    }
+
+    /// Tells the store and the other replicas which value is active here, and whether an edit was refused. The caller
+    /// holds the lock on `progress`, so that an older report cannot overtake a newer one.
+    fn publish(&self, store: &Store, progress: &FollowProgress) -> RecordWrite {
+        let current = self.current.info();
+        let has_guard = self.guard.is_some();
+        let problem = progress.any_problem();
+        match &problem {
+            Some(problem) => {
+                _ = self.refusal.post(format!("an edit of the settings is not applied: {problem}"))
+            }
+            None => self.refusal.end(),
+        }
+
+        // Unlike a member, a mirror does not write its status to the store. It sends the status to the member
+        // that it is connected to, and caches the values for its own next start.
+        #[cfg(feature = "connect")]
+        if let Some(mirror) = store.engine().mirror() {
+            let content = if directory::is_missing(&current.node) {
+                None
+            } else {
+                Some(SentNode(current.node.clone()))
+            };
+            mirror.remember_settings(CachedSettings {
+                directory: self.dir.clone(),
+                number: self.record_key.number,
+                standing: SettingsProgress {
+                    active: progress.active_until,
+                    problem: progress.problem.clone(),
+                },
+                content,
+            });
+            let state = ReportedSettings {
+                index: current.version.index,
+                problem,
+                has_guard,
+                keys: progress.keys.clone(),
+            };
+            mirror.report(&self.record_key.key(store), &self.dir, Some(state));
+            return None;
+        }
+
+        let record = current.record(problem, has_guard);
+        Some(record.submit(store, &self.dir, &self.record_key.key(store), &progress.keys))
+    }
+
+    /// Follows up on the write of this member's status record in the background. If it fails because there is
+    /// no leader, it is retried, since other members would otherwise not learn about the active value until
+    /// the next edit. Once it succeeds, saved copies of older settings that are no longer needed are deleted.
+    pub(crate) fn retry_record(self: &Arc<Self>, recorded: RecordWrite) {
+        let Some(recorded) = recorded else { return };
+        let shared = Arc::downgrade(self);
+        let store = self.store.clone();
+        let dir = self.dir.clone();
+        recorded.on_done(move |result| {
+            let Some(store) = store.upgrade_in_background() else { return };
+            if result.is_ok() {
+                fleet::clean_up_copies(&store, &dir);
+            }
+            if !result.is_err_and(|error| record::had_no_leader(&error)) {
+                return;
+            }
+            let Some(shared) = shared.upgrade() else { return };
+            let recorded = shared.publish(&store, &shared.progress.lock());
+            shared.retry_record(recorded);
+        });
+    }
+
+    /// Handles a change of the settings file. `text` is its new content, or the reason why it could not be
+    /// read.
+    #[cfg(feature = "settings-file")]
+    fn reload_file(self: &Arc<Self>, text: Result<String, String>) {
+        let (Some(file), Some(store)) = (&self.reader.file, self.store.upgrade_in_background()) else {
+            return;
+        };
+        let reload = file.reload(text);
+        let view = store.view();
+        let problem = match &reload {
+            Reload::Unchanged => return,
+            Reload::Invalid(reason) => {
+                let reason = format!("{}: {reason}", file.path.display());
+                Problem { key: self.dir.clone(), index: view.index(), reason }
+            }
+            Reload::Changed => match self.accept_file_edit(&view) {
+                Err(problem) => problem,
+                Ok(()) => {
+                    self.file_changes.fetch_add(1, Ordering::AcqRel);
+                    self.apply(&store, &view);
+                    return;
+                }
+            },
+        };
+
+        // The changed settings file is unreadable or invalid. Keep running with the current values, and tell
+        // the other processes about the error.
+        #[cfg(feature = "tracing")]
+        trace::refused(&problem);
+        let mut progress = self.progress.lock();
+        // An error in the settings file is published with a store index, like any other. Use the index at
+        // which the values in use were read, because a later one would tell other processes that this one
+        // refuses an edit in the store.
+        progress.file_problem = Some(Problem { index: self.current.info().version.index, ..problem });
+        let recorded = self.publish(&store, &progress);
+        unlock_and_wake(progress);
+        self.retry_record(recorded);
+    }
+
+    /// If the settings file has a pending edit, validates it together with the store's values in `view`, and
+    /// accepts it if they are good. On an error the file's previous values stay in use, and the edit is tried
+    /// again after the next change in the store.
+    #[cfg(feature = "settings-file")]
+    fn accept_file_edit(&self, view: &View) -> Result<(), Problem> {
+        let Some(file) = &self.reader.file else { return Ok(()) };
+        let Some(edited) = file.edited() else { return Ok(()) };
+        let node = self.node(view.root());
+        let content = file::fill_in_from_file(&edited, &node);
+        self.reader.read_and_check_merged(node, &content, view.index()).map_err(|mut problem| {
+            // The edited settings file was rejected. An error from the program's validation function blames
+            // the whole directory and does not say where the values came from, so add the file's name.
+            if problem.key == self.dir {
+                problem.reason += &format!(" (file {})", file.path.display());
+            }
+            problem
+        })?;
+
+        file.accept(edited);
+        self.progress.lock().file_problem = None;
+        Ok(())
+    }
+
+    /// Returns the settings directory within the tree `root`, or an empty directory if it does not exist.
+    pub(crate) fn node(&self, root: &Node) -> Node {
+        directory::find(root, &self.dir)
+    }
+
+    /// Returns why the newest edit was refused, or `None` if it is active.
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        self.progress.lock().any_problem()
+    }
+}
+
+impl Drop for SharedSettings {
+    /// Runs when the program drops its last handle to these settings. Tells the other members, so that they
+    /// stop waiting for this process to apply edits.
+    fn drop(&mut self) {
+        let Some(store) = self.store.upgrade_in_background() else { return };
+        #[cfg(feature = "connect")]
+        if let Some(mirror) = store.engine().mirror() {
+            return mirror.report(&self.record_key.key(&store), &self.dir, None);
+        }
+
+        // Mark this member's status record in the store as ended, but keep in it the reason for refusing the
+        // current settings, if any. If the program restarts and hits the same error, that allows it to start
+        // with the earlier values that this process used.
+        let progress = self.progress.get_mut();
+        let record = self.current.info().record(progress.problem.take(), false).ended();
+        drop(record.submit(&store, &self.dir, &self.record_key.key(&store), &progress.keys));
+    }
+}
+
+/// Receives the watch events of the settings directory. It is dropped when the watch ends, and then tells all
+/// listeners that no more values will come.
+struct DirectoryFollower(Weak<SharedSettings>);
+
+impl DirectoryFollower {
+    /// Rereads the settings in response to `event`. A transaction produces one event per change. The read
+    /// after its first event already sees the whole transaction, so its other events are skipped.
+    fn follow(&self, event: &Event) {
+        let Some(shared) = self.0.upgrade() else { return };
+        let Some(store) = shared.store.upgrade_in_background() else { return };
+
+        let mut progress = shared.progress.lock();
+        if event.index() <= progress.seen.index {
+            return;
+        }
+
+        // Update `active_until`, the last index at which the store held the settings that the program runs
+        // with. That is the index just before this event, unless the store already held newer, invalid
+        // settings, or the watch has missed changes (the event then carries no change).
+        if progress.problem.is_none() && event.change().is_some() {
+            progress.active_until = Index::new(event.index().get() - 1);
+        }
+        drop(progress);
+        shared.apply(&store, &store.view());
+    }
+}
+
+impl Drop for DirectoryFollower {
+    fn drop(&mut self) {
+        if let Some(shared) = self.0.upgrade() {
+            let mut progress = shared.progress.lock();
+            progress.has_ended = true;
+            unlock_and_wake(progress);
+        }
+    }
+}

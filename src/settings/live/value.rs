@@ -1,0 +1,98 @@
+//! A value of the settings, with and without its type.
+//!
+//! Generic code is compiled again for each type, and in the build of the user's program. So only serde's part and the
+//! public handles know the type of the settings. All other code passes an [`AnyValue`].
+
+use std::any::Any;
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::settings::Problem;
+use crate::settings::reports::record::Record;
+
+/// A value of the type that was passed to [`Store::settings`](crate::Store::settings).
+pub(crate) type AnyValue = Box<dyn Any + Send + Sync>;
+
+/// Why a downcast cannot fail.
+pub(crate) const ONE_TYPE: &str = "a builder and its handles have the same type of settings";
+
+/// Identifies a version of the settings by the store index and the number of reloads of the settings file at
+/// which it was read. Versions are ordered by `index` first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ValueVersion {
+    /// The index of the store when the value was read.
+    pub(crate) index: Index,
+    /// How many times the settings file had been reloaded when this value of the settings was read.
+    pub(crate) file_changes: u64,
+}
+
+/// A value of the settings that has passed all checks.
+pub(crate) struct CheckedValue {
+    pub(crate) value: AnyValue,
+    pub(crate) info: ValueInfo,
+}
+
+/// What was learned while a value of the settings was read.
+pub(crate) struct ValueInfo {
+    pub(crate) version: ValueVersion,
+    /// The directory in the store that the value was read from.
+    pub(crate) node: Node,
+    /// The keys in the store, the file and the environment that the type does not use.
+    pub(crate) unknown: Vec<Key>,
+    /// The keys that are known not to be secret. Only their values may be copied into the status [`Record`]
+    /// that this member publishes in the store.
+    pub(super) plain: HashSet<Key>,
+    /// The keys that the type has read as secrets.
+    pub(crate) secrets: HashSet<Key>,
+}
+
+impl ValueInfo {
+    /// Builds the status record that tells other members that this process runs with this value. `problem` is
+    /// its reason for refusing a newer edit, and `has_guard` says whether it validates writes before they are
+    /// stored.
+    pub(crate) fn record(&self, problem: Option<Problem>, has_guard: bool) -> Record {
+        Record::new(&self.node, &self.plain, self.version.index, problem, has_guard)
+    }
+}
+
+/// Holds the value that the program currently sees. It is always a [`TypedSlot`].
+pub(crate) trait ValueSlot: Any + Send + Sync {
+    fn info(&self) -> Arc<ValueInfo>;
+
+    fn replace(&self, checked: CheckedValue);
+}
+
+/// Keeps the value with its type, so that [`Live::load`](crate::Live::load) needs no downcast.
+pub(super) type TypedSlot<T> = ArcSwap<TypedValue<T>>;
+
+/// A [`CheckedValue`] with its type.
+pub(super) struct TypedValue<T> {
+    pub(super) value: T,
+    pub(super) info: Arc<ValueInfo>,
+}
+
+impl<T: 'static> TypedValue<T> {
+    fn new(checked: CheckedValue) -> Self {
+        Self { value: *checked.value.downcast().expect(ONE_TYPE), info: Arc::new(checked.info) }
+    }
+}
+
+/// Creates the slot for settings of the type `T`.
+pub(super) fn new_slot<T: Send + Sync + 'static>(first: CheckedValue) -> Arc<dyn ValueSlot> {
+    Arc::new(TypedSlot::<T>::from_pointee(TypedValue::new(first)))
+}
+
+impl<T: Send + Sync + 'static> ValueSlot for TypedSlot<T> {
+    fn info(&self) -> Arc<ValueInfo> {
+        Arc::clone(&self.load().info)
+    }
+
+    fn replace(&self, checked: CheckedValue) {
+        self.store(Arc::new(TypedValue::new(checked)));
+    }
+}
