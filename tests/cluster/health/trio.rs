@@ -98,7 +98,14 @@ impl Trio {
     /// The leader and the term, as a member knows them.
     pub(crate) fn leader_at(&self, n: usize) -> (Option<MemberId>, Term) {
         let cluster = self.stores[n].cluster().unwrap();
-        (cluster.leader(), cluster.term())
+        let mut known = (None, cluster.term());
+        // An election between the two reads would pair the old leader with the new term.
+        wait_until("the term stays the same for a moment", || {
+            let term = cluster.term();
+            known = (cluster.leader(), cluster.term());
+            known.1 == term
+        });
+        known
     }
 
     pub(crate) fn leader(&self) -> usize {
