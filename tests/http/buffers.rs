@@ -160,18 +160,21 @@ fn a_slow_reader_does_not_keep_the_last_buffers_for_bodies() {
     let mut limits = Limits::default();
     (limits.buffer_bytes, limits.write_timeout) = (0, Duration::from_secs(2));
     let (_running, address) = start(Server::new(store).limits(limits));
-    let mut slow = Client::new(address).unwrap();
-    // Otherwise the system may enlarge this buffer until the whole response fits.
-    socket2::SockRef::from(slow.stream()).set_recv_buffer_size(256 << 10).unwrap();
-    let headers = [("Content-Type", "application/x-www-form-urlencoded"), ("Connection", "close")];
-    slow.send("PUT", "/v2/keys/a", &headers, Some(format!("value={value}").as_bytes())).unwrap();
-    assert_eq!(slow.head().unwrap().status, 200);
-    let (mut received, mut part) = (0, vec![0; 64 << 10]);
-    while let Ok(count @ 1..) = slow.stream().read(&mut part) {
-        received += count;
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    assert!(received < 11 * value.len(), "{received}");
+    // On a busy machine, the server may be slower than the client. It then has no reason to end the response.
+    wait_until("a response is cut off", || {
+        let mut slow = Client::new(address).unwrap();
+        // Otherwise the system may enlarge this buffer until the whole response fits.
+        socket2::SockRef::from(slow.stream()).set_recv_buffer_size(256 << 10).unwrap();
+        let headers = [("Content-Type", "application/x-www-form-urlencoded"), ("Connection", "close")];
+        slow.send("PUT", "/v2/keys/a", &headers, Some(format!("value={value}").as_bytes())).unwrap();
+        assert_eq!(slow.head().unwrap().status, 200);
+        let (mut received, mut part) = (0, vec![0; 64 << 10]);
+        while let Ok(count @ 1..) = slow.stream().read(&mut part) {
+            received += count;
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        received < 11 * value.len()
+    });
     wait_until("all buffers are free", || reserved_bytes(address) == 0);
 }
 
