@@ -4,6 +4,9 @@ import { existsSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { chromium } from "playwright-core";
 
+/** The first is preferred: it builds no window around each tab, which saves a third of the time. */
+const PROGRAMS = ["chromium-headless-shell", "chromium"];
+
 const FLAGS = [
   "--disable-gpu",
   "--disable-quic",
@@ -16,11 +19,12 @@ const FLAGS = [
 ];
 
 /**
- * Starts the browser that the environment variable `CHROMIUM` names, or else `chromium` from the `PATH`.
+ * Starts the browser that the environment variable `CHROMIUM` names, or else one of `PROGRAMS` from the `PATH`.
  * @param {string[]} [flags]
  */
 export function launch(flags = []) {
-  const onPath = (process.env.PATH ?? "").split(delimiter).map((dir) => join(dir, "chromium"));
+  const dirs = (process.env.PATH ?? "").split(delimiter);
+  const onPath = PROGRAMS.flatMap((program) => dirs.map((dir) => join(dir, program)));
   const executablePath = process.env.CHROMIUM ?? onPath.find((path) => existsSync(path));
   if (!executablePath) throw new Error("chromium is not on the path: install it, or set CHROMIUM");
   return chromium.launch({ executablePath, args: [...FLAGS, ...flags] });
