@@ -183,10 +183,12 @@ impl<'de> Hints<'de> {
         // This function is compiled for the type of each field, so it leaves the work to one that is compiled once.
         let mut value = None;
         self.repeat_until_accepted(is_part, &mut |kind| {
-            let read = pass()?;
-            if kind == PassKind::Real {
-                value = Some(read);
+            if kind == PassKind::Experiment {
+                return pass().map(drop);
             }
+            // A rejected value may hold a resource that the next one needs.
+            value = None;
+            value = Some(pass()?);
             Ok(())
         })?;
         Ok(value.expect("the last real pass has succeeded"))

@@ -12,7 +12,8 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::settings::Problem;
 
-/// Settings that follow a directory of the store, from [`Store::settings`]. Clones share the value.
+/// Settings that follow a directory of the store, from [`Store::settings`](crate::Store::settings). Clones share
+/// the value.
 ///
 /// After each change, the whole directory is read and checked, and the result atomically replaces the active
 /// value. After a bad edit, the old value stays active, even if the program restarts.
@@ -35,9 +36,9 @@ use crate::settings::Problem;
 /// # Ok::<(), spinney::Error>(())
 /// ```
 pub struct Live<T> {
-    pub(crate) shared: Arc<SharedSettings>,
-    /// The same slot as `shared.current`, with its type.
+    /// The same slot as `shared.current`, with its type. It comes first, so that `shared` is its last owner.
     slot: Arc<TypedSlot<T>>,
+    pub(crate) shared: Arc<SharedSettings>,
 }
 
 /// Value of settings at one moment, from [`Live::load`]. It dereferences to the type of the settings, holds

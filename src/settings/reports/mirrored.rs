@@ -38,8 +38,8 @@ pub(crate) fn saved_state(store: &Store, dir: &Key, saved: &SavedState) -> Resul
     }
 }
 
-/// Implements [`Live::applied`](crate::Live::applied) on a mirror, by asking its member to wait for the change `index`. A request
-/// that times out is repeated, so that the call as a whole has no deadline, just as on a member.
+/// Implements [`Live::applied`](crate::Live::applied) on a mirror, by asking its member to wait for the change
+/// `index`. A request that times out is repeated, so that the call as a whole has no deadline, just as on a member.
 #[cfg(feature = "connect")]
 pub(crate) async fn applied(
     store: &Store,
