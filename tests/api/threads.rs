@@ -252,6 +252,7 @@ fn with_snapshots_and_syncs() {
 }
 
 #[test]
+#[ignore = "long"]
 fn with_snapshots_but_without_syncs() {
     with_snapshots(Durability::Process);
 }

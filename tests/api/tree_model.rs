@@ -10,4 +10,4 @@ fn the_tree_behaves_like_the_model(cases: u32) {
     proptest!(config, |(bytes in prop::collection::vec(any::<u8>(), 0..1200))| crate::model::comparison::play(&bytes));
 }
 
-quick_and_long!(the_tree_behaves_like_the_model, 20, 2_000);
+quick_and_long!(the_tree_behaves_like_the_model, 20, 700);

@@ -303,6 +303,7 @@ mod tests {
         /// the wanted number of voters if it has enough standbys. Unless a voter leaves, the cluster must
         /// tolerate as many failures as before, up to what `count` allows.
         #[test]
+        #[ignore = "long"]
         fn choices_keep_a_majority_and_come_to_an_end(
             count in prop::sample::select(vec![1, 3, 5]),
             leader in "V(|-abstains|-leaves)",

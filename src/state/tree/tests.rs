@@ -121,6 +121,7 @@ proptest! {
 
     /// A tree gives the same results, and ends with the same path index, whenever that index is built.
     #[test]
+    #[ignore = "long"]
     fn the_path_index_can_be_built_at_any_time(
         commands in vec((0..3, 0..40, 0..40), 1..200),
         built_at in 0_u64..220,

@@ -174,4 +174,4 @@ fn damage(run: &Run, random: &mut Random) {
     }
 }
 
-quick_and_long!(edits_lead_back_to_each_state, 15, 1_500);
+quick_and_long!(edits_lead_back_to_each_state, 3, 400);

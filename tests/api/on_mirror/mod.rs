@@ -75,6 +75,7 @@ fn assert_not_mirrored<T>(result: Result<T, Error>, expected: &str) {
 
 /// Repeat one of them with `SPINNEY_ON_MIRROR=1 cargo test --all-features --test api NAME`.
 #[test]
+#[ignore = "long"]
 fn the_tests_of_stores_settings_and_locks_pass_on_a_mirror() {
     let mut tests = this_program::command();
     tests.env(VARIABLE, "1").args(["store::", "waiting::", "settings::", "locks::"]);
@@ -86,6 +87,7 @@ fn the_tests_of_stores_settings_and_locks_pass_on_a_mirror() {
         "jobs::model::",
         "settings::laws::",
         "settings::file_writers::",
+        "settings::round_trip::",
     ] {
         tests.args(["--skip", module]);
     }

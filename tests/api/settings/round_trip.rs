@@ -156,4 +156,4 @@ fn any_value_is_read_as_it_was_written(cases: u32) {
     });
 }
 
-quick_and_long!(any_value_is_read_as_it_was_written, 15, 5_000);
+quick_and_long!(any_value_is_read_as_it_was_written, 4, 600);

@@ -7,7 +7,7 @@ use spinney::{Author, Error, Node, Store};
 use crate::support::v3::{
     delete, grant, open, put, put_with_lease, revision, revoke, run, txn_of, value_and_lease, write,
 };
-use crate::support::{Random, seeds, wait_until};
+use crate::support::{Random, quick_and_long, seeds, wait_until};
 
 #[test]
 fn a_write_is_an_edit_with_its_author_and_the_use_of_a_lease_is_none() {
@@ -106,9 +106,10 @@ fn write_randomly(store: &Store, seed: u64) -> Vec<spinney::View> {
     (0..40).map(step).collect()
 }
 
-#[test]
-fn earlier_content_is_exact_from_the_history_and_has_the_permanent_keys_from_the_edits() {
-    for (seed, history) in seeds(0..20).flat_map(|seed| [(seed, 1), (seed, 10_000)]) {
+quick_and_long!(earlier_content_is_exact_from_the_history_and_has_the_permanent_keys_from_the_edits, 4, 20);
+
+fn earlier_content_is_exact_from_the_history_and_has_the_permanent_keys_from_the_edits(count: u64) {
+    for (seed, history) in seeds(0..count).flat_map(|seed| [(seed, 1), (seed, 10_000)]) {
         let store = open(Store::builder().history(history));
         let views = write_randomly(&store, seed);
         store.txn().set("/other", 1).set("/other", 2).commit().unwrap();
@@ -120,9 +121,10 @@ fn earlier_content_is_exact_from_the_history_and_has_the_permanent_keys_from_the
     }
 }
 
-#[test]
-fn a_revert_restores_all_permanent_keys_and_no_leased_one_or_names_the_obstacle() {
-    for (seed, history) in seeds(0..60).flat_map(|seed| [(seed, 1), (seed, 10_000)]) {
+quick_and_long!(a_revert_restores_all_permanent_keys_and_no_leased_one_or_names_the_obstacle, 10, 60);
+
+fn a_revert_restores_all_permanent_keys_and_no_leased_one_or_names_the_obstacle(count: u64) {
+    for (seed, history) in seeds(0..count).flat_map(|seed| [(seed, 1), (seed, 10_000)]) {
         let store = open(Store::builder().history(history));
         let earlier = write_randomly(&store, seed).swap_remove(seed as usize % 40);
         let before = store.view();

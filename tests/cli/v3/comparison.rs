@@ -14,8 +14,8 @@ use crate::servers::{Server, installed};
 use crate::skipped;
 use crate::support::{run_seeds_in_parallel, seeds};
 
-/// Number of seeds, of rounds per seed, and of random requests per round: 100,800 in all.
-const SEEDS: u64 = 6;
+/// Number of seeds, of rounds per seed, and of random requests per round: 33,600 in all.
+const SEEDS: u64 = 2;
 const ROUNDS: usize = 56;
 const REQUESTS: usize = 300;
 

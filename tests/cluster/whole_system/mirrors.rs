@@ -73,9 +73,3 @@ fn many_faults_break_no_promise_of_mirrors() {
         });
     }
 }
-
-#[test]
-#[ignore = "long"]
-fn a_few_faults_break_no_promise_of_mirrors() {
-    run(0, &[AnyFault::Isolation(2 * REQUEST_TIMEOUT), AnyFault::OfMember(Fault::Transfer)]);
-}

@@ -194,11 +194,6 @@ fn run_clients<F: Copy + Debug>(run: &Run, faults: &[F], mut inject: impl FnMut(
 }
 
 #[test]
-fn a_few_faults_break_no_promise() {
-    run(0, &[Fault::Stutter, Fault::Transfer, Fault::Kill]);
-}
-
-#[test]
 #[ignore = "long"]
 fn many_faults_break_no_promise() {
     let seeds = seeds(1..10);

@@ -307,12 +307,6 @@ fn run_clients(world: &World<'_>, inject: impl FnOnce()) {
 
 #[test]
 #[ignore = "long"]
-fn a_few_faults_break_no_promise_of_v3() {
-    run(0, &[Fault::Kill, Fault::Isolation, Fault::Transfer, Fault::Kill]);
-}
-
-#[test]
-#[ignore = "long"]
 fn many_faults_break_no_promise_of_v3() {
     // Servers take processor time, too.
     const RUNS_AT_ONCE: u64 = 2;

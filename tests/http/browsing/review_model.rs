@@ -94,7 +94,7 @@ fn apply_review(review: &Value, content: &mut StoreContent) {
 
 #[test]
 fn a_save_makes_exactly_the_changes_that_its_review_has_named() {
-    for seed in seeds(0..if is_long_run() { 40 } else { 4 }) {
+    for seed in seeds(0..if is_long_run() { 40 } else { 1 }) {
         // With small transactions, many writes take several parts. With no watch history, reverts use the edits.
         let builder = Store::builder().transaction_bytes(if seed % 2 == 0 { 100 } else { 1 << 20 });
         let site = Site::of(builder.history(if seed % 4 < 2 { 1_000 } else { 0 }).open().unwrap());

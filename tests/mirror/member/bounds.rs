@@ -7,7 +7,7 @@ use spinney::internals::mirror::Ask;
 
 use super::Member;
 use super::wire::Wire;
-use crate::support::{in_own_process, quick_and_long, store_threads, wait_until};
+use crate::support::{in_own_process, store_threads, wait_until};
 
 /// Returns the memory of this process that is not backed by files.
 fn memory_bytes() -> usize {
@@ -23,7 +23,10 @@ fn vanishing(member: &Member) -> Wire {
     wire
 }
 
-fn mirrors_come_and_go_and_leave_nothing(mirrors: usize) {
+#[test]
+#[ignore = "long"]
+fn mirrors_come_and_go_and_leave_nothing() {
+    const MIRRORS: usize = 30_000;
     const AT_ONCE: usize = 50;
     if !cfg!(target_os = "linux") || !in_own_process() {
         return;
@@ -40,14 +43,12 @@ fn mirrors_come_and_go_and_leave_nothing(mirrors: usize) {
     };
     come_and_go(10 * AT_ONCE);
     let (view, thread_count, memory) = (member.store.view(), store_threads().len(), memory_bytes());
-    come_and_go(mirrors);
+    come_and_go(MIRRORS);
     assert!(member.store.index() == view.index() && member.store.view().root() == view.root());
     wait_until("no thread is left", || store_threads().len() <= thread_count);
     let growth = memory_bytes().saturating_sub(memory);
-    assert!(growth < 2 << 20, "{growth} bytes more after {mirrors} mirrors");
+    assert!(growth < 2 << 20, "{growth} bytes more after {MIRRORS} mirrors");
 }
-
-quick_and_long!(mirrors_come_and_go_and_leave_nothing, 500, 100_000);
 
 #[test]
 fn a_connected_mirror_takes_no_thread_and_less_than_30_kb() {

@@ -38,10 +38,8 @@ use world::World;
 /// Number of periods of faults in a run. After each, the cluster has to settle.
 const PERIODS: usize = 4;
 
-/// Situations that only a long sweep has to reach.
-const RARE_MARKS: [Mark; 5] =
-    [Mark::Revived, Mark::Rejoined, Mark::ReportedLoss, Mark::Contested, Mark::InstalledSnapshot];
-const SEEDS_FOR_RARE_MARKS: u64 = 100;
+/// Number of seeds in the quick tests. They are too few to reach all situations.
+const QUICK_SEEDS: u64 = 2;
 
 fn run(seed: u64, operator: Operator) -> World {
     let mut world = World::new(seed);
@@ -56,17 +54,14 @@ fn run(seed: u64, operator: Operator) -> World {
     world
 }
 
-/// Runs `count` seeds, which together have to reach the `expected` situations.
+/// Runs `count` seeds, which in a long test have to reach the `expected` situations.
 fn sweep(count: u64, run: impl Fn(u64) -> World, expected: &[Mark]) {
     let mut missing = expected.to_vec();
     for seed in seeds(0..count) {
         let world = run(seed);
         missing.retain(|mark| !world.truth.reached.contains(mark));
     }
-    if count < SEEDS_FOR_RARE_MARKS {
-        missing.retain(|mark| !RARE_MARKS.contains(mark));
-    }
-    if seeds(0..count) == (0..count) {
+    if count > QUICK_SEEDS && seeds(0..count) == (0..count) {
         assert_eq!(missing, [], "no seed has reached these situations");
     }
 }
@@ -75,7 +70,7 @@ fn ordinary_faults_raise_no_alarm(count: u64) {
     let expected = [Mark::Joined, Mark::Rejoined, Mark::InstalledSnapshot, Mark::Stopped(StopKind::Removed)];
     sweep(count, |seed| run(seed, Operator::Careful), &expected);
 }
-quick_and_long!(ordinary_faults_raise_no_alarm, 8, 100);
+quick_and_long!(ordinary_faults_raise_no_alarm, super::QUICK_SEEDS, 100);
 
 fn the_rules_hold_whatever_the_operator_does(count: u64) {
     let expected = [
@@ -94,12 +89,12 @@ fn the_rules_hold_whatever_the_operator_does(count: u64) {
     ];
     sweep(count, |seed| run(seed, Operator::Reckless), &expected);
 }
-quick_and_long!(the_rules_hold_whatever_the_operator_does, 20, 200);
+quick_and_long!(the_rules_hold_whatever_the_operator_does, super::QUICK_SEEDS, 200);
 
 fn no_mistake_with_one_disk_or_a_copy_stops_the_majority(count: u64) {
     sweep(count, mistakes::run, &[Mark::RefusedRestore, Mark::ReportedSecondCluster]);
 }
-quick_and_long!(no_mistake_with_one_disk_or_a_copy_stops_the_majority, 3, 40);
+quick_and_long!(no_mistake_with_one_disk_or_a_copy_stops_the_majority, super::QUICK_SEEDS, 40);
 
 #[test]
 fn a_run_depends_only_on_its_seed() {

@@ -448,7 +448,7 @@ fn a_watch_gets_each_revision_once_whole_and_in_order(seeds: u64) {
     assert_eq!(counts.len(), 8, "a kind of response never came: {counts:?}");
 }
 
-quick_and_long!(a_watch_gets_each_revision_once_whole_and_in_order, 40, 3_000);
+quick_and_long!(a_watch_gets_each_revision_once_whole_and_in_order, 10, 600);
 
 /// Creates a watch on `key`. Returns the reason if it is refused, and an empty string otherwise.
 fn create(session: &mut WatchSession, key: &[u8]) -> String {

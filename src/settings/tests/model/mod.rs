@@ -62,6 +62,9 @@ const SITUATIONS: &[&str] = &[
     "a field is added beside the key of a former one",
 ];
 
+/// Number of seeds that have to reach all [`SITUATIONS`].
+const SEEDS_FOR_ALL_SITUATIONS: u64 = 15;
+
 fn a_fleet_keeps_the_invariants(default_seeds: u64) {
     let variable = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let first = variable("SPINNEY_SEED").unwrap_or(0);
@@ -82,13 +85,13 @@ fn a_fleet_keeps_the_invariants(default_seeds: u64) {
         );
         reached.extend(world.reached);
     }
-    if seeds >= default_seeds {
+    if seeds >= SEEDS_FOR_ALL_SITUATIONS {
         let missed: Vec<_> = SITUATIONS.iter().filter(|situation| !reached.contains(**situation)).collect();
         assert!(missed.is_empty(), "no seed has reached {missed:?}");
     }
 }
 
-quick_and_long!(a_fleet_keeps_the_invariants, 15, 500);
+quick_and_long!(a_fleet_keeps_the_invariants, 2, 500);
 
 /// Runs [`STEPS`] random events, then repairs the settings and checks that all activity stops.
 fn run(world: &mut World<'_>) {

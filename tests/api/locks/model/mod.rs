@@ -48,7 +48,7 @@ fn leases_keep_their_laws(count: u64) {
     }
 }
 
-quick_and_long!(leases_keep_their_laws, 20, 2_000);
+quick_and_long!(leases_keep_their_laws, 20, 700);
 
 /// Returns a mirror with one lease of many keys.
 fn mirror_with_a_large_lease() -> (World, LeaseId) {

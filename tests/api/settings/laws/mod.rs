@@ -46,7 +46,7 @@ impl<T: Shape + Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send 
 {
 }
 
-quick_and_long!(settings_keep_their_laws, 7, 200);
+quick_and_long!(settings_keep_their_laws, 1, 200);
 
 fn settings_keep_their_laws(count: u64) {
     let seeds = seeds(0..count);

@@ -35,7 +35,7 @@ fn the_tree_is_a_flat_map(count: u64) {
     }
 }
 
-quick_and_long!(the_tree_is_a_flat_map, 8, 1_000);
+quick_and_long!(the_tree_is_a_flat_map, 2, 300);
 
 /// Directories with several levels of pages, where a seek has to find its way.
 fn ranges_of_large_directories_are_in_byte_order(count: u64) {

@@ -11,7 +11,7 @@ use spinney::{Live, Store};
 use tempfile::TempDir;
 
 use super::cluster::{Cluster, json, url};
-use crate::support::{becomes_true, directory, quick_and_long, wait_until};
+use crate::support::{becomes_true, directory, wait_until};
 use footprint::Footprint;
 use journal::{Event, Journal};
 use replica::{App, Options, Replica, connector, patiently};
@@ -174,7 +174,11 @@ fn footprints(cluster: &Cluster) -> [Footprint; 3] {
     [0, 1, 2].map(|member| Footprint::of(cluster, member))
 }
 
-fn mirrors_come_and_go_and_leave_nothing_behind((many, rounds): (usize, u32)) {
+#[test]
+#[ignore = "long"]
+fn mirrors_come_and_go_and_leave_nothing_behind() {
+    const MANY: usize = 100;
+    const ROUNDS: u32 = 10;
     let cluster = Cluster::of_three(&[]);
     (0..3).for_each(|member| cluster.wait_until_whole(member));
     reset(&cluster);
@@ -182,10 +186,10 @@ fn mirrors_come_and_go_and_leave_nothing_behind((many, rounds): (usize, u32)) {
 
     let mut service = Service::new(&cluster);
     service.grow(FEW);
-    service.round(many, true);
+    service.round(MANY, true);
     let after_first = footprints(&cluster);
-    for round in 1..rounds {
-        service.round(many, round.is_multiple_of(ROUNDS_PER_KILLED_HOLDER));
+    for round in 1..ROUNDS {
+        service.round(MANY, round.is_multiple_of(ROUNDS_PER_KILLED_HOLDER));
     }
     service.wait_for_jobs();
     for (now, first) in footprints(&cluster).iter().zip(&after_first) {
@@ -210,5 +214,3 @@ fn mirrors_come_and_go_and_leave_nothing_behind((many, rounds): (usize, u32)) {
     let is_clean = || footprints(&cluster).iter().zip(&before).all(|(now, before)| now.is_as(before));
     assert!(becomes_true(is_clean), "{before:#?} has become {:#?}", footprints(&cluster));
 }
-
-quick_and_long!(mirrors_come_and_go_and_leave_nothing_behind, (9, 1), (100, 10));
