@@ -19,7 +19,7 @@ const FLAGS = [
 ];
 
 /**
- * Starts the browser that the environment variable `CHROMIUM` names, or else one of `PROGRAMS` from the `PATH`.
+ * Starts the browser that the variable `CHROMIUM` names, or else one of `PROGRAMS` from the `PATH`.
  * @param {string[]} [flags]
  */
 export function launch(flags = []) {
