@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::Barrier;
 use std::time::Duration;
 
 use test_sizes::quick_and_long;
@@ -34,10 +35,13 @@ fn child() {
     let Ok(path) = std::env::var("SPINNEY_CRASH_PATH") else { return };
     let store = open(Path::new(&path));
     println!("open {} .", store.index());
+    // Otherwise the first writer could reach the kill before the others have begun.
+    let start = Barrier::new(WRITERS);
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {
-            let store = &store;
+            let (store, start) = (&store, &start);
             scope.spawn(move || {
+                start.wait();
                 let key = format!("/writer/{writer}");
                 let last = store.get(&key).ok().and_then(|node| node.parse()).unwrap_or(0u64);
                 let padding = "x".repeat(writer * 400);
@@ -80,12 +84,13 @@ fn run_child(path: &Path, mode: &str, lines: u64) -> Heard {
         .expect("it starts");
     let mut output = BufReader::new(child.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
     let mut heard = Heard::default();
-    output.by_ref().filter(|line| heard.hear(line)).take(lines as usize).for_each(drop);
+    let acknowledged = output.by_ref().filter(|line| heard.hear(line)).take(lines as usize).count();
     child.kill().expect("it can be killed");
     for line in output {
         heard.hear(&line);
     }
     child.wait().expect("it ends");
+    assert_eq!(acknowledged as u64, lines, "the child has ended before it was killed");
     heard
 }
 
@@ -113,7 +118,6 @@ impl Heard {
 fn kill(rounds: u64, mode: &str) {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("there is room");
     let mut index = 0;
-    let mut writes = 0;
     for round in 0..rounds {
         let heard = run_child(directory.path(), mode, round * 37 % 101);
         match Store::verify(directory.path()) {
@@ -138,11 +142,9 @@ fn kill(rounds: u64, mode: &str) {
                     store.get(format!("/writer/{writer}-{}", n % 7)).expect("a transaction is whole");
                 assert!(detail.text().is_some_and(|text| text.starts_with(&format!("{n} "))), "{detail:?}");
             }
-            writes += 1;
         }
         drop(store);
     }
-    assert!(writes > rounds, "the children hardly came to write: {writes}");
 }
 
 fn every_acknowledged_write_survives_kill_9(rounds: u64) {

@@ -255,7 +255,7 @@ fn an_idle_store_does_not_wake_up() {
             let put = if let Some(ttl) = ttl { put.ttl(ttl) } else { put };
             put.submit().wait().unwrap();
         }
-        assert!(sleeps().len() >= 2, "{:?}", store_threads());
+        wait_until("the store's threads run", || sleeps().len() >= 2);
         // First, the background work of the writes has to end.
         let is_idle = || {
             let before = sleeps();

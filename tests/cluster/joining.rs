@@ -9,7 +9,7 @@ use spinney::{Builder, Error, Store};
 use crate::support::addresses::free_addresses;
 use crate::support::members::Members;
 use crate::support::{
-    becomes_true, directory, in_own_process, small_builder, store_threads, wait_until, with_small_sizes,
+    becomes_true, directory, in_own_process, small_builder, thread_count, wait_until, with_small_sizes,
 };
 
 /// Timeout of requests that must succeed, also on a busy machine.
@@ -184,7 +184,7 @@ fn learners_that_have_ended_cost_little_and_nothing_after_their_removal() {
     let root = directory();
     let member = |name: &str| Store::builder().dir(root.path().join(name)).member(name).request_timeout(LONG);
     let leader = member("n1").listen("127.0.0.1:0").open().unwrap();
-    let (threads_before, megabytes_before) = (store_threads().len(), resident_megabytes());
+    let (threads_before, megabytes_before) = (thread_count(), resident_megabytes());
     for (n, place) in free_addresses(60).iter().enumerate() {
         let name = format!("cron-{n}");
         let learner = member(&name).listen(place.to_string()).learner().join(address(&leader));
@@ -193,7 +193,7 @@ fn learners_that_have_ended_cost_little_and_nothing_after_their_removal() {
     }
     let grown = resident_megabytes().saturating_sub(megabytes_before);
     assert!(grown < 60, "{grown} MB more");
-    wait_until("absent learners have no threads", || store_threads().len() <= threads_before);
+    wait_until("absent learners have no threads", || thread_count() <= threads_before);
 
     let cluster = leader.cluster().unwrap();
     cluster.members()[1..].iter().for_each(|learner| cluster.remove(learner.id).unwrap());

@@ -84,15 +84,12 @@ fn waiting_clients_need_no_threads_and_get_only_events_of_their_key(clients_max:
     let store = Store::in_memory();
     let (_running, address) = harness::serve(&store);
     let waiting = clients_max.min(descriptors_max().saturating_sub(200) / 2);
-    let threads = crate::support::store_threads().len();
+    let threads_before = crate::support::thread_count();
     let mut clients: Vec<Client> =
         (0..waiting).map(|n| open(address, &format!("/v2/keys/k{}?wait=true", n % 100))).collect();
     assert_eq!(store.status().watches.watchers, waiting);
-    assert!(
-        crate::support::store_threads().len() <= threads + 4,
-        "threads: {threads}, then {}",
-        crate::support::store_threads().len()
-    );
+    let threads = crate::support::thread_count();
+    assert!(threads <= threads_before + 4, "threads: {threads_before}, then {threads}");
 
     let written = store.set("/k7", "now").unwrap().index().get();
     for client in clients.iter_mut().skip(7).step_by(100) {

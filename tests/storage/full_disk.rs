@@ -131,10 +131,11 @@ fn a_store_on_a_full_disk_is_idle_between_writes() {
     }
     // The first field is the processor time of the thread, in nanoseconds.
     let time_of = |(id, _): (u32, String)| {
-        let fields = std::fs::read_to_string(format!("/proc/self/task/{id}/schedstat")).unwrap();
-        Duration::from_nanos(fields.split(' ').next().unwrap().parse().unwrap())
+        // The thread that prints a notice may have ended meanwhile.
+        let fields = std::fs::read_to_string(format!("/proc/self/task/{id}/schedstat")).ok()?;
+        Some(Duration::from_nanos(fields.split(' ').next().unwrap().parse().unwrap()))
     };
-    let used = || store_threads().into_iter().map(time_of).sum::<Duration>();
+    let used = || store_threads().into_iter().filter_map(time_of).sum::<Duration>();
     let disk = SimulatedDisk::new();
     let store = open(&disk);
     disk.set_capacity(Some(0));
@@ -145,7 +146,7 @@ fn a_store_on_a_full_disk_is_idle_between_writes() {
         assert!(is_full(&store.set("/more", [b'x'; 1000]).unwrap_err()));
         std::thread::sleep(Duration::from_millis(100));
     }
-    let meanwhile = used() - before;
+    let meanwhile = used().saturating_sub(before);
     assert!(meanwhile < Duration::from_millis(100), "{meanwhile:?} of processor time in half a second");
 }
 

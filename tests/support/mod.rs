@@ -222,16 +222,28 @@ pub(crate) fn directory_bytes(directory: &Path) -> u64 {
     entries.filter_map(|entry| entry.metadata().ok()).map(|file| file.len()).sum()
 }
 
+/// Returns the number of threads of this process, including those that have not begun to run.
+pub(crate) fn thread_count() -> usize {
+    tasks().count()
+}
+
 /// Returns the ids and names of the threads that stores of this process have started.
+///
+/// A thread sets its own name when it begins to run, and is missing here until then. So wait for the threads that you
+/// expect, and use [`thread_count`] for a number that you compare with a later one.
 pub(crate) fn store_threads() -> Vec<(u32, String)> {
-    assert!(
-        std::env::var_os(OWN_PROCESS_VARIABLE).is_some(),
-        "other tests have threads, too: call `in_own_process` first"
-    );
-    let tasks = Path::new("/proc/self/task").read_dir().unwrap().filter_map(Result::ok);
-    let named = tasks.filter_map(|task| {
+    let named = tasks().filter_map(|task| {
         let name = std::fs::read_to_string(task.path().join("comm")).ok()?;
         Some((task.file_name().to_str()?.parse().ok()?, name.trim().to_owned()))
     });
     named.filter(|(_, name)| name.starts_with("spinney")).collect()
+}
+
+/// Lists the directories of this process's threads in `/proc`.
+fn tasks() -> impl Iterator<Item = std::fs::DirEntry> {
+    assert!(
+        std::env::var_os(OWN_PROCESS_VARIABLE).is_some(),
+        "other tests have threads, too: call `in_own_process` first"
+    );
+    Path::new("/proc/self/task").read_dir().unwrap().filter_map(Result::ok)
 }

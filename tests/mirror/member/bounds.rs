@@ -7,7 +7,7 @@ use spinney::internals::mirror::Ask;
 
 use super::Member;
 use super::wire::Wire;
-use crate::support::{in_own_process, store_threads, wait_until};
+use crate::support::{in_own_process, thread_count, wait_until};
 
 /// Returns the memory of this process that is not backed by files.
 fn memory_bytes() -> usize {
@@ -42,10 +42,10 @@ fn mirrors_come_and_go_and_leave_nothing() {
         wait_until("no watch is left", || member.store.status().watches.watchers == 0);
     };
     come_and_go(10 * AT_ONCE);
-    let (view, thread_count, memory) = (member.store.view(), store_threads().len(), memory_bytes());
+    let (view, threads_before, memory) = (member.store.view(), thread_count(), memory_bytes());
     come_and_go(MIRRORS);
     assert!(member.store.index() == view.index() && member.store.view().root() == view.root());
-    wait_until("no thread is left", || store_threads().len() <= thread_count);
+    wait_until("no thread is left", || thread_count() <= threads_before);
     let growth = memory_bytes().saturating_sub(memory);
     assert!(growth < 2 << 20, "{growth} bytes more after {MIRRORS} mirrors");
 }
@@ -59,9 +59,9 @@ fn a_connected_mirror_takes_no_thread_and_less_than_30_kb() {
     let member = Member::start();
     member.store.set("/app/a", 1).unwrap();
     let _first = [(); 20].map(|()| vanishing(&member));
-    let (thread_count, memory) = (store_threads().len(), memory_bytes());
+    let (threads_before, memory) = (thread_count(), memory_bytes());
     let _sockets: Vec<_> = (0..MIRRORS).map(|_| vanishing(&member).stream).collect();
     let each = memory_bytes().saturating_sub(memory) / MIRRORS;
     println!("{each} bytes per mirror");
-    assert!(each < 30_000 && store_threads().len() <= thread_count, "{each} bytes per mirror");
+    assert!(each < 30_000 && thread_count() <= threads_before, "{each} bytes per mirror");
 }
