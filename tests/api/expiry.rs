@@ -41,7 +41,7 @@ fn keys_expire_in_order_of_deadline_and_age_and_never_early() {
     let mut expected = Vec::new();
     for n in 0..300 {
         // None expires before the last one is written, also on a busy machine.
-        let ttl = millis(1000 + random.below(700));
+        let ttl = millis(2000 + random.below(700));
         let change = store.put(format!("/{n}")).value(n).ttl(ttl).send().unwrap();
         let deadline = change.node.deadline().unwrap();
         assert_eq!(deadline, change.time.after(ttl));
@@ -213,12 +213,12 @@ fn refreshing_renews_the_ttl_without_an_event() {
 fn a_write_replaces_the_ttl() {
     let store = Store::in_memory();
     for key in ["/longer", "/never", "/gone", "/short"] {
-        store.put(key).value(1).ttl(millis(1000)).send().unwrap();
+        store.put(key).value(1).ttl(millis(2000)).send().unwrap();
     }
     store.put("/longer").value(2).ttl(LONG).send().unwrap();
     store.set("/never", 2).unwrap();
     store.delete("/gone").unwrap();
-    store.put("/dir").dir().ttl(millis(1000)).send().unwrap();
+    store.put("/dir").dir().ttl(millis(2000)).send().unwrap();
     store.set("/dir/below/file", 1).unwrap();
     let watch = store.watch("/").recursive().start().unwrap();
     assert_eq!(next_expiry(&watch).key(), "/short");

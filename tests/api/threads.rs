@@ -2,12 +2,12 @@
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use crate::support::{Random, directory, in_own_process, retry_while_locked, small_builder};
+use crate::support::{Random, directory, in_own_process, retry_while_locked, small_builder, wait_until};
 use spinney::{Change, Durability, Error, Event, Index, Store, Watch};
 
 const WRITERS: u64 = 4;
@@ -88,12 +88,15 @@ fn increment(store: &Store, key: &str) -> Index {
 }
 
 /// Writes at random. Under the writer's own key, each value is greater than the one before.
-fn write(store: &Store, writer: u64) {
+fn write(store: &Store, writer: u64, reads: &[AtomicU64]) {
     let mut random = Random(writer);
     let own = format!("/own/{writer}");
     let watch = store.watch(&own).buffer(4 * WRITES as usize).start().unwrap();
     let mut submitted = Vec::new();
     for n in 0..WRITES {
+        if n == WRITES / 2 {
+            wait_until("all readers run", || reads.iter().all(|count| count.load(Ordering::Relaxed) > 100));
+        }
         match random.below(4) {
             0 => {
                 let index = store.set(&own, n).unwrap().index();
@@ -123,10 +126,9 @@ fn write(store: &Store, writer: u64) {
 }
 
 /// Reads in a loop. Indexes and values never go back, and each view is consistent.
-fn read(store: &Store, done: &AtomicBool) -> u64 {
+fn read(store: &Store, done: &AtomicBool, reads: &AtomicU64) {
     let mut seen = BTreeMap::new();
     let mut index = Index::default();
-    let mut reads = 0;
     let number = |node: spinney::Node| node.parse::<u64>().unwrap();
     while !done.load(Ordering::SeqCst) {
         let keys = (0..WRITERS).map(|writer| format!("/own/{writer}")).chain(["/counter".to_owned()]);
@@ -138,7 +140,7 @@ fn read(store: &Store, done: &AtomicBool) -> u64 {
                 before.is_none_or(|before| before <= (node.modified(), number(node.clone()))),
                 "{before:?}, then {node:?}"
             );
-            reads += 1;
+            reads.fetch_add(1, Ordering::Relaxed);
         }
         assert!(store.index() >= index);
         let view = store.view();
@@ -148,12 +150,12 @@ fn read(store: &Store, done: &AtomicBool) -> u64 {
         // Leave the processors to the writers.
         thread::sleep(Duration::from_micros(200));
     }
-    reads
 }
 
 fn run_all(store: &Store) {
     store.set("/counter", 0).unwrap();
     let done = AtomicBool::new(false);
+    let reads = &[0, 0].map(AtomicU64::new);
     let end = Mutex::new(None);
     let until = || *end.lock().unwrap();
     let watch_all = || store.watch("/").recursive().hidden().since(1);
@@ -173,8 +175,11 @@ fn run_all(store: &Store) {
             .collect();
         let watch = watch_all().buffer(1).start().unwrap();
         let slow = scope.spawn(move || Follower::default().run(&watch, until, Duration::from_millis(10)));
-        let readers: Vec<_> = (0..2).map(|_| scope.spawn(|| read(store, &done))).collect();
-        let writers: Vec<_> = (0..WRITERS).map(|writer| scope.spawn(move || write(store, writer))).collect();
+        for count in reads {
+            scope.spawn(|| read(store, &done, count));
+        }
+        let writers: Vec<_> =
+            (0..WRITERS).map(|writer| scope.spawn(move || write(store, writer, reads))).collect();
         // Other watches start and end meanwhile.
         let short_watches = scope.spawn(|| {
             while !done.load(Ordering::SeqCst) {
@@ -187,10 +192,9 @@ fn run_all(store: &Store) {
         *end.lock().unwrap() = Some(store.index());
         ended.into_iter().for_each(|writer| writer.unwrap());
         short_watches.join().unwrap();
-        assert!(readers.into_iter().all(|reader| reader.join().unwrap() > 100));
         (quick.into_iter().map(|quick| quick.join().unwrap()).collect::<Vec<_>>(), slow.join().unwrap())
     });
-    crate::support::wait_until("the last callback", || called.lock().unwrap().seen == store.index());
+    wait_until("the last callback", || called.lock().unwrap().seen == store.index());
     drop(subscription);
 
     let present = texts(store.view().root().descendants_with_hidden());

@@ -565,8 +565,9 @@ fn the_classic_session_with_curl_and_etcdctl() {
     assert_eq!(output(client(), &["mkdir", "/foo-service"]), "");
     assert_eq!(output(client(), &["set", "/foo-service/container1", "localhost:1111"]), "localhost:1111\n");
     assert_eq!(output(client(), &["ls", "/foo-service"]), "/foo-service/container1\n");
+    // Index of the next write, because its key may have expired by the time that the command returns.
+    let index = (server.index() + 1).to_string();
     assert_eq!(output(client(), &["set", "/foo", "I'm expiring", "--ttl", "1"]), "I'm expiring\n");
-    let index = server.index().to_string();
     assert_eq!(output(client(), &["-o", "simple", "watch", "--after-index", &index, "/foo"]), "\n");
     let gone = output(client(), &["get", "/foo"]);
     assert!(gone.starts_with("Error:  100: Key not found (/foo) ["), "{gone}");

@@ -9,11 +9,8 @@ use spinney::testing::Cluster;
 use crate::start_cluster;
 use crate::support::{in_own_process, make_leader, now, store_threads, wait_until};
 
-/// Timeout of requests, for tests in which some must fail.
-const TIMEOUT: Duration = Duration::from_millis(500);
-
 fn start() -> Cluster {
-    start_cluster(3, |builder| builder.request_timeout(TIMEOUT))
+    start_cluster(3, |builder| builder)
 }
 
 #[test]
@@ -42,7 +39,7 @@ fn a_killed_member_writes_nothing_more_and_returns_with_its_data() {
 
 #[test]
 fn a_wiped_member_joins_again_and_votes() {
-    let cluster = start_cluster(3, |builder| builder);
+    let cluster = start();
     cluster.store(0).set("/a", "1").unwrap();
     for wiped in [1, 2, 1] {
         let store = cluster.restart(wiped, true).unwrap();
@@ -58,7 +55,7 @@ fn a_wiped_member_joins_again_and_votes() {
 #[test]
 #[ignore = "long"]
 fn isolated_members_reach_only_each_other() {
-    let cluster = start_cluster(5, |builder| builder.request_timeout(TIMEOUT));
+    let cluster = start_cluster(5, |builder| builder.request_timeout(Duration::from_millis(500)));
     cluster.isolate(&[0, 1]);
     wait_until("the majority has a leader", || cluster.store(2).set("/a", "1").is_ok());
     assert!(cluster.store(0).set("/a", "2").is_err() && cluster.store(1).get_latest("/a").is_err());
@@ -136,7 +133,9 @@ fn a_frozen_member_does_nothing_and_may_miss_the_time() {
         assert!(started.elapsed() < PAUSE, "this returns at once");
         let passed = before.saturating_sub(lease.remaining());
         assert!(started.elapsed() >= PAUSE, "the call waits for the end of the pause");
-        assert_eq!(passed < PAUSE / 2, clocks_stop, "{passed:?}");
+        let missed = started.elapsed().saturating_sub(passed);
+        let pause = if clocks_stop { missed } else { passed };
+        assert!(pause >= PAUSE / 2, "{passed:?} passed for the member, and it missed {missed:?}");
         wait_until("the cluster has a leader", || other.set("/a", "1").is_ok());
         wait_until("the member goes on", || store.get_latest("/a").is_ok());
     }

@@ -146,6 +146,8 @@ fn a_registered_key_returns_after_its_member_was_cut_off() {
 #[test]
 #[ignore = "long"]
 fn a_holder_without_a_majority_learns_of_its_loss_before_the_next_one_holds_the_lock() {
+    // The holder learns of its loss a tenth of the TTL early, which has to outlast a pause of a busy machine.
+    const TTL: Duration = Duration::from_secs(10);
     let (cluster, stores) = start_three();
     let first = stores[0].lock("/lock").ttl(TTL).acquire().wait().unwrap();
     let next = stores[1].lock("/lock").ttl(TTL).acquire();

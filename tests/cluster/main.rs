@@ -34,12 +34,19 @@ mod voters;
 mod whole_system;
 mod wrong_address;
 
+use std::time::Duration;
+
 use spinney::testing::Cluster;
 use spinney::{Builder, Store};
 
 /// Starts `members` members with the options that `configure` adds.
 fn start_cluster(members: usize, configure: impl Fn(Builder) -> Builder + Send + Sync + 'static) -> Cluster {
     Cluster::start_with(members, move |builder| configure(support::with_quick_sizes(builder))).unwrap()
+}
+
+/// Sets an election timeout that no pause of a busy machine reaches, for tests in which the leader must stay.
+fn with_steady_leader(builder: Builder) -> Builder {
+    builder.election_timeout(Duration::from_secs(2), Duration::from_secs(3))
 }
 
 /// Starts three members, and returns the cluster together with their stores.

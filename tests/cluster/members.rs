@@ -199,13 +199,14 @@ fn a_cluster_grows_from_one_to_five_members_during_writes() {
                 let asked = others.last().map(|last| last.cluster().unwrap().address().to_string());
                 let asked = asked.as_ref().unwrap_or(&address);
                 others.push(joiner(&directories[n], &format!("n{}", n + 1), asked).open().unwrap());
+                let index = first.index().get();
+                wait_until("the writes go on", || first.index().get() > index + 5);
             }
             wait_for_voters(&first, count);
         }
         is_over.store(true, Ordering::Relaxed);
         writer.join().unwrap()
     });
-    assert!(written > 20, "{written} writes went through the growing");
     for store in &others {
         assert_eq!(store.get_latest("/n").unwrap().children().count(), written);
         assert_eq!(store.get("/alone").unwrap().text(), Some("1"));

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::start_three;
 use crate::support::addresses::{free_addresses, is_free};
 use crate::support::links::Links;
 use crate::support::members::Members;
 use crate::support::{directory, wait_until, with_quick_sizes};
+use crate::{start_cluster, with_steady_leader};
 use spinney::{Builder, Error, LeaderError, MemberId, NetError, Store};
 use tempfile::TempDir;
 
@@ -61,8 +61,8 @@ fn denied<T: std::fmt::Debug>(outcome: Result<T, Error>) -> LeaderError {
 
 #[test]
 fn members_are_promoted_demoted_and_removed_and_the_leadership_is_transferred() {
-    let first = Member::open("n1", None);
-    let second = Member::open("n2", Some(&first));
+    let first = Member::open_with(with_steady_leader(Store::builder()), "n1", None);
+    let second = Member::open_with(with_steady_leader(Store::builder()), "n2", Some(&first));
     first.store.set("/a", "1").unwrap();
     assert!(!second.is_voter(&first), "it was opened as a learner");
     assert_eq!(denied(first.cluster().transfer(Some(second.id()))), LeaderError::NoSuchMember);
@@ -94,7 +94,8 @@ fn members_are_promoted_demoted_and_removed_and_the_leadership_is_transferred() 
 /// A member may learn of its own election before the old leader's answer arrives.
 #[test]
 fn each_member_takes_over_the_leadership_without_an_error() {
-    let (cluster, stores) = start_three();
+    let cluster = start_cluster(3, with_steady_leader);
+    let stores = [0, 1, 2].map(|member| cluster.store(member));
     let first = cluster.leader().unwrap() + 1;
     for n in (first..first + 60).map(|n| n % 3) {
         stores[n].set("/a", n).unwrap();
@@ -256,10 +257,8 @@ fn a_cluster_with_authentication_takes_members_that_know_the_secret() {
 /// Three members with controlled links. A change waits for its result until `request_timeout`.
 fn linked(request_timeout: Duration) -> (Links, Members) {
     // The election timeout is long, so that a blocked leader is not replaced before the change is requested.
-    let mut members = Members::prepare(3, move |builder| {
-        let builder = builder.election_timeout(Duration::from_secs(2), Duration::from_secs(3));
-        builder.request_timeout(request_timeout)
-    });
+    let mut members =
+        Members::prepare(3, move |builder| with_steady_leader(builder).request_timeout(request_timeout));
     let links = members.link();
     members.start_all();
     (links, members)

@@ -216,9 +216,7 @@ fn a_recovered_member_opens_only_after_the_cluster_that_has_continued_is_stopped
 /// Three initial members, not started yet. Their election timeout is long, so that a leader without a
 /// majority does not step down and truncate its log during the test.
 fn trio_with_long_election_timeout() -> Members {
-    Members::prepare(3, |builder| {
-        with_small_sizes(builder).election_timeout(Duration::from_secs(2), Duration::from_secs(3))
-    })
+    Members::prepare(3, |builder| crate::with_steady_leader(with_small_sizes(builder)))
 }
 
 /// Waits until a file of the data directory at `path` contains the key.

@@ -8,14 +8,15 @@ use crate::support::{now, wait_until};
 use spinney::{Pending, Store};
 
 /// Bytes a second between any two members.
-const RATE: u32 = 1 << 20;
+const RATE: u32 = 1 << 19;
 
 /// Approximate time that the writes need.
 const TAKES: Duration = Duration::from_secs(8);
 
 const VALUE_BYTES: usize = 1 << 20;
 
-const ELECTION: (Duration, Duration) = (Duration::from_millis(700), Duration::from_millis(1_400));
+/// The shortest timeout passes while one value is sent, but outlasts a pause of a busy machine.
+const ELECTION: (Duration, Duration) = (Duration::from_millis(1_400), Duration::from_millis(2_800));
 
 #[test]
 #[ignore = "long"]

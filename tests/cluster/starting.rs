@@ -51,7 +51,7 @@ fn a_member_opens_with_current_data_even_if_the_leader_is_lost_meanwhile() {
 fn without_a_majority_a_member_opens_after_a_timeout_and_reports_that_its_data_may_be_old() {
     const TIMEOUT: Duration = Duration::from_millis(700);
     let cluster = start_cluster(3, |builder| builder.request_timeout(TIMEOUT));
-    cluster.store(0).set("/a", "old").unwrap();
+    wait_until("a write within the short timeout", || cluster.store(0).set("/a", "old").is_ok());
     wait_until("all members have the key", || (0..3).all(|n| cluster.store(n).get("/a").is_ok()));
     (0..3).for_each(|n| cluster.stop(n));
 

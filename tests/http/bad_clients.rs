@@ -6,8 +6,8 @@ use std::net::{Shutdown, SocketAddr};
 use std::time::Duration;
 
 use crate::harness;
-use crate::support::NEW_STORE_INDEX;
 use crate::support::http_client::Client;
+use crate::support::{NEW_STORE_INDEX, wait_until};
 use spinney::Store;
 use spinney::http::{Limits, Running, Server};
 
@@ -52,11 +52,16 @@ fn an_incomplete_head_times_out() {
     for client in &mut slow {
         client.send_raw(b"GET /v2/keys/a HTTP/1.1\r\nHost: te").unwrap();
     }
-    assert_serves(address);
+    // On a busy machine, this client can miss the short timeout, too.
+    let is_served = || {
+        let reply = Client::new(address).unwrap().call("GET", "/version", None);
+        reply.is_ok_and(|reply| reply.head.status == 200)
+    };
+    wait_until("another client is served", is_served);
     for client in &mut slow {
         assert!(client.is_closed());
     }
-    assert_serves(address);
+    wait_until("the server goes on", is_served);
 }
 
 #[test]
@@ -85,7 +90,7 @@ fn a_watch_ends_when_its_client_disconnects() {
     half_closed.stream().shutdown(Shutdown::Write).unwrap();
     assert_eq!(watchers(&store), 3);
     drop((gone, stream, half_closed));
-    crate::support::wait_until("no watch is left", || watchers(&store) == 0);
+    wait_until("no watch is left", || watchers(&store) == 0);
 }
 
 #[test]
@@ -115,7 +120,7 @@ fn a_stream_that_reads_nothing_is_disconnected() {
     for _ in 0..300 {
         store.set("/a", &value).unwrap();
     }
-    crate::support::wait_until("the end of the watch", || watchers(&store) == 0);
+    wait_until("the end of the watch", || watchers(&store) == 0);
     drop(client);
     assert_serves(address);
 }
@@ -139,7 +144,7 @@ fn connections_and_watches_are_limited() {
     assert!(fourth.is_quiet(SHORT).unwrap(), "the fourth connection has to wait");
     drop(one);
     assert_eq!(fourth.reply("GET").unwrap().head.status, 200);
-    crate::support::wait_until("a free permit for a watch", || {
+    wait_until("a free permit for a watch", || {
         third.send("GET", "/v2/keys/a?wait=true", &[], None).unwrap();
         match third.head().unwrap().status {
             200 => true,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::support::{Random, quick_and_long, small_builder, wait_until};
 use spinney::internals::open_on;
-use spinney::internals::wal::SimulatedDisk;
+use spinney::internals::wal::{Disk as _, SimulatedDisk};
 use spinney::{Builder, Durability, Error, Store};
 
 fn open(disk: &SimulatedDisk, builder: Builder) -> Result<Store, Error> {
@@ -139,8 +139,12 @@ fn a_failed_background_sync_stops_writes() {
     for seed in 0..3 {
         let disk = SimulatedDisk::new();
         let store = open(&disk, small_builder().durability(Durability::Process)).unwrap();
-        store.set("/n/0", 0).unwrap();
+        // The spare segment gets its name after its syncs, so these cannot take the failure that is meant for the log.
+        wait_until("a spare segment", || {
+            disk.names().unwrap().iter().filter(|name| name.ends_with(".wal")).count() >= 2
+        });
         let before = disk.syncs();
+        store.set("/n/0", 0).unwrap();
         wait_until("the background sync", || disk.syncs() > before);
         disk.fail_sync(0);
         let mut count = 1;

@@ -61,8 +61,8 @@ fn until_writable(store: &Store) {
 
 /// Fills a store, checks that it still works, and that it recovers. `bytes` returns the used disk space.
 fn fill_and_recover(store: &Store, bytes: impl Fn() -> u64) -> u64 {
-    store.put("/short").value("1").ttl(Duration::from_millis(1000)).send().unwrap();
-    let watch = store.watch("/short").start().unwrap();
+    let created = store.put("/short").value("1").ttl(Duration::from_millis(1000)).send().unwrap();
+    let watch = store.watch("/short").since(created.index().next()).start().unwrap();
     let count = fill(store);
     assert!(count > 100, "{count}");
     let taken = bytes();

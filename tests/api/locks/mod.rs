@@ -72,6 +72,7 @@ fn a_semaphore_has_as_many_holders_as_permits() {
                     let permit = store.semaphore("/lock", 3).acquire().wait().unwrap();
                     let count = inside.fetch_add(1, Ordering::SeqCst) + 1;
                     most.fetch_max(count, Ordering::SeqCst);
+                    wait_until("all permits have been in use", || most.load(Ordering::SeqCst) >= 3);
                     thread::sleep(Duration::from_micros(200));
                     inside.fetch_sub(1, Ordering::SeqCst);
                     drop(permit);
@@ -338,15 +339,16 @@ fn a_lock_outlives_its_ttl_while_it_is_renewed() {
     let before = many.index();
     thread::sleep(2 * TTL_MIN);
 
-    assert!(lock.is_held() && lock.remaining() > TTL_MIN / 2);
-    assert!(another.is_held() && lease.remaining() > TTL_MIN / 2);
-    let deadlines = ["/a", "/b", another.key()].map(|key| many.get(key).unwrap().deadline());
+    wait_until("both are renewed", || lock.remaining() > TTL_MIN / 2 && lease.remaining() > TTL_MIN / 2);
+    assert!(lock.is_held() && another.is_held());
+    let view = many.view();
+    let deadlines = ["/a", "/b", another.key()].map(|key| view.get(key).unwrap().deadline());
     assert!(
         deadlines[0].is_some() && deadlines.iter().all(|one| *one == deadlines[0]),
         "one write renews all"
     );
     // Each renewal changes three keys, after each third of the TTL.
-    let renewals = many.index().get() - before.get();
+    let renewals = view.index().get() - before.get();
     assert!((9..=21).contains(&renewals), "{renewals}");
 }
 

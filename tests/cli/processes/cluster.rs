@@ -21,6 +21,9 @@ use crate::support::{MALLOC_VARIABLES, becomes_true, directory, directory_on_dis
 /// Timeout of a request. It is longer than the timeout of the members.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Flags for an election timeout that no pause of a busy machine reaches, for tests in which the leader must stay.
+pub(crate) const STEADY_LEADER: &[&str] = &["--election-timeout", "1500"];
+
 /// A member, running or not.
 pub(crate) struct Member {
     pub(crate) name: String,

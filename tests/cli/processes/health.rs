@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::cluster::{Cluster, json, spinney, url};
+use super::cluster::{Cluster, STEADY_LEADER, json, spinney, url};
 use super::encryption::with_certificates;
 use crate::servers::Server;
 use crate::support::certificates::Authority;
@@ -16,6 +16,11 @@ pub(super) fn cluster_health(cluster: &Cluster, members: &[usize]) -> (Option<i3
     (output.status.code(), String::from_utf8(output.stdout).unwrap())
 }
 
+/// Removes the data of a running member, which may create a spare segment meanwhile.
+fn remove_directory(cluster: &Cluster, member: usize) {
+    wait_until("the directory is removed", || fs::remove_dir_all(cluster.data(member)).is_ok());
+}
+
 #[test]
 #[ignore = "long"]
 fn a_member_whose_directory_was_removed_says_so_and_leads_no_more() {
@@ -23,7 +28,7 @@ fn a_member_whose_directory_was_removed_says_so_and_leads_no_more() {
     let all = [0, 1, 2];
     assert_eq!(cluster_health(&cluster, &all).0, Some(0));
     let lost = cluster.leader(&all);
-    fs::remove_dir_all(cluster.data(lost)).unwrap();
+    remove_directory(&cluster, lost);
 
     // Without a write, too.
     let why = "it was removed while the store was open";
@@ -51,8 +56,7 @@ fn a_member_whose_directory_was_removed_says_so_and_leads_no_more() {
 #[test]
 fn a_member_whose_disk_has_failed_exits_with_an_error() {
     let mut cluster = Cluster::of_three(&[]);
-    // The member may create a spare segment meanwhile.
-    wait_until("the directory is removed", || fs::remove_dir_all(cluster.data(0)).is_ok());
+    remove_directory(&cluster, 0);
     wait_until("the log has failed", || {
         cluster.ask(0, "GET", "/health", None).is_ok_and(|health| health.text().contains("it was removed"))
     });
@@ -102,6 +106,7 @@ fn cluster_health_tells_clusters_apart() {
 fn the_alerts_of_the_manual_read_metrics_that_exist() {
     let authority = Authority::new("members");
     let mut cluster = with_certificates(&authority, 3);
+    cluster.flags.extend(STEADY_LEADER.iter().map(ToString::to_string));
     cluster.bootstrap();
     let leader = cluster.leader(&[0, 1, 2]);
     let manual =

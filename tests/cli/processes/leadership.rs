@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use super::cluster::{Cluster, json, spinney, url};
+use super::cluster::{Cluster, STEADY_LEADER, json, spinney, url};
 use crate::servers::Server;
 use crate::support::run::Run as _;
 use crate::support::wait_until;
@@ -17,7 +17,7 @@ fn run(endpoint: &str, words: &[&str]) -> (Option<i32>, String, String) {
 
 #[test]
 fn leadership_moves_to_the_member_that_is_named() {
-    let cluster = Cluster::of_three(&[]);
+    let cluster = Cluster::of_three(STEADY_LEADER);
     let all = [0, 1, 2];
     let endpoint = |member: usize| url(cluster.members[member].clients);
     let leader = cluster.leader(&all);
@@ -51,7 +51,7 @@ fn leadership_moves_to_the_member_that_is_named() {
 #[test]
 #[ignore = "long"]
 fn with_authentication_only_root_transfers_leadership() {
-    let cluster = Cluster::of_three(&[]);
+    let cluster = Cluster::of_three(STEADY_LEADER);
     let endpoint = url(cluster.members[0].clients);
     assert_eq!(run(&endpoint, &["user", "add", "root:secret"]).0, Some(0));
     assert_eq!(run(&endpoint, &["auth", "enable"]).0, Some(0));

@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use super::cluster::{Cluster, json, spinney, url};
+use super::cluster::{Cluster, STEADY_LEADER, json, spinney, url};
 use crate::support::run::Run as _;
 use crate::support::wait_until;
 
@@ -24,7 +24,7 @@ fn id(cluster: &Cluster, at: usize, member: usize) -> String {
 #[test]
 #[ignore = "long"]
 fn a_change_without_a_reachable_majority_is_rejected_at_once() {
-    let mut cluster = Cluster::of_three(&[]);
+    let mut cluster = Cluster::of_three(STEADY_LEADER);
     let leader = cluster.leader(&[0, 1, 2]);
     let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.kill(lost);

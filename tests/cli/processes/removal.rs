@@ -87,7 +87,7 @@ fn an_initial_member_that_lost_its_disk_has_to_join_again() {
     // Each member adds an entry to the log at its first start. Wait until the log stops growing.
     wait_until("the log does not grow", || {
         let before = applied(&cluster, 0);
-        thread::sleep(Duration::from_millis(500));
+        thread::sleep(Duration::from_millis(1500));
         applied(&cluster, 0) == before
     });
     let before = cluster.listed(0);

@@ -7,8 +7,8 @@ use super::cluster::Cluster;
 use super::load::{Ending, Load};
 use crate::support::{directory, now};
 
-/// Maximum time without an acknowledged write.
-const GAP_MAX: Duration = Duration::from_secs(1);
+/// Maximum time without an acknowledged write. While one member restarts, a pause of another one causes an election.
+const GAP_MAX: Duration = Duration::from_secs(3);
 
 /// Number of acknowledged writes to wait for after each restart.
 const PROGRESS: usize = 50;

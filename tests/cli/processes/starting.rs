@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 
 use super::cluster::{Cluster, call, json, spinney, url};
 use crate::support::addresses::free_address;
+use crate::support::directories::replace_by_copy;
 use crate::support::directory;
 use crate::support::run::Run as _;
 use crate::support::wait_until;
@@ -21,11 +22,7 @@ fn a_directory_of_another_member_is_refused() {
     // As after a restore of the wrong disk: the third member has the directory of the second, which runs.
     let (own, kept) = (cluster.data(2), cluster.data(2).with_extension("kept"));
     fs::rename(&own, &kept).unwrap();
-    fs::create_dir(&own).unwrap();
-    for file in fs::read_dir(cluster.data(1)).unwrap() {
-        let file = file.unwrap();
-        fs::copy(file.path(), own.join(file.file_name())).unwrap();
-    }
+    replace_by_copy(&own, &cluster.data(1));
     cluster.start(2, "new");
     assert_eq!(cluster.ended(2), Some(1), "{}", cluster.said(2));
     let why = "belongs to member n2, and not to n3, another member of its cluster: set the name n2, or use the directory of n3";

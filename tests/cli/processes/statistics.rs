@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::cluster::{Cluster, json};
+use super::cluster::{Cluster, STEADY_LEADER, json};
 use crate::support::wait_until;
 
 fn told(cluster: &Cluster, member: usize, what: &str) -> (u16, Value) {
@@ -81,7 +81,7 @@ fn check_replication(cluster: &Cluster, leader: usize) {
 #[test]
 #[ignore = "long"]
 fn all_members_report_the_leader_and_its_start() {
-    let mut cluster = Cluster::of_three(&[]);
+    let mut cluster = Cluster::of_three(STEADY_LEADER);
     let leader = cluster.leader(&[0, 1, 2]);
     (0..3).for_each(|member| cluster.wait_until_whole(member));
     let before = check_leader(&cluster, &[0, 1, 2], leader);

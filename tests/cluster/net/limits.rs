@@ -56,12 +56,9 @@ fn urgent_messages_overtake_queued_data() {
     let small = NetConfig { incoming_bytes_max: 1 << 20, outgoing_bytes_max: 4 << 20, ..options() };
     let (one, two) = pair_with(None, &small);
     // The owner takes no events. When the sockets are full, data waits at the sender.
-    let mut refused = 0;
-    while refused < 50 {
-        if one.send(2, Priority::Data, vec![0; 64 << 10]).is_err() {
-            refused += 1;
-            std::thread::sleep(Duration::from_millis(2));
-        }
+    for _ in 0..50 {
+        std::thread::sleep(Duration::from_millis(2));
+        while one.send(2, Priority::Data, vec![0; 64 << 10]).is_ok() {}
     }
     let waiting = one.endpoint.stats().peers[&id(2)].waiting_messages;
     assert!(waiting > 40, "{waiting}");

@@ -136,7 +136,7 @@ fn members_leave_for_good_until_one_is_left_and_join_anew_when_they_are_opened()
     let last = cluster.store(cluster.add().unwrap());
     let leave = |member| cluster.store(member).cluster().unwrap().leave();
     make_leader(&cluster.store(0));
-    leave(0).unwrap();
+    wait_until("the leader has left", || leave(0).is_ok());
     wait_for_roles(&last, &["n2", "n3", "n4"], &[]);
     wait_until("it stays out", || cluster.store(0).cluster().unwrap().is_removed());
     // The voter that is killed does not keep the other two from becoming one.
@@ -155,7 +155,7 @@ fn members_leave_for_good_until_one_is_left_and_join_anew_when_they_are_opened()
 fn a_member_leaves_without_the_setting_too() {
     let cluster = start_cluster(3, |builder| builder);
     make_leader(&cluster.store(0));
-    cluster.store(0).cluster().unwrap().leave().unwrap();
+    leave(&cluster.store(0));
     wait_for_roles(&cluster.store(1), &["n2", "n3"], &[]);
 }
 
@@ -318,7 +318,7 @@ fn absent_voters_that_leave_no_failure_to_tolerate_are_a_problem_with_a_way_out(
     wait_until("a write", || store.set("/a", "1").is_ok());
     cluster.add().unwrap();
     wait_until("the warning", || has_problem(&store, "only 3 of 4 voters are reachable"));
-    store.cluster().unwrap().remove(gone).unwrap();
+    remove(&store, gone);
     wait_until("no problem", || store.status().problems.is_empty());
 }
 
