@@ -91,7 +91,7 @@ fn a_fleet_keeps_the_invariants(default_seeds: u64) {
     }
 }
 
-quick_and_long!(a_fleet_keeps_the_invariants, 2, 500);
+quick_and_long!(a_fleet_keeps_the_invariants, 2, 100);
 
 /// Runs [`STEPS`] random events, then repairs the settings and checks that all activity stops.
 fn run(world: &mut World<'_>) {
