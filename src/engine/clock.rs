@@ -53,7 +53,21 @@ impl Clock {
     /// Starts a clock at the current wall time, or at `newest` if that is later. Pass the time of the last
     /// log entry, so that time does not go back across a restart.
     pub(crate) fn start(newest: Timestamp) -> Self {
-        Self { base: Self::wall().max(newest), started: Instant::now(), faults: ClockFaults::NONE }
+        Self::start_behind(Duration::ZERO, newest)
+    }
+
+    /// Like [`Clock::start`], but stays behind the wall clock by `lag`.
+    pub(crate) fn start_behind(lag: Duration, newest: Timestamp) -> Self {
+        Self {
+            base: Self::wall().before(lag).max(newest),
+            started: Instant::now(),
+            faults: ClockFaults::NONE,
+        }
+    }
+
+    /// Returns the log time at which this clock has started.
+    pub(crate) fn base(&self) -> Timestamp {
+        self.base
     }
 
     /// Returns a clock that a test can skew or freeze through `faults`.
@@ -79,7 +93,6 @@ impl Clock {
     }
 
     /// Reads the wall clock and the monotonic clock.
-    #[cfg(feature = "cluster")]
     pub(crate) fn read(&self) -> ClockReading {
         ClockReading { wall: self.faults.wall(Self::wall), running: self.running() }
     }
@@ -116,8 +129,8 @@ impl Clock {
         self.base.after(self.running())
     }
 
-    /// Reads the clock for a store without a cluster. The reading contains a wall time and the time since
-    /// startup. Both are derived from one reading of the monotonic clock, so they always advance together.
+    /// Reads only the monotonic clock, and puts log time in the place of the wall clock. That is enough for a
+    /// store in memory, which records no lag.
     pub(crate) fn log_reading(&self) -> ClockReading {
         let running = Duration::from_millis(millis(self.running()));
         ClockReading { wall: self.base.after(running), running }

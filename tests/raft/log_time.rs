@@ -74,6 +74,39 @@ fn followers_go_back_with_a_leader_whose_clock_has_stopped() {
     assert_eq!([FIRST, second, third].map(|member| ahead_ms(&replicas, member)), [-4_000; 3]);
 }
 
+/// Makes log time lag by 4 s, writes a key with a TTL of 12 s if `has_ttl`, and restarts all members from their
+/// snapshots. Returns how far log time is ahead afterwards.
+fn ahead_ms_after_restart(has_ttl: bool) -> i128 {
+    let (mut replicas, [second, third]) = three_voters();
+    replicas.suspend(FIRST, 4_000);
+    let key = has_ttl.then(|| replicas.write_with_ttl(FIRST, 12_000));
+    replicas.pass(20);
+    for member in [FIRST, second, third] {
+        replicas.save(member);
+        replicas.reopen(member);
+    }
+
+    elect(&mut replicas, second, |_| false);
+    if let Some(key) = key {
+        let exists = |replicas: &Replicas| replicas.members[&second].replica.state().tree().get(&key).is_ok();
+        replicas.pass(1_199 - 20 - UNTIL_VOTES);
+        assert!(exists(&replicas), "the key has expired early");
+        replicas.pass(20);
+        assert!(!exists(&replicas), "the outage must count towards the TTL");
+    }
+    ahead_ms(&replicas, second)
+}
+
+#[test]
+fn a_restart_of_all_members_keeps_the_lag_of_log_time() {
+    assert!((-4_100..=-4_000).contains(&ahead_ms_after_restart(true)));
+}
+
+#[test]
+fn log_time_catches_up_at_a_restart_if_no_key_has_a_deadline() {
+    assert_eq!(ahead_ms_after_restart(false), 0);
+}
+
 /// The next leader continues from an earlier time, so a key that it writes would expire early.
 #[test]
 fn the_time_of_a_truncated_entry_does_not_return_in_a_later_term() {

@@ -65,8 +65,12 @@ pub(crate) fn key_of(token: u64) -> Key {
 
 /// Returns the encoded command that writes [`VALUE_BYTES`] bytes under [`key_of`] this token.
 fn put_of(token: u64) -> Arc<[u8]> {
+    put_with_ttl(token, None)
+}
+
+fn put_with_ttl(token: u64, ttl_ms: Option<u64>) -> Arc<[u8]> {
     let (key, value) = (key_of(token), Value::new(vec![token as u8; VALUE_BYTES]));
-    let put = Put { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
+    let put = Put { key, mode: PutMode::Set, value, ttl_ms, dir: false, refresh: false };
     codec::encode(&Command::Put(put)).into()
 }
 
@@ -153,6 +157,13 @@ impl Replicas {
             tokens.push(token);
         }
         tokens
+    }
+
+    /// Writes a key with a TTL at `leader`. Returns the key.
+    pub(crate) fn write_with_ttl(&mut self, leader: MemberId, ttl_ms: u64) -> Key {
+        let token = self.token();
+        self.step(leader, Input::Propose { token, command: put_with_ttl(token, Some(ttl_ms)) });
+        key_of(token)
     }
 
     /// Writes `count` values like [`Replicas::write`], in one batch.

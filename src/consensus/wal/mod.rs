@@ -119,6 +119,9 @@ pub(crate) const REFUSED_FILE: &str = "start-refused";
 /// Name of the file that records that `--force-new-cluster` was already applied to this data directory.
 pub(crate) const FORCED_FILE: &str = "forced-new-cluster";
 
+/// Name of the file that records how far log time is behind the wall clock.
+pub(crate) const LAG_FILE: &str = "clock-lag";
+
 /// Suffix that a file's name carries while the file is being written. A rename removes it afterwards.
 const UNFINISHED_SUFFIX: &str = ".tmp";
 

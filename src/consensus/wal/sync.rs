@@ -64,6 +64,14 @@ pub struct Syncer {
 }
 
 impl Syncer {
+    /// Syncs `region`, the file `name` on which the new records depend. A failure poisons the log, too.
+    pub(crate) fn sync_first(&self, name: &str, region: &dyn SyncRegion) -> Result<(), WalError> {
+        region.sync().map_err(|source| {
+            self.durable.poison();
+            WalError::Io { action: "sync", path: self.files.path(name), source }
+        })
+    }
+
     /// Syncs the segments, and then advances the position up to which the log is known to be durable.
     ///
     /// A disk error poisons the log: all later appends and syncs fail with [`WalError::Poisoned`].

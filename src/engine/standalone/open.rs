@@ -119,8 +119,13 @@ impl StandaloneEngine {
         recovered: Recovered,
         wal: Option<Wal>,
     ) -> Result<Arc<Self>, Error> {
-        let clock = Clock::start(recovered.raft_state.time());
-        let replica = Replica::new(identity, recovered, wal, replica_config(&config), random());
+        let clock = Clock::start_behind(recovered.lag(), recovered.raft_state.time());
+        let mut replica = Replica::new(identity, recovered, replica_config(&config), random());
+        replica.start_log_time(clock.base());
+        if let Some(wal) = wal {
+            replica.attach_log(wal)?;
+        }
+
         let engine = Arc::new_cyclic(|weak_self| Self {
             shared: Shared::new(identity, config, clock, replica.state()),
             queue: WriteQueue::new(Writer::new(replica, clock.log_reading())),

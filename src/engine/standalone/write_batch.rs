@@ -249,7 +249,8 @@ impl Writer {
     /// Refreshes the time that is passed to the replica, and marks the writer as busy. The caller must call
     /// [`StandaloneEngine::finish`] afterwards, which marks it as idle again.
     pub(super) fn read_clock(&mut self, engine: &StandaloneEngine) {
-        self.now = engine.shared.clock.log_reading();
+        let clock = &engine.shared.clock;
+        self.now = if self.replica.has_log() { clock.read() } else { clock.log_reading() };
         engine.published.mark_busy(self.now.running);
     }
 

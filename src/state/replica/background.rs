@@ -9,7 +9,8 @@ use crate::base::model::entry::EntryId;
 use crate::base::model::ids::{ClusterId, LogIndex};
 use crate::consensus::raft::Envelope;
 use crate::consensus::wal::{
-    self, Disk, SnapshotHeader, SnapshotKind, SnapshotReceiver, SpareJob, Syncer, WalError,
+    self, Disk, LAG_FILE, SnapshotHeader, SnapshotKind, SnapshotReceiver, SpareJob, SyncRegion, Syncer,
+    WalError,
 };
 use crate::state::revisions::RevisionEvents;
 
@@ -17,6 +18,8 @@ use crate::state::revisions::RevisionEvents;
 pub struct SyncJob {
     pub(super) sequence: u64,
     pub(super) syncer: Syncer,
+    /// The file with the lag of log time, if that was raised since the last sync.
+    pub(super) lag_file: Option<Arc<dyn SyncRegion>>,
     /// Messages to send after the sync.
     pub(super) messages: Vec<Envelope>,
 }
@@ -28,6 +31,9 @@ impl SyncJob {
     ///
     /// Fails on a disk error, in which case no message is sent.
     pub fn run(self, send: impl FnMut(Envelope)) -> Result<u64, WalError> {
+        if let Some(lag_file) = &self.lag_file {
+            self.syncer.sync_first(LAG_FILE, &**lag_file)?;
+        }
         self.syncer.run()?;
         self.messages.into_iter().for_each(send);
         Ok(self.sequence)

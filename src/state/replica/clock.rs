@@ -14,8 +14,9 @@
 //! holder. If the message was only delayed, the next one corrects the estimate.
 //!
 //! A member that has just started learns log time from the messages of its peers. The wall clock is used only
-//! if neither a new leader nor its voters know log time, because they were all down. Keys then expire as if
-//! the cluster had kept running.
+//! if neither a new leader nor its voters know log time, because they were all down. Each of them subtracts the
+//! lag that it has recorded (`lag_file`), and the earliest result counts. Keys then expire as if the cluster had
+//! kept running.
 
 use std::time::Duration;
 
@@ -50,6 +51,8 @@ pub(super) struct LogClock {
     /// The latest log time seen in `term`. A message of that term with an earlier time arrived out of order,
     /// and is ignored.
     newest: Timestamp,
+    /// How far log time was behind the wall clock before this process started.
+    recorded_lag: Duration,
 }
 
 /// Records that log time was `time` when the local monotonic clock showed `at`.
@@ -60,14 +63,28 @@ struct ClockAnchor {
 }
 
 impl LogClock {
+    /// Creates the clock of a process that has just started.
+    pub(super) fn new(recorded_lag: Duration) -> Self {
+        Self { recorded_lag, ..Self::default() }
+    }
+
     /// Returns log time, or the wall clock while log time is not known.
     pub(super) fn now(&self, reading: ClockReading) -> Timestamp {
         self.known(reading).unwrap_or(reading.wall)
     }
 
-    /// Returns log time, if it is known.
+    /// Returns log time, if it is known. A recorded lag counts as knowledge, because a peer may lack the record.
     pub(super) fn known(&self, reading: ClockReading) -> Option<Timestamp> {
-        self.known.map(|known| known.time.after(reading.running.saturating_sub(known.at)))
+        match self.known {
+            Some(known) => Some(known.time.after(reading.running.saturating_sub(known.at))),
+            None if self.recorded_lag.is_zero() => None,
+            None => Some(reading.wall.before(self.recorded_lag)),
+        }
+    }
+
+    /// Returns how far log time is behind the wall clock, if it is known.
+    pub(super) fn lag(&self, reading: ClockReading) -> Option<Duration> {
+        self.known(reading).map(|time| reading.wall.since(time))
     }
 
     /// Returns the clock against which callers' requests time out. It is the monotonic clock, so that a
@@ -80,7 +97,7 @@ impl LogClock {
     pub(super) fn lead(&mut self, reading: ClockReading, term: Term, time: Timestamp) {
         self.term = Some(term);
         self.newest = time;
-        if self.known(reading) != Some(time) {
+        if self.known.is_none() || self.known(reading) != Some(time) {
             self.set(reading, time);
         }
     }
@@ -121,7 +138,7 @@ impl LogClock {
         self.newest = self.newest.max(time);
     }
 
-    fn set(&mut self, reading: ClockReading, time: Timestamp) {
+    pub(super) fn set(&mut self, reading: ClockReading, time: Timestamp) {
         self.known = Some(ClockAnchor { time, at: reading.running });
     }
 }
@@ -163,6 +180,15 @@ mod tests {
         clock.follow(reading(0, 0), TERM, Timestamp::new(500), true);
         clock.learn(reading(0, 0), Timestamp::new(100));
         assert_eq!(clock.now(reading(0, 0)), Timestamp::new(500));
+    }
+
+    #[test]
+    fn a_recorded_lag_competes_with_the_times_of_peers() {
+        let mut clock = LogClock::new(Duration::from_secs(4));
+        clock.learn(reading(9_000, 0), Timestamp::new(9_000));
+        assert_eq!(clock.known(reading(9_000, 0)), Some(Timestamp::new(5_000)));
+        clock.learn(reading(9_000, 0), Timestamp::new(3_000));
+        assert_eq!(clock.lag(reading(9_010, 10)), Some(Duration::from_secs(6)));
     }
 
     #[test]

@@ -53,7 +53,7 @@
 //! | When is a snapshot taken, sent, received and installed? | `snapshots`, `snapshot_content` |
 //! | How does a removed member go on as a new one? | `rejoin` |
 //! | What do members compare to detect that their logs have diverged? | `log_marks` |
-//! | Where does log time come from? | `clock` |
+//! | Where does log time come from? | `clock`, `lag_file` |
 //! | How are messages between members encoded? | `wire` |
 //! | How does a mirror update its tree without Raft? | `mirrored` |
 //!
@@ -69,6 +69,7 @@ mod admission;
 mod apply;
 mod background;
 mod clock;
+mod lag_file;
 mod log_marks;
 mod log_space;
 #[cfg(feature = "connect")]
@@ -328,6 +329,7 @@ pub struct Replica {
     clock: clock::LogClock,
     /// The log on disk. `None` for an in-memory store, before the log is opened, and after it is closed.
     wal: Option<Wal>,
+    lag_file: Option<lag_file::LagFile>,
     writes: pending_syncs::PendingSyncs,
     state: Arc<StateMachine>,
     replicated: state_machine::AppliedState,
@@ -462,6 +464,11 @@ impl Replica {
         self.clock.learn(reading, time);
     }
 
+    /// Makes log time follow the clock of a standalone store, which showed `time` when it started.
+    pub(crate) fn start_log_time(&mut self, time: Timestamp) {
+        self.clock.set(ClockReading { wall: time, running: Duration::ZERO }, time);
+    }
+
     /// Captures the current state for a backup, which can then be written while the replica continues. The
     /// record of applied proposals is left out, because restoring a backup starts a new cluster.
     pub(crate) fn capture(&self) -> CapturedSnapshot {
@@ -491,7 +498,8 @@ impl Replica {
             // If the disk is full, the member learns the commit index from its peers after the next start.
             let _ = wal.append(&LogAppend { committed: self.raft.committed(), ..LogAppend::default() });
         }
-        wal.close()
+        let lag_synced = self.lag_file.take().map_or(Ok(()), |mut file| file.sync(&**wal.disk()));
+        wal.close().and(lag_synced)
     }
 
     /// Returns the error with which the log has failed, if it has. The replica writes nothing after such an

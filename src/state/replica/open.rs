@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::admission::BlockedProposals;
 use super::clock::LogClock;
+use super::lag_file::LagFile;
 use super::pending_syncs::PendingSyncs;
 use super::snapshot_content::{self, LoadedSnapshot, SnapshotMeta};
 use super::snapshots::Snapshots;
@@ -86,6 +88,8 @@ pub(crate) struct Recovered {
     replicated: AppliedState,
     /// Last entry that the snapshot covers.
     pub(crate) snapshot: EntryId,
+    /// The recorded lag of log time.
+    lag: Duration,
 }
 
 /// A replica that was loaded from disk, but has not written anything yet. This lets a member compare its data
@@ -114,7 +118,7 @@ impl UnopenedReplica {
             let next = recovered.raft_state.applied.index.next();
             replay(&disk, &recovery, next, |entry| recovered.apply(&entry, &mut effects))?;
         }
-        Ok(Self { replica: Replica::new(identity, recovered, None, config, seed), disk, recovery })
+        Ok(Self { replica: Replica::new(identity, recovered, config, seed), disk, recovery })
     }
 
     /// Returns the replica for reading.
@@ -138,10 +142,11 @@ impl UnopenedReplica {
     /// Opens the log for writing, and creates one if there is none.
     pub fn open(self) -> Result<Replica, WalError> {
         let Self { mut replica, disk, recovery } = self;
-        replica.wal = Some(match recovery.identity() {
+        let wal = match recovery.identity() {
             None => Wal::create(Arc::clone(&disk), replica.config.wal, replica.identity, None)?,
             Some(_) => recovery.into_wal(replica.config.wal)?,
-        });
+        };
+        replica.attach_log(wal)?;
         remove_other_snapshots(&disk, replica.last_snapshot())?;
         Ok(replica)
     }
@@ -196,20 +201,21 @@ impl Replica {
         seed: u64,
     ) -> Result<Self, OpenError> {
         let (recovery, recovered) = scan(&disk, &config, identity, start_mode, |_| LogIndex::default())?;
-        let replica = Self::new(identity, recovered, None, config, seed);
+        let replica = Self::new(identity, recovered, config, seed);
         Ok(UnopenedReplica { replica, disk, recovery }.open()?)
     }
 
-    /// Creates the replica of `identity` with recovered state. Without `wal`, it is in memory.
+    /// Creates the replica of `identity` with recovered state. It is in memory until it gets a log.
     pub(crate) fn new(
         identity: Identity,
         recovered: Recovered,
-        wal: Option<Wal>,
         mut config: ReplicaConfig,
         seed: u64,
     ) -> Self {
         config.raft.noop_command = codec::encode(&Command::Expire).into();
-        let Recovered { raft_state, mut tree, history, revisions, edits, replicated, snapshot } = recovered;
+        let clock = LogClock::new(recovered.lag());
+        let Recovered { raft_state, mut tree, history, revisions, edits, replicated, snapshot, .. } =
+            recovered;
         tree.set_default_lineage(identity.cluster);
         tree.build_path_index();
         let state = Arc::new(StateMachine::new(tree, history, edits));
@@ -224,8 +230,9 @@ impl Replica {
             space_watch: Default::default(),
             reports: BTreeMap::new(),
             raft,
-            clock: LogClock::default(),
-            wal,
+            clock,
+            wal: None,
+            lag_file: None,
             writes: PendingSyncs::default(),
             state,
             replicated,
@@ -233,6 +240,13 @@ impl Replica {
             raft_outputs: Vec::new(),
             config,
         }
+    }
+
+    /// Gives the replica its log, which must be the one that its state was recovered from.
+    pub(crate) fn attach_log(&mut self, wal: Wal) -> Result<(), WalError> {
+        let wal = self.wal.insert(wal);
+        self.lag_file = LagFile::open(&**wal.disk())?;
+        Ok(())
     }
 }
 
@@ -261,6 +275,7 @@ pub(crate) fn recover(
         None => Recovered::start(start, config),
     };
     recovered.replicated.name.clone_from(&config.name);
+    recovered.lag = LagFile::read(&**disk)?;
     if let Some(identity) = recovery.identity() {
         recovered.tree.set_default_lineage(identity.cluster);
     }
@@ -313,7 +328,17 @@ impl Recovered {
             edits,
             replicated,
             snapshot: EntryId::default(),
+            lag: Duration::ZERO,
         }
+    }
+
+    /// Returns how far log time has to stay behind the wall clock.
+    ///
+    /// If no key has a deadline, a jump of log time harms nothing. So it then catches up, and the times that users
+    /// see are right again.
+    pub(crate) fn lag(&self) -> Duration {
+        let is_all_applied = self.raft_state.applied == self.raft_state.last();
+        if is_all_applied && self.tree.next_wake().is_none() { Duration::ZERO } else { self.lag }
     }
 
     /// Makes `member` the only member, so that the data can be opened for reading without the rest of the
@@ -341,7 +366,8 @@ impl Recovered {
         let replicated =
             AppliedState::new(loaded.applied_proposals, header.membership, mark, meta.time, loaded.terms);
         let edits = loaded.edits.with_limits(config.edits);
-        Ok(Self { raft_state, tree: loaded.tree, history, revisions, edits, replicated, snapshot: mark })
+        let lag = Duration::ZERO;
+        Ok(Self { raft_state, tree: loaded.tree, history, revisions, edits, replicated, snapshot: mark, lag })
     }
 
     /// Applies the next log entry during recovery. `effects` is an empty buffer that is reused between calls.

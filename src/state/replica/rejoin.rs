@@ -12,6 +12,8 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use super::clock::LogClock;
+use super::lag_file::LagFile;
 use super::snapshots::Snapshots;
 use super::waiting_callers::WaitingCallers;
 use super::{Outputs, Replica};
@@ -65,14 +67,14 @@ impl Replica {
         known.hard_state = HardState { term: applied.term, boot: self.raft.boot(), ..HardState::default() };
         let identity = Identity { member, ..self.identity };
         let config = WalConfig { salt_seed: seed, ..self.config.wal };
-        self.wal = Some(recovery.replace_log(config, identity, known.hard_state, applied)?);
+        self.attach_log(recovery.replace_log(config, identity, known.hard_state, applied)?)?;
 
         // Reset everything in memory that belonged to the old member.
         self.identity = identity;
         self.raft = Raft::new(member, self.config.raft.clone(), known, seed);
         self.proposals = WaitingCallers::new(member, self.raft.boot());
         self.snapshots = Snapshots::new(applied);
-        self.clock = Default::default();
+        self.clock = LogClock::new(LagFile::read(&*disk)?);
         self.writes = Default::default();
         self.space_watch = Default::default();
         self.reports.clear();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::apply::{CommandResult, CommandResults};
 use super::background::SyncJob;
 use super::clock::ClockReading;
+use super::lag_file::LagFile;
 use super::{CallerAnswer, Input, Output, Outputs, Proposal, Replica};
 use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
@@ -110,6 +111,10 @@ impl Replica {
             self.retry_blocked(now, outputs);
         }
 
+        if let (Some(file), Some(lag)) = (&mut self.lag_file, self.clock.lag(reading)) {
+            file.update(lag);
+        }
+
         // A snapshot mark is synced even if syncs are deferred, because the log cannot shrink until the mark
         // is durable.
         let needs_sync = !self.config.defers_syncs || self.writes.has_mark();
@@ -136,7 +141,8 @@ impl Replica {
         }
         let wal = self.wal.as_mut()?;
         let (sequence, messages) = self.writes.begin_sync()?;
-        Some(SyncJob { sequence, syncer: wal.syncer(), messages })
+        let lag_file = self.lag_file.as_mut().and_then(LagFile::take_unsynced);
+        Some(SyncJob { sequence, syncer: wal.syncer(), lag_file, messages })
     }
 
     /// Passes a reading of the clocks to the parts that need it. Returns log time.

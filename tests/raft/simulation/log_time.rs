@@ -1,9 +1,9 @@
-//! Checks of log time against true time: a change of the leader makes no key expire early, and no leader appends
-//! a write after its timeout.
+//! Checks of log time against true time: neither a change of the leader nor a restart makes a key expire early,
+//! and no leader appends a write after its timeout.
 
 use std::collections::BTreeMap;
 
-use spinney::internals::entry::Entry;
+use spinney::internals::entry::{Entry, EntryId};
 use spinney::internals::raft::Role;
 use spinney::{LogIndex, Term};
 
@@ -24,11 +24,13 @@ pub(super) struct Seen {
     ahead_ms: u64,
     /// True time at which a leader has appended the entries up to this one.
     appended: BTreeMap<(Term, LogIndex), Time>,
-    /// Newest term whose leader had followed no other, and may have started from any time.
+    /// Newest term whose leader had followed no other, and may have started from its wall clock.
     restarted: Term,
+    /// Whether a wall clock was set ahead. One that is always wrong by the same time is no excuse for a jump.
+    pub(super) was_clock_set_ahead: bool,
     /// Last entry whose time was checked.
-    checked: LogIndex,
-    /// Committed entry whose log time was least ahead of true time, since `restarted`.
+    checked: EntryId,
+    /// Committed entry whose log time was least ahead of true time, since log time was last allowed to jump.
     least: Option<Stamp>,
 }
 
@@ -53,7 +55,7 @@ impl World {
             return;
         }
         if term > self.log_time.term && !machine.has_followed {
-            (self.log_time.restarted, self.log_time.least) = (term, None);
+            self.log_time.restarted = term;
         }
         let is_first = self.log_time.term == Term::default();
         let log_ms = replica.log_time(machine.clock_reading(self.now)).get();
@@ -71,12 +73,18 @@ impl World {
     }
 
     /// Checks that no more log time than true time passes between two committed entries. Otherwise a key that the
-    /// first one writes could expire early.
+    /// first one writes could expire early. Call this before the reference log applies `entry`.
     pub(super) fn check_entry_time(&mut self, entry: &Entry) {
-        if entry.id.index <= self.log_time.checked || entry.id.term < self.log_time.restarted {
+        if entry.id.index <= self.log_time.checked.index {
             return;
         }
-        self.log_time.checked = entry.id.index;
+        let before = std::mem::replace(&mut self.log_time.checked, entry.id);
+        let follows_restart = before.term < entry.id.term && before.term < self.log_time.restarted;
+        let may_jump = self.log_time.was_clock_set_ahead || self.reference_log.first_deadline().is_none();
+        if follows_restart && may_jump {
+            self.log_time.least = None;
+        }
+
         let Some(at) = self.appended_at(entry) else { return };
         let stamp = Stamp { log_ms: entry.time.get(), at };
         let least = *self.log_time.least.get_or_insert(stamp);

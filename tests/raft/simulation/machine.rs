@@ -95,9 +95,9 @@ pub struct Machine {
     pub last_old_connection: u64,
     /// Time until which the process is paused.
     pub paused_until: Time,
-    /// Time until which the clocks are stopped.
+    /// Time until which the monotonic clock is stopped.
     suspended_until: Time,
-    /// Total time for which the clocks have stopped, up to `suspended_until`.
+    /// Total time for which it has stopped, up to `suspended_until`.
     pub suspended: Time,
     /// Number of ticks that come at once after the pause.
     pub burst: u64,
@@ -203,7 +203,8 @@ impl Machine {
     #[must_use]
     pub fn clock_reading(&self, now: Time) -> ClockReading {
         let running = (now.max(self.suspended_until) - self.suspended) / MS * self.speed / 1_000;
-        let wall = (EPOCH_MS + running).saturating_add_signed(self.wall_ms);
+        // A machine that wakes up sets its wall clock right.
+        let wall = (EPOCH_MS + now / MS * self.speed / 1_000).saturating_add_signed(self.wall_ms);
         ClockReading { wall: Timestamp::new(wall), running: Duration::from_millis(running) }
     }
 
@@ -218,7 +219,7 @@ impl Machine {
         self.paused_until = self.paused_until.max(until);
     }
 
-    /// Pauses the process and stops the clocks, from `now` at least until `until`.
+    /// Pauses the process and stops its monotonic clock, from `now` at least until `until`.
     pub fn suspend(&mut self, now: Time, until: Time) {
         self.suspended += until.saturating_sub(now.max(self.suspended_until));
         self.suspended_until = self.suspended_until.max(until);

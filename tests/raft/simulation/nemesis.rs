@@ -227,7 +227,9 @@ impl World {
     fn step_wall(&mut self) -> bool {
         let place = self.any_place();
         let by = self.faults.exponential(10_000) as i64;
-        self.machines[place.0].wall_ms += if self.faults.one_in(2) { by } else { -by };
+        let is_ahead = self.faults.one_in(2);
+        self.machines[place.0].wall_ms += if is_ahead { by } else { -by };
+        self.log_time.was_clock_set_ahead |= is_ahead;
         true
     }
 

@@ -78,7 +78,7 @@ faults! {
     Drift = "drift" in "clock",
     /// Wall clocks are set.
     WallStep = "wall" in "clock",
-    /// Machines are paused, and their clocks stop meanwhile.
+    /// Machines are paused, and their monotonic clocks stop meanwhile.
     Suspend = "suspend" in "clock",
     /// Missed ticks come all at once.
     Burst = "burst" in "clock",

@@ -99,6 +99,7 @@ fn the_log_time_of_a_leader_that_dies_in_its_first_step_counts() {
         world.die(place, false);
         world.machines[place.0].wall_ms += 3_600_000;
     }
+    world.log_time.was_clock_set_ahead = true;
     places.into_iter().for_each(|place| world.start(place));
     run_to(&mut world, |world| places.iter().any(|place| raft(world, *place).role() == Role::Candidate));
     let winner = places.into_iter().find(|place| raft(&world, *place).role() == Role::Candidate);

@@ -203,11 +203,11 @@ impl World {
                 let replica = self.machines[place.0].replica.as_ref();
                 let term = replica.map(|replica| replica.raft().hard_state().term).unwrap_or_default();
                 for entry in &entries {
+                    self.check_entry_time(entry);
                     let noted = self.reference_log.applied(entry, term);
                     let member = self.machines[place.0].member();
                     self.require_ok(noted.map_err(|what| format!("{member}: {what}")));
                 }
-                entries.iter().for_each(|entry| self.check_entry_time(entry));
                 self.applied(&entries);
             }
             Output::Installed(_) => {
