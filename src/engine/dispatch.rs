@@ -544,6 +544,26 @@ impl Engine {
         dispatch!(self, engine => engine.why_read_only(), _ => None)
     }
 
+    /// Returns why writes through this member of a cluster would time out, if a reason is known.
+    #[cfg(feature = "http")]
+    pub(crate) fn why_stalled(&self) -> Option<String> {
+        #[cfg(feature = "cluster")]
+        if let EngineKind::Cluster(engine) = &self.kind {
+            return engine.status().get().why_stalled;
+        }
+        None
+    }
+
+    /// Returns how long a sync of this member of a cluster takes at present. Zero for other stores.
+    #[cfg(feature = "http")]
+    pub(crate) fn sync_time(&self) -> Duration {
+        #[cfg(feature = "cluster")]
+        if let EngineKind::Cluster(engine) = &self.kind {
+            return engine.status().get().sync_time;
+        }
+        Duration::ZERO
+    }
+
     /// Takes a snapshot and returns when it is on disk.
     pub(crate) fn take_snapshot(&self) -> Result<(), Error> {
         self.check_process()?;

@@ -17,6 +17,8 @@ pub(crate) enum ProblemKind {
     // Disk and memory.
     /// The log cannot be written any more, and may lack the newest writes.
     LogFailed,
+    /// The log's files were deleted, so the data exists only in memory.
+    LogRemoved,
     /// The log on disk is too full to store more data, either on this member or on the peer that the problem
     /// names.
     LogFull,
@@ -33,6 +35,8 @@ pub(crate) enum ProblemKind {
     StalledSync,
     /// The thread that processes this store's writes is making no progress.
     Stalled,
+    /// Writes through this member time out, because its disk stalls or the leader cannot commit.
+    WritesStall,
 
     // The state of this member within its cluster.
     Stopped,
@@ -91,6 +95,11 @@ pub(crate) enum ProblemKind {
 }
 
 impl ProblemKind {
+    /// Whether nothing can be written until the store is opened again.
+    pub(crate) fn is_log_failure(self) -> bool {
+        matches!(self, Self::LogFailed | Self::LogRemoved)
+    }
+
     /// Whether the store itself works despite this problem. Programs and alerts take
     /// [`Status::problems`](crate::Status::problems) for the health of the store, so such a problem is listed in
     /// [`Status::warnings`](crate::Status::warnings) instead.
@@ -133,10 +142,13 @@ impl ProblemKind {
     pub(crate) fn remedy(self) -> &'static str {
         use ProblemKind::*;
         match self {
-            LogFailed | Stopped => "Check the member's log and disk, then restart or replace it.",
+            LogFailed | LogRemoved | Stopped => {
+                "Check the member's log and disk, then restart or replace it."
+            }
             LogFull | DiskFull | SnapshotFailed => "Free some space on the disk, and check that it works.",
             OnlyDeletes | TreeFull => "Delete keys, free some space, or raise the limit.",
             SlowDisk | StalledSync | Stalled => "Give the data directory a disk of its own.",
+            WritesStall => "Check the disks and the network of the members that the message names.",
             NoLeader | Bootstrapping | Waiting => {
                 "Start the other members. If they are lost, see `spinney help recover`."
             }

@@ -66,7 +66,6 @@ use tokio::sync::oneshot;
 
 use crate::base::model::ids::MemberId;
 use crate::base::options::{DIR, Vocabulary};
-use crate::base::problem::ProblemKind;
 use crate::cli::args::Serve;
 use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::output::count;
@@ -151,7 +150,11 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
         let mut end = pin!(async {
             tokio::select! {
                 () = signal => {}
-                never = problem_log::report(&store, &tls, descriptors) => match never {},
+                failure = problem_log::until_log_fails(&store, &tls, descriptors) => {
+                    service_manager::stopping();
+                    startup.not_ready_reason().set(Some(failure));
+                    log("the write-ahead log has failed: stopping after the requests in progress");
+                }
                 reason = until_exit_reason(store.cluster(), serve.voters.is_some()) => {
                     service_manager::stopping();
                     startup.not_ready_reason().set(Some(reason.to_string()));
@@ -234,9 +237,10 @@ fn leave_cluster(cluster: &Cluster, name: &str) {
 fn shut_down(store: Store, config: &ServeConfig, leave_on_stop: bool) -> Result<(), CommandFailure> {
     let index = store.index();
     let exit_reason = store.cluster().and_then(|cluster| exit_reason(&cluster));
-    let problems = store.engine().problems();
+    let log_failure = store.engine().problems().into_iter().find(|problem| problem.kind.is_log_failure());
     if leave_on_stop
         && exit_reason.is_none()
+        && log_failure.is_none()
         && let Some(cluster) = store.cluster()
     {
         leave_cluster(&cluster, &config.name);
@@ -246,7 +250,7 @@ fn shut_down(store: Store, config: &ServeConfig, leave_on_stop: bool) -> Result<
     if let Some(reason) = exit_reason {
         return Err(CommandFailure::plain(reason));
     }
-    if let Some(problem) = problems.iter().find(|problem| problem.kind == ProblemKind::LogFailed) {
+    if let Some(problem) = log_failure {
         let index = index.get();
         let path = config.data_dir.display();
         let failure = &problem.text;
@@ -316,20 +320,22 @@ pub(super) fn until_signal() -> Result<impl Future<Output = ()>, CommandFailure>
 /// Interval between checks of the membership and of rejected connections.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Returns why the server has to exit, or `None` if it can keep running. A failed disk is no reason to exit,
-/// because the member can still answer reads from memory.
+/// Returns why the server has to exit, or `None` if it can keep running. A failed disk is left to
+/// [`problem_log::until_log_fails`], which also serves a standalone server.
 fn exit_reason(cluster: &Cluster) -> Option<StopReason> {
     cluster.stop_reason().filter(|reason| reason.kind() != StopKind::DiskFailed)
 }
 
 /// Completes when this member has stopped taking part in its cluster, so that the server must exit. Never
-/// completes for a standalone server. While it waits, it logs rejected peer connections, and changes of the
-/// voters if `logs_voters` is set.
+/// completes for a standalone server. While it waits, it logs rejected peer connections, new leaders, and
+/// changes of the voters if `logs_voters` is set.
 async fn until_exit_reason(cluster: Option<Cluster>, logs_voters: bool) -> StopReason {
     let Some(cluster) = cluster else { return std::future::pending().await };
     let mut logged = 0;
     let mut voters_log = VotersLog { id: cluster.member_id(), line: String::new() };
+    let mut leader = None;
     loop {
+        log_leader(&cluster, &mut leader);
         if logs_voters {
             voters_log.update(&cluster);
         }
@@ -340,6 +346,16 @@ async fn until_exit_reason(cluster: Option<Cluster>, logs_voters: bool) -> StopR
             return reason;
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Logs the leader if it differs from the one that was `logged` last.
+fn log_leader(cluster: &Cluster, logged: &mut Option<MemberId>) {
+    let Some(leader) = cluster.leader().filter(|leader| Some(*leader) != *logged) else { return };
+    // A member that joins learns the names only after the leader.
+    if let Some(member) = cluster.members().into_iter().find(|member| member.id == leader) {
+        log(&format!("the leader is {}", member.name));
+        *logged = Some(leader);
     }
 }
 

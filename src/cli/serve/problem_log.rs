@@ -2,7 +2,6 @@
 //! machine's clock is logged, too. So are the write after which 0.3 cannot open the data, and a store that
 //! authentication has left open to guests.
 
-use std::convert::Infallible;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::descriptors::Descriptors;
@@ -26,9 +25,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CLOCK_CHANGE_MIN: Duration = Duration::from_secs(10);
 
 /// Regularly logs the problems of `store`, of the certificates in `tls`, and a shortage of file descriptors.
-/// The future never completes.
+///
+/// Returns the reason when the write-ahead log has failed, because only a restart makes the store writable again.
+/// That does not apply if its files were deleted: the only copy of the data is then in memory, and can be exported.
 #[allow(clippy::disallowed_methods, reason = "timestamps in the log do not affect the store")]
-pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors) -> Infallible {
+pub(super) async fn until_log_fails(store: &Store, tls: &[Tls], descriptors: Descriptors) -> String {
     let since_1970 = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let started = Instant::now();
     let read_clocks = || Clocks { wall: since_1970(), running: started.elapsed() };
@@ -53,6 +54,9 @@ pub(super) async fn report(store: &Store, tls: &[Tls], descriptors: Descriptors)
 
         // The warnings of a server are known when it opens, and were logged then.
         let mut problems = store.engine().problems();
+        if let Some(failure) = problems.iter().find(|problem| problem.kind == ProblemKind::LogFailed) {
+            return failure.text.clone();
+        }
         problems.retain(|problem| !problem.kind.is_warning());
         problems.extend(tls.iter().filter_map(Tls::certificate_problem));
         problems.extend(descriptors.problem());

@@ -41,7 +41,8 @@ pub const VERSION_MIN: u16 = 1;
 /// - 6: Lineages, which record where a store's data came from. Each session begins with a greeting that
 ///   describes the sender's data. It is a message of its own, because earlier versions refuse a handshake
 ///   whose reserved bytes are not zero. Also grace periods for registrations and v3 leases.
-pub const VERSION_MAX: u16 = 6;
+/// - 7: Members report a stalled disk, and leaders that they cannot commit.
+pub const VERSION_MAX: u16 = 7;
 
 /// The encoded length of a [`Hello`] or a [`Challenge`], the first two messages of a handshake.
 pub const GREETING_BYTES: usize = 128;

@@ -13,7 +13,7 @@ use crate::base::model::ids::{LogIndex, MemberId, Timestamp};
 impl Raft {
     /// Advances the leader's commit index to the last entry that is durable on a quorum.
     pub(super) fn advance_commit_index(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
-        let RoleState::Leader(leader) = &self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let durable = self.writes.durable();
         let agreed = quorum_value(self.memberships.current(), |member| match leader.peers.get(&member) {
             _ if member == self.id => durable,
@@ -27,6 +27,7 @@ impl Raft {
             return;
         }
 
+        leader.ticks_without_commit = 0;
         self.commit_to(agreed);
         self.continue_change(now, outputs);
     }

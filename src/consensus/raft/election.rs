@@ -5,23 +5,36 @@
 //! A candidate first asks for pre-votes ([`Message::PreVote`]). A member that hears from a leader refuses
 //! them. So a member that was disconnected, or that has an old log, comes back without raising the term of
 //! the others.
+//!
+//! An election takes two syncs, the candidate's and then a voter's, which may be far longer than an election
+//! timeout. So nobody begins another election while it waits for a disk: neither a member whose own term or vote
+//! is being synced, nor a candidate whose backers have not answered yet ([`Raft::awaits_votes`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::quorum::{VoteResult, tally};
+use super::quorum::{VoteResult, is_quorum, tally};
 use super::{Lease, LogSpace, Message, Output, Raft, RaftConfig, RoleState};
 use crate::base::model::entry::{EntryId, HardState};
 use crate::base::model::ids::{BootId, MemberId, Term, Timestamp};
 use crate::base::model::random::Random;
 
-/// A member whose log is full lets this many election timeouts pass before it campaigns, so that voters with
-/// free space can win first.
-const TIMEOUTS_WHILE_FULL: u32 = 3;
-
 /// The answers that a candidate has received in an election or a pre-vote. `true` means that the vote was
 /// granted.
 pub(super) type Votes = BTreeMap<MemberId, bool>;
+
+/// The state that only a candidate needs.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Candidacy {
+    votes: Votes,
+    /// The sequence number of the log append that stores the candidate's vote for itself.
+    write: u64,
+    is_transfer: bool,
+    /// The voters that are expected to vote for this member, because they have granted their pre-vote.
+    pub(super) backers: BTreeSet<MemberId>,
+    /// Ticks since the votes were requested.
+    ticks_waited: u32,
+}
 
 /// Election timer of a member that does not lead.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -30,8 +43,13 @@ pub(super) struct ElectionTimer {
     elapsed: u32,
     /// The timer expires when `elapsed` reaches this value.
     timeout: u32,
-    /// Ticks since the last message from a leader, or `u32::MAX` if there has been none.
+    /// Ticks since the last message from a leader that this member does not want to replace, or `u32::MAX` if
+    /// there has been none.
     ticks_since_leader: u32,
+    /// True if a stuck leader was heard since the timer last expired.
+    has_heard_stuck_leader: bool,
+    /// The answers to the pre-vote in progress. Empty if there is none.
+    pub(super) pre_votes: Votes,
     /// True if the connection to the leader has broken. The member then assumes that the leader is gone,
     /// without waiting for a full timeout.
     is_disconnected: bool,
@@ -44,9 +62,9 @@ pub(super) struct ElectionTimer {
     /// True if a candidate with an older log has asked for this member's vote, and no leader was heard since.
     /// This member may then be the only one that can win, so it campaigns even if it is not a voter.
     is_needed: bool,
-    /// How many election timeouts this member has let pass because its log is full. Reset when there is a
-    /// leader.
-    timeouts_deferred: u32,
+    /// For this many more ticks the member does not campaign if its log is full, so that voters with space can
+    /// win first. Counts from the loss of the leader.
+    full_delay: u32,
 }
 
 impl ElectionTimer {
@@ -55,11 +73,13 @@ impl ElectionTimer {
             elapsed: 0,
             timeout: 0,
             ticks_since_leader: u32::MAX,
+            has_heard_stuck_leader: false,
+            pre_votes: Votes::new(),
             is_disconnected: false,
             vote_delay: 0,
             has_backed_off: false,
             is_needed: false,
-            timeouts_deferred: 0,
+            full_delay: 0,
         };
 
         // A lease that was granted before the restart may still be running. That is impossible in term 0,
@@ -94,6 +114,7 @@ impl ElectionTimer {
     /// Restarts the timer with a very short timeout.
     fn shorten_timeout(&mut self, config: &RaftConfig, random: &mut Random) {
         self.is_disconnected = true;
+        self.has_heard_stuck_leader = false;
         self.elapsed = 0;
         self.timeout = random.between(0, config.failover_ticks_max);
     }
@@ -107,7 +128,7 @@ impl ElectionTimer {
         }
     }
 
-    /// Restarts the timer for an election in progress. It gets the full timeout, because disks may be slow.
+    /// Restarts the timer for an election in progress. It gets the full timeout, also after a broken connection.
     fn wait_for_votes(&mut self, config: &RaftConfig, random: &mut Random) {
         self.is_disconnected = false;
         self.restart(config, random);
@@ -118,18 +139,26 @@ impl ElectionTimer {
         self.ticks_since_leader = 0;
         self.elapsed = 0;
         self.has_backed_off = false;
+        self.pre_votes.clear();
+        self.note_stuck_leader(config, random);
+        self.has_heard_stuck_leader = false;
+    }
+
+    /// Notes a message from a leader that this member wants to replace. The timer keeps running.
+    pub(super) fn note_stuck_leader(&mut self, config: &RaftConfig, random: &mut Random) {
+        self.has_heard_stuck_leader = true;
         self.is_needed = false;
-        self.timeouts_deferred = 0;
+        self.full_delay = config.vote_ticks();
         if self.is_disconnected {
             self.is_disconnected = false;
             self.restart(config, random);
         }
     }
 
-    /// Forgets the reasons to start or to defer a campaign, because this member has won the election.
-    pub(super) fn become_leader(&mut self) {
+    /// Prepares the timer for the time after this member has led.
+    pub(super) fn become_leader(&mut self, config: &RaftConfig) {
         self.is_needed = false;
-        self.timeouts_deferred = 0;
+        self.full_delay = config.vote_ticks();
     }
 
     /// Advances the timer by one tick. Returns whether it has expired.
@@ -137,6 +166,7 @@ impl ElectionTimer {
         self.elapsed = self.elapsed.saturating_add(1);
         self.ticks_since_leader = self.ticks_since_leader.saturating_add(1);
         self.vote_delay = self.vote_delay.saturating_sub(1);
+        self.full_delay = self.full_delay.saturating_sub(1);
 
         let has_expired = self.elapsed >= self.timeout;
         if has_expired {
@@ -159,6 +189,13 @@ impl Raft {
             return self.tick_leader(now, outputs);
         }
 
+        if !self.writes.is_durable(self.hard_state_write) {
+            // The timeout begins when this member's request or answer has left.
+            self.election.elapsed = 0;
+        } else if let RoleState::Candidate(candidacy) = &mut self.state {
+            candidacy.ticks_waited = candidacy.ticks_waited.saturating_add(1);
+        }
+
         if self.election.tick() {
             self.election.restart(&self.config, &mut self.random);
             self.handle_election_timeout(outputs);
@@ -170,13 +207,46 @@ impl Raft {
             return;
         }
 
+        if self.awaits_votes() {
+            // Ask again, in case a message was lost.
+            return self.request_votes(outputs);
+        }
+        if std::mem::take(&mut self.election.has_heard_stuck_leader) && self.leader.is_some() {
+            if self.seeks_better_leader() && self.is_promotable() {
+                self.request_pre_votes(outputs);
+            }
+            return;
+        }
+
         let campaigns = self.is_promotable() && !self.defers_campaign();
         self.probe_removal(campaigns, outputs);
         if campaigns {
-            self.start_pre_vote(outputs);
+            self.become_follower(self.hard_state.term, None);
+            self.state = RoleState::PreCandidate;
+            self.request_pre_votes(outputs);
         } else if !self.counts_as_voter() {
             self.become_follower(self.hard_state.term, None);
         }
+    }
+
+    /// Whether this member is a candidate that will win when its backers have stored their votes. After a split
+    /// vote that is not the case, so the next election follows without delay.
+    fn awaits_votes(&self) -> bool {
+        let RoleState::Candidate(Candidacy { votes, backers, ticks_waited, .. }) = &self.state else {
+            return false;
+        };
+        let is_expected = |member| match votes.get(&member) {
+            Some(granted) => *granted,
+            None => member == self.id || backers.contains(&member),
+        };
+        *ticks_waited <= self.config.vote_ticks() && is_quorum(self.memberships.current(), is_expected)
+    }
+
+    /// Whether this member waits for its own disk or for those of its backers, and wants no new election meanwhile.
+    fn is_waiting_for_disk(&self) -> bool {
+        !self.writes.is_durable(self.hard_state_write)
+            || self.writes.is_stalled(self.config.stall_ticks)
+            || self.awaits_votes()
     }
 
     /// Whether this member may campaign now (etcd's `promotable`). The membership must allow it, its log must
@@ -185,21 +255,16 @@ impl Raft {
     fn is_promotable(&self) -> bool {
         let is_log_complete =
             !self.is_bootstrapping() && self.log.last() >= self.hard_state.min_log_position.last;
-        let is_disk_responsive = self.writes.age() <= self.config.election_ticks_max;
+        let is_disk_responsive = !self.writes.is_stalled(self.config.stall_ticks);
         !self.is_stopped && self.counts_as_voter() && is_log_complete && is_disk_responsive
     }
 
-    /// Called when the election timer expires. Returns `true` if this member should skip the campaign because
-    /// its log is full. After [`TIMEOUTS_WHILE_FULL`] timeouts without a leader it campaigns anyway, because
-    /// deletes and reads need a leader.
-    fn defers_campaign(&mut self) -> bool {
-        let is_deferred = self.space_of(self.id) == LogSpace::Full
-            && !self.memberships.current().is_alone(self.id)
-            && self.election.timeouts_deferred < TIMEOUTS_WHILE_FULL;
-        if is_deferred {
-            self.election.timeouts_deferred += 1;
-        }
-        is_deferred
+    /// Whether this member lets others campaign first, because its log is full. It does not wait for ever,
+    /// because deletes and reads need a leader.
+    fn defers_campaign(&self) -> bool {
+        self.space_of(self.id) == LogSpace::Full
+            && !self.memberships.current().has_sole_voter(self.id)
+            && self.election.full_delay > 0
     }
 
     /// Whether a candidate whose log ends with `last` is up to date enough to get this member's vote. Its log
@@ -240,13 +305,14 @@ impl Raft {
     }
 
     /// Returns the time until which this member promises its leader not to vote for anyone else, or 0 if
-    /// leases are disabled.
+    /// leases are disabled or that leader is stuck.
     ///
     /// `sent` is the time on the leader's clock at which it sent its message. The lease is measured from
     /// then, so it expires for the leader before this member considers itself free to vote.
     pub(super) fn grant_lease(&self, sent: Timestamp) -> Timestamp {
         let duration = |lease: Lease| Duration::from_millis(lease.duration_ms(&self.config));
-        self.config.lease.map_or(Timestamp::default(), |lease| sent.after(duration(lease)))
+        let lease = self.config.lease.filter(|_| !self.seeks_better_leader());
+        lease.map_or(Timestamp::default(), |lease| sent.after(duration(lease)))
     }
 
     /// Shortens the election timer after the connection to the leader has broken, so that a crashed leader is
@@ -260,9 +326,8 @@ impl Raft {
     }
 
     /// Asks the other voters whether they would vote for this member in the next term.
-    fn start_pre_vote(&mut self, outputs: &mut Vec<Output>) {
-        self.become_follower(self.hard_state.term, None);
-        self.state = RoleState::PreCandidate(Votes::from([(self.id, true)]));
+    fn request_pre_votes(&mut self, outputs: &mut Vec<Output>) {
+        self.election.pre_votes = Votes::from([(self.id, true)]);
         let term = self.hard_state.term.next();
         let last = self.log.last();
         for peer in self.other_voters() {
@@ -299,7 +364,10 @@ impl Raft {
             return;
         }
 
-        let granted = term > self.hard_state.term && self.accepts_log(last) && !self.has_active_leader();
+        let granted = term > self.hard_state.term
+            && self.accepts_log(last)
+            && !self.has_active_leader()
+            && !self.is_waiting_for_disk();
         if granted {
             // Postpone this member's own campaign, because two simultaneous candidates would delay each
             // other.
@@ -318,38 +386,63 @@ impl Raft {
         granted: bool,
         outputs: &mut Vec<Output>,
     ) {
-        if let RoleState::PreCandidate(votes) = &mut self.state
-            && term == self.hard_state.term.next()
-        {
-            votes.insert(from, granted);
+        if !self.election.pre_votes.is_empty() && term == self.hard_state.term.next() {
+            self.election.pre_votes.insert(from, granted);
             self.decide_pre_vote(outputs);
+        } else if let RoleState::Candidate(candidacy) = &mut self.state
+            && term == self.hard_state.term
+            && granted
+        {
+            // The election has begun without this answer.
+            candidacy.backers.insert(from);
         }
     }
 
     fn decide_pre_vote(&mut self, outputs: &mut Vec<Output>) {
-        let RoleState::PreCandidate(votes) = &self.state else { return };
+        let votes = &self.election.pre_votes;
         match tally(self.memberships.current(), |member| votes.get(&member).copied()) {
-            VoteResult::Won => self.start_election(false, outputs),
-            VoteResult::Lost => self.become_follower(self.hard_state.term, None),
+            VoteResult::Won => {
+                let backers =
+                    votes.iter().filter(|(_, granted)| **granted).map(|(member, _)| *member).collect();
+                self.start_election(false, backers, outputs);
+            }
+            // A follower of a stuck leader keeps that leader.
+            VoteResult::Lost => self.become_follower(self.hard_state.term, self.leader),
             VoteResult::Pending => {}
         }
     }
 
     /// Handles [`Input::Campaign`](super::Input::Campaign): starts an election without a pre-vote.
     pub(super) fn campaign(&mut self, outputs: &mut Vec<Output>) {
-        if self.is_promotable() && !matches!(self.state, RoleState::Leader(_) | RoleState::Candidate { .. }) {
-            self.start_election(false, outputs);
+        if self.is_promotable() && !matches!(self.state, RoleState::Leader(_) | RoleState::Candidate(_)) {
+            self.start_election(false, BTreeSet::new(), outputs);
         }
     }
 
     /// Starts an election: this member moves to the next term, votes for itself, and asks the others for
     /// their votes.
-    pub(super) fn start_election(&mut self, is_transfer: bool, outputs: &mut Vec<Output>) {
+    pub(super) fn start_election(
+        &mut self,
+        is_transfer: bool,
+        backers: BTreeSet<MemberId>,
+        outputs: &mut Vec<Output>,
+    ) {
         self.become_follower(self.hard_state.term.next(), None);
         self.hard_state.vote = Some(self.id);
         let write = self.persist(Default::default(), outputs);
-        self.state = RoleState::Candidate { votes: Votes::new(), write };
+        self.state = RoleState::Candidate(Candidacy {
+            votes: Votes::new(),
+            write,
+            is_transfer,
+            backers,
+            ticks_waited: 0,
+        });
         self.election.wait_for_votes(&self.config, &mut self.random);
+        self.request_votes(outputs);
+    }
+
+    fn request_votes(&mut self, outputs: &mut Vec<Output>) {
+        let RoleState::Candidate(Candidacy { is_transfer, .. }) = self.state else { return };
         let boot = self.hard_state.boot;
         let last = self.log.last();
         for peer in self.other_voters() {
@@ -406,7 +499,7 @@ impl Raft {
     ) {
         // Ignore votes that were requested before a restart, because they were granted for a log that may
         // since have been lost.
-        if let RoleState::Candidate { votes, .. } = &mut self.state
+        if let RoleState::Candidate(Candidacy { votes, .. }) = &mut self.state
             && boot == self.hard_state.boot
         {
             votes.insert(from, granted);
@@ -416,7 +509,7 @@ impl Raft {
 
     /// Counts this member's own vote once it is durable.
     pub(super) fn count_own_vote(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
-        if let RoleState::Candidate { votes, write } = &mut self.state
+        if let RoleState::Candidate(Candidacy { votes, write, .. }) = &mut self.state
             && self.writes.is_durable(*write)
             && votes.insert(self.id, true).is_none()
         {
@@ -425,7 +518,7 @@ impl Raft {
     }
 
     fn decide_vote(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
-        let RoleState::Candidate { votes, write } = &self.state else { return };
+        let RoleState::Candidate(Candidacy { votes, write, .. }) = &self.state else { return };
         match tally(self.memberships.current(), |member| votes.get(&member).copied()) {
             VoteResult::Won if self.writes.is_durable(*write) => self.become_leader(now, outputs),
             // A quorum has voted, but the disk has not yet confirmed this member's own vote. `count_own_vote`

@@ -38,8 +38,8 @@ pub(super) fn check_entries(prev: EntryId, entries: &[Entry], term: Term) -> Res
 }
 
 impl Raft {
-    /// Accepts `leader` as the leader of the current term, and resets the election timer. Returns `false`,
-    /// and reports a protocol violation, if the term already has a different leader.
+    /// Accepts `leader` as the leader of the current term, and resets the election timer unless that
+    /// leader is stuck. Returns `false`, and reports a protocol violation, if the term already has a different leader.
     pub(super) fn follow_leader(&mut self, leader: MemberId, outputs: &mut Vec<Output>) -> bool {
         let is_other = self.leader.is_some_and(|known| known != leader);
         if is_other || matches!(self.state, RoleState::Leader(_)) {
@@ -49,7 +49,11 @@ impl Raft {
         if self.leader.is_none() || !matches!(self.state, RoleState::Follower) {
             self.become_follower(self.hard_state.term, Some(leader));
         }
-        self.election.note_leader(&self.config, &mut self.random);
+        if self.seeks_better_leader() {
+            self.election.note_stuck_leader(&self.config, &mut self.random);
+        } else {
+            self.election.note_leader(&self.config, &mut self.random);
+        }
         true
     }
 
@@ -165,6 +169,13 @@ impl Raft {
         } else {
             self.send_when_durable(leader, answer, outputs);
         }
+    }
+
+    /// Returns an answer that acknowledges no entry, confirms no read, and grants no lease.
+    pub(super) fn empty_answer(&self) -> Message {
+        let HeartbeatReply { round, lease_until } = HeartbeatReply::default();
+        let outcome = AppendOutcome::Matched(LogIndex::default());
+        Message::AppendAnswer { outcome, round, lease_until, space: self.space() }
     }
 
     /// Returns how many more bytes of entries this follower is ready to receive. Committed entries that wait

@@ -10,6 +10,8 @@
 //! - [`Output::Send`]: with `after: None` the message leaves at once. With `after: Some(sequence)` it waits
 //!   until that log append is durable, and is dropped if that never happens. Later messages may overtake it.
 //!   Any message may be dropped, for example if too many wait for a slow connection.
+//!   A leader forwards its own proposals to itself, so that the owner can check them for space like all others. The
+//!   owner passes such a message back as [`Input::Receive`], after it has executed the other outputs.
 //! - [`Output::Apply`] and [`Output::ApplyStored`]: the owner applies entries in order. It passes commands
 //!   through [`AppliedProposals::admit`](crate::base::model::dedup::AppliedProposals::admit), and memberships to
 //!   [`AppliedProposals::set_membership`](crate::base::model::dedup::AppliedProposals::set_membership). The
@@ -110,6 +112,13 @@ pub enum Input {
         member: MemberId,
         /// How much room is left for that member's log.
         space: LogSpace,
+    },
+    /// Reports whether a peer says that its disk stalls or, if it leads, that it cannot commit new data.
+    Stuck {
+        /// The peer that the report is about.
+        member: MemberId,
+        /// Whether it says so.
+        is_stuck: bool,
     },
     /// This member has durably written a snapshot that covers the log up to and including the given entry.
     SnapshotWritten(EntryId),

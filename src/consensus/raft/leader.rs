@@ -25,8 +25,10 @@ pub(super) struct Leader {
     /// For each member that forwards proposals, how far this leader has accepted them.
     pub(super) accepted: BTreeMap<MemberId, AcceptedProposals>,
     pub(super) transfer: Option<Transfer>,
-    /// Number of ticks until a leader with a full log tries the next transfer.
-    pub(super) transfer_pause: u32,
+    /// Ticks for which entries have been waiting without any being committed.
+    pub(super) ticks_without_commit: u32,
+    /// Ticks for which this leader has not been fit, although a quorum of the others is.
+    pub(super) ticks_replaceable: u32,
     /// True once this leader has told another member to campaign. That member may win at any moment, so the
     /// leader must no longer rely on leases to serve reads in this term.
     pub(super) has_sent_timeout_now: bool,
@@ -38,7 +40,7 @@ impl Raft {
     /// earlier terms. The entry is a no-op, except in an empty log, where it records the membership.
     pub(super) fn become_leader(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         self.become_follower(self.hard_state.term, Some(self.id));
-        self.election.become_leader();
+        self.election.become_leader(&self.config);
         let last = self.log.last();
         let peers = self.memberships.current().members().filter(|&member| member != self.id);
         self.state = RoleState::Leader(Box::new(Leader {
@@ -47,7 +49,8 @@ impl Raft {
             rounds: ReadRounds::default(),
             accepted: BTreeMap::new(),
             transfer: None,
-            transfer_pause: 0,
+            ticks_without_commit: 0,
+            ticks_replaceable: 0,
             has_sent_timeout_now: false,
             heartbeat_elapsed: 0,
         }));
@@ -128,12 +131,13 @@ impl Raft {
             leader.heartbeat_elapsed = 0;
         }
 
-        if !self.has_active_quorum() {
+        self.tick_stuck();
+        if !self.has_active_quorum() || self.must_give_up() {
             return self.step_down_without_quorum(outputs);
         }
 
         self.tick_transfer(outputs);
-        if is_heartbeat_due && let RoleState::Leader(_) = self.state {
+        if is_heartbeat_due {
             self.send_heartbeats(now, outputs);
         }
     }
@@ -141,9 +145,7 @@ impl Raft {
     /// Whether a quorum, counting this member, has answered within an election timeout.
     fn has_active_quorum(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
-        is_quorum(self.memberships.current(), |member| {
-            member == self.id || leader.peers.get(&member).is_some_and(|peer| peer.is_active(&self.config))
-        })
+        is_quorum(self.memberships.current(), |member| self.is_reached(leader, member))
     }
 
     /// Whether this member leads and can reach a majority of `voters`. A member that has not answered since
@@ -158,7 +160,7 @@ impl Raft {
         reached.count() * 2 > count
     }
 
-    /// Steps down because no quorum answers, and truncates the entries of this term that no other member is
+    /// Steps down because no quorum answers or stores entries, and truncates the entries of this term that no other member is
     /// known to have.
     ///
     /// Otherwise these entries would be committed as soon as the quorum is back, long after their callers

@@ -14,7 +14,7 @@
 //!                ▼                                                    │
 //!            Follower ── election timeout ──► PreCandidate ── quorum ──► Candidate ── quorum ──► Leader
 //!                ▲                                        of pre-votes             of votes        │
-//!                └──────── a newer term, no quorum answers, or the disk is full, stalls or fails ─┘
+//!                └──────── a newer term, no quorum answers, or the disk fails ────────────────────┘
 //! ```
 //! The protocol is Raft (Ongaro, "Consensus: Bridging Theory and Practice", 2014) with pre-votes, quorum
 //! checks by the leader, joint consensus, learners, leadership transfer and linearizable reads. Time is
@@ -54,6 +54,7 @@
 //! | How does a proposal reach the leader, and why is it applied only once? | `proposals`, and `crate::base::model::dedup` |
 //! | How does the membership change (joint consensus, learners)? | `membership`, `membership_history`, `voter_check` |
 //! | How does another member take over the leadership? | `transfer` |
+//! | When is a leader with a full or stalled disk replaced? | `stuck` |
 //! | When is a snapshot sent? | `snapshots` |
 //! | Which messages are accepted, and which function handles each? | `receive` |
 //! | What are the messages, inputs, outputs and options? | `message`, `interface`, `config` |
@@ -98,6 +99,7 @@ mod reads;
 mod receive;
 mod replication;
 mod snapshots;
+mod stuck;
 mod terms;
 mod transfer;
 mod voter_check;
@@ -105,7 +107,7 @@ mod voter_check;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bootstrap::BootstrapCheck;
 pub use bootstrap::InitialMemberReply;
@@ -172,6 +174,8 @@ pub struct Raft {
     receiving: Option<IncomingSnapshot>,
     /// The members that are short of space for their log. All others have [enough](LogSpace::Enough).
     spaces: BTreeMap<MemberId, LogSpace>,
+    /// The peers that are reported as stuck.
+    stuck: BTreeSet<MemberId>,
     /// Set while an initial member that started with an empty disk asks its peers whether it may take part.
     bootstrap_check: Option<BootstrapCheck>,
     /// True once this member has stopped taking part in Raft, for example after its removal or a disk
@@ -183,12 +187,9 @@ pub struct Raft {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum RoleState {
     Follower,
-    PreCandidate(election::Votes),
-    Candidate {
-        votes: election::Votes,
-        /// The sequence number of the log append that stores the candidate's vote for itself.
-        write: u64,
-    },
+    /// Asks for pre-votes, and knows no leader.
+    PreCandidate,
+    Candidate(election::Candidacy),
     Leader(Box<Leader>),
 }
 
@@ -269,6 +270,7 @@ impl Raft {
             requests: LeaderRequests::default(),
             receiving: None,
             spaces: BTreeMap::new(),
+            stuck: BTreeSet::new(),
             bootstrap_check,
             is_stopped: false,
         }
@@ -296,6 +298,7 @@ impl Raft {
             Input::Loaded { member, entries } => self.loaded(now, member, entries, outputs),
             Input::Backlog(bytes) => self.proposals.backlog = bytes,
             Input::Space { member, space } => self.set_space(member, space),
+            Input::Stuck { member, is_stuck } => self.set_stuck(member, is_stuck),
             Input::Flush => self.send_commit_index(now, outputs),
             Input::SnapshotWritten(snapshot) => self.snapshot_written(snapshot, outputs),
             Input::Released(upto) => self.log.release(upto.min(self.last_snapshot.index)),
@@ -335,6 +338,7 @@ impl Raft {
             self.proposals.reset_sent();
             self.reads.reset_sent();
         }
+        self.election.pre_votes.clear();
         self.election.restart(&self.config, &mut self.random);
     }
 
@@ -406,6 +410,7 @@ impl Raft {
         self.stop_leading();
         self.state = RoleState::Follower;
         self.leader = None;
+        self.election.pre_votes.clear();
         self.receiving = None;
         self.bootstrap_check = None;
         outputs.extend(why.map(Output::Stopped));
@@ -423,8 +428,8 @@ impl Raft {
     pub fn role(&self) -> Role {
         match self.state {
             RoleState::Follower => Role::Follower,
-            RoleState::PreCandidate(_) => Role::PreCandidate,
-            RoleState::Candidate { .. } => Role::Candidate,
+            RoleState::PreCandidate => Role::PreCandidate,
+            RoleState::Candidate(_) => Role::Candidate,
             RoleState::Leader(_) => Role::Leader,
         }
     }
@@ -541,6 +546,22 @@ impl Raft {
         }
     }
 
+    /// Returns messages that only show the peers that this member is alive. The owner may send them any number of
+    /// times while it is too busy to step the core. Unlike heartbeats, they contain no time, which would go stale.
+    #[must_use]
+    pub fn keepalives(&self) -> Vec<Envelope> {
+        let to = |to, message| Envelope { from: self.id, to, term: self.hard_state.term, message };
+        match (&self.state, self.leader) {
+            (RoleState::Leader(leader), _) => leader
+                .peers
+                .keys()
+                .map(|peer| to(*peer, Message::Committed { upto: EntryId::default() }))
+                .collect(),
+            (_, Some(leader)) if self.is_hard_state_durable() => vec![to(leader, self.empty_answer())],
+            _ => Vec::new(),
+        }
+    }
+
     /// Whether this member has stopped taking part in Raft.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
@@ -554,7 +575,9 @@ impl Raft {
         let mut timeless = self.clone();
         timeless.random = Random::new(0);
         timeless.election = ElectionTimer::new(&self.config, &mut timeless.random, Term::default());
+        timeless.election.pre_votes.clone_from(&self.election.pre_votes);
         timeless.proposals.reset_sent();
+        timeless.writes.reset_times();
         timeless
     }
 

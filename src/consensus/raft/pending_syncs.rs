@@ -14,6 +14,18 @@ pub(super) struct PendingSyncs {
     pending: VecDeque<PendingSync>,
     next_sequence: u64,
     durable: LogIndex,
+    times: SyncTicks,
+}
+
+/// How quickly the disk finishes syncs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct SyncTicks {
+    /// Duration of the sync in progress so far.
+    running: u32,
+    /// Duration of the last finished sync.
+    last: u32,
+    /// Ticks without a sync since then.
+    idle: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -23,13 +35,11 @@ struct PendingSync {
     truncate_from: Option<LogIndex>,
     /// Last entry of the log after the append.
     last: LogIndex,
-    /// For how many ticks the append has been waiting for its sync.
-    age: u32,
 }
 
 impl PendingSyncs {
     pub(super) fn new(durable: LogIndex) -> Self {
-        Self { pending: VecDeque::new(), next_sequence: 1, durable }
+        Self { pending: VecDeque::new(), next_sequence: 1, durable, times: SyncTicks::default() }
     }
 
     /// Returns the last entry up to which the log is durable on this member.
@@ -45,7 +55,7 @@ impl PendingSyncs {
         if let Some(from) = truncate_from {
             self.durable = self.durable.min(from.previous());
         }
-        self.pending.push_back(PendingSync { sequence, truncate_from, last, age: 0 });
+        self.pending.push_back(PendingSync { sequence, truncate_from, last });
         sequence
     }
 
@@ -65,6 +75,7 @@ impl PendingSyncs {
             self.pending.pop_front();
         }
         if let Some(last) = reached {
+            self.times = SyncTicks { last: self.times.running, ..SyncTicks::default() };
             let overwritten = self.pending.iter().filter_map(|write| write.truncate_from).min();
             self.durable = overwritten.map_or(last, |from| last.min(from.previous()));
         }
@@ -98,14 +109,24 @@ impl PendingSyncs {
     }
 
     pub(super) fn tick(&mut self) {
-        for write in &mut self.pending {
-            write.age = write.age.saturating_add(1);
-        }
+        let ticks = if self.pending.is_empty() { &mut self.times.idle } else { &mut self.times.running };
+        *ticks = ticks.saturating_add(1);
     }
 
-    /// Returns the age of the oldest pending append in ticks.
-    pub(super) fn age(&self) -> u32 {
-        self.pending.front().map_or(0, |write| write.age)
+    /// Whether the sync in progress has taken more than `limit` ticks.
+    pub(super) fn is_stalled(&self, limit: u32) -> bool {
+        self.times.running > limit
+    }
+
+    /// Whether the sync in progress or the last one has taken more than `limit` ticks. Otherwise a disk that is always
+    /// too slow would look quick after each sync. An idle disk may have recovered, so it is forgiven after `limit`.
+    pub(super) fn has_stalled_lately(&self, limit: u32) -> bool {
+        self.is_stalled(limit) || (self.times.last > limit && self.times.idle < limit)
+    }
+
+    /// Forgets how long syncs have taken.
+    pub(super) fn reset_times(&mut self) {
+        self.times = SyncTicks::default();
     }
 }
 

@@ -1,5 +1,5 @@
-//! Proposals are the commands that callers want to write. A leader appends them to its log, and any other
-//! member forwards them to the leader. Each proposal is applied only once.
+//! Proposals are the commands that callers want to write. Every member forwards them to the leader, which
+//! appends them to its log. A leader forwards its own to itself. Each proposal is applied only once.
 //!
 //! A member numbers its proposals, and keeps them until it has applied them. Whenever the leader changes, it
 //! sends all remaining proposals again. A leader accepts a member's proposals only in order: if one is lost,
@@ -39,7 +39,7 @@ pub(super) struct Proposals {
     sent: usize,
     /// Ticks to wait before sending proposals again, after the leader has refused some.
     backoff: u32,
-    /// For how many ticks a follower's proposals have been waiting without any being sent or applied.
+    /// For how many ticks the proposals have been waiting without any being sent or applied.
     idle: u32,
     /// The size in bytes of the committed entries that are still queued to be applied.
     pub(super) backlog: u64,
@@ -113,11 +113,10 @@ impl Proposals {
         }
     }
 
-    /// Advances the retry timers by one tick. A leader never counts idle time, because it appends its own
-    /// proposals, so they cannot be lost on the network.
-    fn tick(&mut self, is_leader: bool) {
+    /// Advances the retry timers by one tick.
+    fn tick(&mut self) {
         self.backoff = self.backoff.saturating_sub(1);
-        self.idle = if self.waiting.is_empty() || is_leader { 0 } else { self.idle.saturating_add(1) };
+        self.idle = if self.waiting.is_empty() { 0 } else { self.idle.saturating_add(1) };
     }
 
     /// Returns the next batch of unsent proposals, preceded by the sequence number of its first one. The
@@ -137,12 +136,13 @@ impl Proposals {
         (first, batch)
     }
 
-    fn has_unsent(&self) -> bool {
-        self.sent < self.waiting.len()
+    /// Returns the sequence number of the newest proposal, unless that is applied.
+    fn last_waiting(&self) -> Option<u64> {
+        if self.waiting.is_empty() { None } else { Some(self.applied_sequence + self.waiting.len() as u64) }
     }
 
     fn may_send(&self) -> bool {
-        self.has_unsent() && self.backoff == 0
+        self.sent < self.waiting.len() && self.backoff == 0
     }
 }
 
@@ -168,9 +168,9 @@ impl Raft {
     /// waiting to be appended, new ones are numbered too and queue behind them.
     #[must_use]
     pub fn proposes_unnumbered(&self) -> bool {
-        matches!(self.state, RoleState::Leader(_))
-            && self.memberships.current().is_alone(self.id)
-            && !self.proposals.has_unsent()
+        let RoleState::Leader(leader) = &self.state else { return false };
+        let is_appended = |last| leader.accepted.get(&self.id).is_some_and(|accepted| accepted.next > last);
+        self.memberships.current().is_alone(self.id) && self.proposals.last_waiting().is_none_or(is_appended)
     }
 
     pub(super) fn propose(&mut self, now: Timestamp, proposals: Vec<Proposal>, outputs: &mut Vec<Output>) {
@@ -194,7 +194,7 @@ impl Raft {
         outputs.push(Output::Refuse { commands, reason });
     }
 
-    /// Appends new proposals, or forwards them to the leader.
+    /// Forwards new proposals to the leader.
     pub(super) fn send_proposals(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         // If forwarded proposals have made no progress for a while, ask the leader whether it has received
         // them.
@@ -211,25 +211,16 @@ impl Raft {
         let term = Some(self.hard_state.term);
         let has_leader_time = self.proposals.clock.is_none_or(|clock| clock.log_time_term == term);
         match (&self.state, self.leader) {
-            (RoleState::Leader(_), _) => self.append_own(now, outputs),
+            (RoleState::Leader(_), _) if self.accepts_proposals() => {
+                let log_time = self.log_time(now);
+                self.forward(self.id, |deadline| log_time.after(deadline.since(time)), outputs);
+            }
+            (RoleState::Leader(_), _) => {}
             (_, Some(leader)) if self.is_boot_id_durable() && has_leader_time => {
                 self.forward(leader, |deadline| now.after(deadline.since(time)), outputs);
             }
             _ => {}
         }
-    }
-
-    fn append_own(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
-        // The entries contain this member's boot id, which other members must not see before it is durable.
-        if !self.accepts_proposals() || !self.is_boot_id_durable() {
-            return;
-        }
-        let (first, proposals) = self.proposals.unsent(self.uncommitted_space());
-        self.proposals.sent += proposals.len();
-        let proposal_id = self.proposal_id_of(self.id, self.proposals.boot);
-        let numbered = proposals.into_iter().zip(first..);
-        let payloads = numbered.map(|(proposal, n)| (proposal_id(n), Payload::Command(proposal.command)));
-        self.append(now, payloads, outputs);
     }
 
     /// Sends the leader all proposals that are not sent yet.
@@ -261,7 +252,7 @@ impl Raft {
         }
     }
 
-    /// Appends the proposals that another member has forwarded. The leader accepts them only in order, and
+    /// Appends the proposals that a member has forwarded. The leader accepts them only in order, and
     /// skips any that it has already accepted in this term.
     #[expect(clippy::too_many_arguments, reason = "they are the message's fields")]
     pub(super) fn handle_forward(
@@ -275,7 +266,8 @@ impl Raft {
         deadline: Option<Timestamp>,
         outputs: &mut Vec<Output>,
     ) {
-        let is_member = self.memberships.current().contains(from);
+        // A leader that removes itself works until that change is committed.
+        let is_member = from == self.id || self.memberships.current().contains(from);
         let RoleState::Leader(leader) = &self.state else { return };
 
         // Sequence numbers start again when a member restarts. So disregard what was accepted from an earlier
@@ -301,17 +293,16 @@ impl Raft {
         // size.
         let mut space = self.uncommitted_space();
         let is_idle = self.log.bytes_after(self.committed) == 0;
-        let proposal_id = self.proposal_id_of(from, boot);
         let mut taken = Vec::new();
         let mut is_full = false;
-        for (Command(command), number) in commands.into_iter().zip(first..).skip_while(|(_, n)| *n < next) {
+        for (Command(command), sequence) in commands.into_iter().zip(first..).skip_while(|(_, n)| *n < next) {
             let bytes = PROPOSAL_BYTES + command.len() as u64;
             is_full = bytes > space && !(is_idle && taken.is_empty());
             if is_full {
                 break;
             }
             space = space.saturating_sub(bytes);
-            taken.push((proposal_id(number), Payload::Command(command)));
+            taken.push((Some(ProposalId { member: from, boot, sequence }), Payload::Command(command)));
         }
 
         let next = next + taken.len() as u64;
@@ -338,8 +329,7 @@ impl Raft {
     }
 
     pub(super) fn tick_callers(&mut self) {
-        let is_leader = matches!(self.state, RoleState::Leader(_));
-        self.proposals.tick(is_leader);
+        self.proposals.tick();
         self.reads.tick(self.config.election_ticks_min);
         self.requests.tick();
     }
@@ -370,9 +360,5 @@ impl Raft {
         let RoleState::Leader(leader) = &self.state else { return false };
         let is_full = self.uncommitted_space() == 0;
         leader.transfer.is_none() && !is_full
-    }
-
-    fn proposal_id_of(&self, member: MemberId, boot: BootId) -> impl Fn(u64) -> Option<ProposalId> + use<> {
-        move |sequence| Some(ProposalId { member, boot, sequence })
     }
 }

@@ -97,7 +97,8 @@ impl Raft {
         term: Term,
         message: &Message,
     ) -> Result<(), &'static str> {
-        if to != self.id || from == self.id {
+        let is_forwarding = matches!(message, Message::Forward { .. } | Message::ForwardAnswer { .. });
+        if to != self.id || (from == self.id && !is_forwarding) {
             return Err("the message is for another member");
         }
         if term.get() > COUNTER_MAX {

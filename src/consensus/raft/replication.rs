@@ -201,6 +201,10 @@ impl Raft {
             progress.probe(progress.matched.next());
         }
 
+        if let RoleState::Candidate(candidacy) = &mut self.state {
+            candidacy.backers.remove(&member);
+        }
+
         if self.leader == Some(member) {
             self.handle_leader_disconnect();
         }

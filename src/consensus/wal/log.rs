@@ -69,6 +69,8 @@ pub struct Wal {
     pub(super) durable: Arc<DurablePosition>,
     pub(super) pool: SegmentPool,
     pub(super) payload_bytes_max: usize,
+    /// Whether [`Wal::require_full_size`] was called.
+    pub(super) needs_full_size: bool,
     /// The latest request to discard old entries, made by [`Wal::release`].
     release_request: ReleaseRequest,
     /// True if the last record is an end marker: an empty record which proves that all earlier ones were
@@ -118,16 +120,32 @@ impl Wal {
         identity: Identity,
         snapshot: Option<EntryId>,
     ) -> Result<Self, WalError> {
+        // A snapshot may be of any size, so its log needs the full reserve for deletes from the start.
+        let first_bytes_max = if snapshot.is_some() { u32::MAX } else { FIRST_SEGMENT_BYTES };
+        Self::create_with(disk, config, identity, snapshot, first_bytes_max)
+    }
+
+    /// Creates an empty log like [`Wal::create`], but does not begin with small segments.
+    pub(crate) fn create_full_size(
+        disk: Arc<dyn Disk>,
+        config: WalConfig,
+        identity: Identity,
+    ) -> Result<Self, WalError> {
+        Self::create_with(disk, config, identity, None, u32::MAX)
+    }
+
+    fn create_with(
+        disk: Arc<dyn Disk>,
+        config: WalConfig,
+        identity: Identity,
+        snapshot: Option<EntryId>,
+        first_bytes_max: u32,
+    ) -> Result<Self, WalError> {
         let files = Files(disk);
         Recovery::scan_files(files.clone())?.clear_for_new_log()?;
 
         let allocator = SegmentAllocator::new(files, identity, config);
-        // A snapshot may be of any size, so its log needs the full reserve for deletes from the start.
-        let mut first_bytes = allocator.segment_bytes;
-        if snapshot.is_none() {
-            first_bytes = first_bytes.min(FIRST_SEGMENT_BYTES);
-        }
-        let active = allocator.create(1, first_bytes)?;
+        let active = allocator.create(1, allocator.segment_bytes.min(first_bytes_max))?;
 
         let hard_state = snapshot.map(|covered| HardState { term: covered.term, ..HardState::default() });
         let state = LogState::after(snapshot.unwrap_or_default(), hard_state, snapshot);
@@ -171,6 +189,7 @@ impl Wal {
             active,
             unsynced: Vec::new(),
             payload_bytes_max: payload_space - record::HEADER_BYTES,
+            needs_full_size: false,
             has_end_marker,
             buffer: Vec::new(),
             hints_from: None,
@@ -205,19 +224,13 @@ impl Wal {
 
         // Update a copy of the state, so that nothing changes if the write fails.
         let mut state = self.state.clone();
-        let is_replaced = match state.apply(data) {
-            Ok(is_replaced) => is_replaced,
-            Err(reason) => panic!("{reason}: {:?} after {:?}", data, self.state.last()),
-        };
+        if let Err(reason) = state.apply(data) {
+            panic!("{reason}: {:?} after {:?}", data, self.state.last());
+        }
         self.write(watermark)?;
         self.state = state;
         self.has_end_marker = false;
         self.hints_from = None;
-
-        // A peer's snapshot has replaced the log, which now needs its full reserve, as in `create`.
-        if is_replaced && self.active.bytes < self.pool.full_bytes() {
-            self.pool.ask_for(self.pool.full_bytes());
-        }
         Ok(())
     }
 

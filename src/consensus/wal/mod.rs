@@ -12,7 +12,7 @@
 //! - A *segment* is a preallocated file that contains records. Its name is its *sequence number*. New records
 //!   go to the *active* segment. When that is full, it is *sealed*, and the log continues in a *spare*: an
 //!   empty segment that was prepared in advance. A sealed segment is *released* when a snapshot has made it
-//!   unnecessary. The segments of a new log start small, and grow to their configured size.
+//!   unnecessary. The segments of a standalone store start small, and grow to their configured size.
 //! - The *hard state* is what Raft must remember besides the entries, such as its term and vote.
 //! - A *snapshot mark* is a note in a record that a snapshot covers the log up to a certain entry.
 //! - The *opening record* is the first record of a segment. It repeats the state that would otherwise be lost

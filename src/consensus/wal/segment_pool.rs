@@ -2,7 +2,7 @@
 //! spare is either a new file, or is recycled from a segment that the log has released because it no longer
 //! needs it.
 //!
-//! Each new file is twice as large as the one before, up to the configured size. So a small store takes little space,
+//! Without a cluster, each new file is twice as large as the one before, up to the configured size. So a small store takes little space,
 //! and the space that it holds in reserve for deletes grows with the data that there is to delete. If a record is too
 //! large for the spares, a larger one is added, and the log passes through the others. They are never removed first,
 //! because on a full disk they could not be replaced.
@@ -182,6 +182,16 @@ impl SegmentPool {
         }
     }
 
+    /// Gives all new files the full size.
+    pub(super) fn skip_small_sizes(&mut self) {
+        self.next_bytes = self.full_bytes();
+    }
+
+    /// Returns why the last attempt to create a spare of any size has failed, if it has.
+    pub(super) fn failure(&self) -> Option<&str> {
+        self.failed.as_deref().or(self.failed_to_grow.as_deref())
+    }
+
     /// The size of the segments of a log that has stopped growing.
     pub(super) fn full_bytes(&self) -> u32 {
         self.allocator.segment_bytes
@@ -314,8 +324,7 @@ impl SegmentPool {
 
     /// Builds the error to return when a spare segment is needed but none is available.
     pub(super) fn no_space(&self) -> WalError {
-        let why = self.failed.clone().or_else(|| self.failed_to_grow.clone());
-        let why = why.unwrap_or_else(|| "no spare segment is ready".to_owned());
+        let why = self.failure().unwrap_or("no spare segment is ready").to_owned();
         WalError::NoSpace { path: self.allocator.files.path(&name_of(self.next_sequence)), why }
     }
 

@@ -22,6 +22,18 @@ pub enum WriteClass {
 }
 
 impl Wal {
+    /// From now on, accepts ordinary writes only while the log has a segment of the full size. Room for a small
+    /// write is then room for any, so a leader can tell from a follower's report what that follower can store.
+    pub(crate) fn require_full_size(&mut self) {
+        self.needs_full_size = true;
+        self.pool.skip_small_sizes();
+    }
+
+    /// Whether the last attempt to prepare a segment has failed.
+    pub(crate) fn has_spare_failed(&self) -> bool {
+        self.pool.failure().is_some()
+    }
+
     /// Checks that a record with `payload_bytes` of payload can be appended. Call this before proposing a
     /// write to Raft. If a spare segment is needed, this creates one, or waits for the thread that is
     /// creating it.
@@ -153,8 +165,12 @@ impl Wal {
     /// is enough for it.
     fn spare_bytes_for(&self, payload_bytes: usize, reserve: WriteClass) -> u32 {
         let to_fit = if self.active.fits(payload_bytes) { 0 } else { segment_bytes_for(payload_bytes) };
-        let with_reserve =
-            payload_bytes.saturating_mul(SEGMENT_PER_RECORD_MIN).min(self.pool.full_bytes() as usize) as u32;
+        let full_bytes = self.pool.full_bytes();
+        let with_reserve = if self.needs_full_size {
+            full_bytes
+        } else {
+            payload_bytes.saturating_mul(SEGMENT_PER_RECORD_MIN).min(full_bytes as usize) as u32
+        };
         if reserve == WriteClass::Ordinary && with_reserve > self.active.bytes {
             return to_fit.max(with_reserve);
         }

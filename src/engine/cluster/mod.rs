@@ -39,6 +39,7 @@
 //! | --- | --- |
 //! | `spinney-core` | ticks, and the events that other threads leave behind ([`driver::threads`]) |
 //! | `spinney-disk` | syncs of the log, one at a time |
+//! | `spinney-pulse` | keepalives, while the driver is busy ([`driver::pulse`]) |
 //! | `spinney-jobs` | two threads that create log segments and snapshots |
 //! | `spinney-probe` | one request for the profile of the server at one address ([`discovery`]) |
 //! | `spinney-join` | a request to be added to the cluster ([`join::request`]) |

@@ -12,7 +12,7 @@
 //! | thread | runs |
 //! | --- | --- |
 //! | a caller's | its own write, if there is no concurrent one ([`write_queue`]) |
-//! | `spinney` | batches of queued writes, and expiry when a key is due |
+//! | `spinney` | batches of queued writes, expiry when a key is due, and retries while the disk is full |
 //! | `spinney-log` | two threads for new segments and snapshots ([`disk_threads`]) |
 //! | `spinney-sync` | delayed syncs, with `Durability::Process` |
 //! | `spinney-watch` | slow watchers, while there are any, and the callbacks of subscriptions |
@@ -81,6 +81,8 @@ pub(crate) struct StandaloneEngine {
     /// If expiring keys has failed, for example because the log was full, the worker does not retry before
     /// this timestamp, in milliseconds on the store's clock.
     expire_after: AtomicU64,
+    /// The timestamp at which the worker checks whether a full disk has space again, or 0 if it is not full.
+    retry_at: AtomicU64,
     /// The log index of the last applied entry. `term` is the term of that entry.
     applied: AtomicU64,
     term: AtomicU64,
@@ -184,7 +186,7 @@ impl StandaloneEngine {
     /// Runs the worker thread: writes a batch whenever writes are queued or keys are due to expire.
     fn run_worker(&self) {
         let mut batch = Vec::new();
-        while self.queue.wait_for_work(|| self.next_expiry()) {
+        while self.queue.wait_for_work(|| self.next_timer()) {
             self.write_queued(&mut batch);
             // Callers that have just received a result often write again right away. Yield, so that those
             // writes can join the next batch.
@@ -195,10 +197,16 @@ impl StandaloneEngine {
         self.wait_for_log_space(&mut self.queue.lock_writer());
     }
 
-    fn next_expiry(&self) -> Option<Instant> {
-        let wake = self.tree().next_wake()?;
+    /// Returns when the worker has to expire keys, or to look for free space.
+    fn next_timer(&self) -> Option<Instant> {
         let after = Timestamp::new(self.expire_after.load(Ordering::Relaxed));
-        Some(self.shared.clock.instant_of(wake.max(after)))
+        let expiry = self.tree().next_wake().map(|wake| wake.max(after));
+        let timer = expiry.into_iter().chain(self.retry_time()).min()?;
+        Some(self.shared.clock.instant_of(timer))
+    }
+
+    fn retry_time(&self) -> Option<Timestamp> {
+        Some(self.retry_at.load(Ordering::Relaxed)).filter(|time| *time != 0).map(Timestamp::new)
     }
 
     /// Writes one batch from the queue. If the queue is empty, expires the keys that are due. `batch` is an empty
@@ -215,6 +223,10 @@ impl StandaloneEngine {
             self.write_batch(&mut writer, batch.drain(..));
         } else if self.shared.state.is_anything_due(self.now()) {
             self.expire(&mut writer);
+        }
+
+        if self.retry_time().is_some_and(|time| time <= self.now()) {
+            self.retry(&mut writer);
         }
     }
 

@@ -133,6 +133,7 @@ impl StandaloneEngine {
             published: PublishedStatus::default(),
             job_ended: Condvar::new(),
             expire_after: AtomicU64::new(0),
+            retry_at: AtomicU64::new(0),
             applied: AtomicU64::new(0),
             term: AtomicU64::new(0),
             is_quick: AtomicBool::new(true),

@@ -125,9 +125,10 @@ impl StandaloneEngine {
             add(ProblemKind::SnapshotFailed, format!("the last snapshot failed: {why}"));
         }
         if let Some(failure) = failure {
-            add(ProblemKind::LogFailed, format!("nothing can be written: {}", explain(failure)));
+            let kind = if is_log_removed { ProblemKind::LogRemoved } else { ProblemKind::LogFailed };
+            add(kind, format!("nothing can be written: {}", explain(failure)));
         } else if is_log_removed {
-            add(ProblemKind::LogFailed, "nothing can be written: the data directory was removed".to_owned());
+            add(ProblemKind::LogRemoved, "nothing can be written: the data directory was removed".to_owned());
         } else if replica.raft().role() != Role::Leader {
             let text = "the disk is full: the store is read-only until there is free space";
             add(ProblemKind::DiskFull, text.to_owned());

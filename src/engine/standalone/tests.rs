@@ -33,7 +33,7 @@ fn keys_that_become_due_during_an_expiry_are_not_postponed() {
 
     assert!(engine.tree().get("/1").is_err(), "the first key has expired");
     let next_timer = engine.tree().next_wake().unwrap();
-    assert_eq!(engine.next_expiry(), Some(engine.shared.clock.instant_of(next_timer)));
+    assert_eq!(engine.next_timer(), Some(engine.shared.clock.instant_of(next_timer)));
     engine.close();
 }
 

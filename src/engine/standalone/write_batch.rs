@@ -39,6 +39,9 @@ use crate::state::watch::CatchUp;
 const EXPIRY_PAUSE_MIN: Duration = Duration::from_millis(5);
 const EXPIRY_PAUSE_MAX: Duration = Duration::from_millis(500);
 
+/// Interval at which a store with a full disk looks for free space.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
 /// If the last batch took no longer than this, a server thread may perform the next write itself instead of
 /// queuing it.
 const QUICK_BATCH_MAX: Duration = Duration::from_millis(2);
@@ -306,13 +309,26 @@ impl StandaloneEngine {
         }
 
         #[cfg(feature = "tracing")]
-        {
-            let (_, problems) = self.log_status_of(writer);
-            writer.traced.trace(problems, writer.now.running);
-        }
+        self.trace_problems(writer);
         if let Some(began) = began {
             self.is_quick.store(Clock::since(began) <= QUICK_BATCH_MAX, Ordering::Relaxed);
         }
+    }
+
+    #[cfg(feature = "tracing")]
+    fn trace_problems(&self, writer: &mut Writer) {
+        let (_, problems) = self.log_status_of(writer);
+        writer.traced.trace(problems, writer.now.running);
+    }
+
+    /// Tries again what has failed for lack of space, so that the store recovers without a write.
+    pub(super) fn retry(&self, writer: &mut Writer) {
+        self.retry_at.store(0, Ordering::Relaxed);
+        writer.read_clock(self);
+        let _ = self.begin_term(writer);
+        self.finish(writer);
+        #[cfg(feature = "tracing")]
+        self.trace_problems(writer);
     }
 
     /// Expires the keys that are due. If the log has no space for that, tries again later.
@@ -399,6 +415,11 @@ impl StandaloneEngine {
             && writer.replica.has_unsynced()
         {
             threads.request_sync();
+        }
+        if writer.replica.needs_retry() && self.retry_time().is_none() {
+            let time = self.now().after(RETRY_PAUSE);
+            self.retry_at.store(time.get(), Ordering::Relaxed);
+            self.queue.set_timer(self.shared.clock.instant_of(time));
         }
         self.published.mark_idle();
     }

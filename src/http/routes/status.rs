@@ -9,7 +9,6 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::base::model::ids::{Timestamp, millis};
-use crate::base::problem::ProblemKind;
 use crate::compat::{json_writer, url};
 use crate::error::Error;
 use crate::http::ETCD_VERSION;
@@ -22,6 +21,9 @@ use crate::store::Store;
 
 /// `/health` reports this member as unhealthy if the leader takes longer than this to confirm a read.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A member with a slow disk gets at most this much more time for that read.
+const SYNC_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Handles a request to the monitoring endpoint that `report` selects.
 pub(crate) async fn handle(context: &ApiContext, parts: &Parts, report: StatusRoute) -> ApiResponse {
@@ -91,7 +93,7 @@ pub(crate) fn unhealthy(reason: &str) -> ApiResponse {
 }
 
 /// Returns why a write through this member would fail, or `None` if the member is healthy. In a cluster, a
-/// linearizable read must succeed within [`HEALTH_TIMEOUT`], and the leader must accept new data.
+/// linearizable read must succeed, and the leader must accept and commit new data.
 async fn why_unhealthy(context: &ApiContext, uri: &Uri) -> Option<String> {
     let excludes_space = query_values(uri, "exclude").iter().any(|alarm| alarm == "NOSPACE");
     let reason = context.read_state(if excludes_space { log_failure } else { Store::why_read_only }).await;
@@ -102,25 +104,30 @@ async fn why_unhealthy(context: &ApiContext, uri: &Uri) -> Option<String> {
     if is_serializable(uri) {
         return None;
     }
+    if let Some(why) = context.store().engine().why_stalled() {
+        return Some(why);
+    }
     why_no_linearizable_read(context).await
 }
 
 /// Returns why the data on disk can no longer be trusted, if writing the log has failed.
 pub(super) fn log_failure(store: &Store) -> Option<String> {
     let problems = store.engine().problems();
-    let failure = problems.into_iter().find(|problem| problem.kind == ProblemKind::LogFailed)?;
+    let failure = problems.into_iter().find(|problem| problem.kind.is_log_failure())?;
     Some(failure.text)
 }
 
-/// Tries a linearizable read, and returns the reason if it does not succeed within [`HEALTH_TIMEOUT`].
+/// Tries a linearizable read, and returns the reason if it does not succeed in time.
 pub(super) async fn why_no_linearizable_read(context: &ApiContext) -> Option<String> {
     // A store without a cluster has no leader to ask.
     let read = context.store().linearizable_read()?;
-    match timeout(HEALTH_TIMEOUT, read).await {
+    // The read waits until this member has stored the committed entries, which can take two syncs.
+    let limit = HEALTH_TIMEOUT + (2 * context.store().engine().sync_time()).min(SYNC_WAIT_MAX);
+    match timeout(limit, read).await {
         Ok(Ok(())) => None,
         Ok(Err(Error::Unavailable { cause, .. })) => Some(cause.to_string()),
         Ok(Err(error)) => Some(error.to_string()),
-        Err(_) => Some(format!("no leader has answered within {} s", HEALTH_TIMEOUT.as_secs())),
+        Err(_) => Some(format!("no leader has answered within {} s", limit.as_secs())),
     }
 }
 

@@ -9,8 +9,8 @@
 //!   a proposal, a Forward ──►   accepted    blocked until a flush finds space  refused
 //!   an Append             ──►   accepted    entries dropped, leader told       entries dropped, leader told
 //! ```
-//! A full log accepts only commands that free space, such as deletes. A leader whose log is full transfers
-//! leadership to a member with space, and blocks other writes until then. If too few members have space, the
+//! A full log accepts only commands that free space, such as deletes. A leader whose log is full is
+//! replaced by a member with space, and blocks other writes until then. If too few members have space, the
 //! leader refuses these writes, and reports the reason to all members.
 
 use std::collections::VecDeque;
@@ -21,7 +21,7 @@ use super::step::answer;
 use super::{CallerAnswer, Outputs, Replica};
 use crate::base::model::codec;
 use crate::base::model::entry::{Entry, Payload};
-use crate::base::model::ids::Timestamp;
+use crate::base::model::ids::{Term, Timestamp};
 use crate::consensus::raft::{self, Envelope, Message, ProposalError, Role};
 use crate::consensus::wal::WriteClass;
 use crate::state::tree;
@@ -33,6 +33,14 @@ const ENTRY_BYTES: usize = 80;
 /// A proposal and the token that identifies its caller. The token is `None` if the replica made the proposal
 /// itself, to expire keys.
 type Proposed = (Option<u64>, raft::Proposal);
+
+/// An entry for which a follower has no space.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct MissingEntry {
+    pub(super) bytes: usize,
+    /// The term of the leader that has sent it. A later leader may not have the entry.
+    pub(super) term: Term,
+}
 
 /// Proposals that wait for space, in the order of their arrival.
 #[derive(Debug, Default)]
@@ -74,7 +82,7 @@ impl Replica {
     pub(super) fn receive(&mut self, now: Timestamp, mut envelope: Envelope, outputs: &mut dyn Outputs) {
         let mut reserve = WriteClass::Ordinary;
 
-        // A leader checks the writes that a follower forwards in the same way as its own.
+        // A leader checks all writes here, because it forwards its own to itself.
         if let Message::Forward { commands, .. } = &mut envelope.message
             && self.raft.role() == Role::Leader
         {
@@ -121,25 +129,25 @@ impl Replica {
             }
         }
 
-        if let Message::Append { .. } = envelope.message {
-            self.report_space(now, missing_bytes, outputs);
+        if missing_bytes > 0 {
+            self.set_missing(now, Some(MissingEntry { bytes: missing_bytes, term: envelope.term }), outputs);
         }
         self.step_raft(now, raft::Input::Receive(envelope), outputs);
     }
 
     /// Tells the leader, through the Raft core, when this follower runs out of log space and when it has
     /// space again. Otherwise the leader would resend the same entry after every reply.
-    ///
-    /// `missing_bytes` is the size of the entry that did not fit, or 0 if there was no such entry.
-    fn report_space(&mut self, now: Timestamp, missing_bytes: usize, outputs: &mut dyn Outputs) {
-        let was_short = self.missing_bytes > 0;
-        if missing_bytes > 0 || !was_short || self.has_space_to_follow(self.missing_bytes) {
-            self.missing_bytes = missing_bytes;
-        }
-        let is_short = self.missing_bytes > 0;
-        if is_short != was_short {
-            let backlog = if is_short { u64::MAX } else { 0 };
-            self.step_raft(now, raft::Input::Backlog(backlog), outputs);
+    fn set_missing(&mut self, now: Timestamp, missing: Option<MissingEntry>, outputs: &mut dyn Outputs) {
+        self.missing = missing;
+        let backlog = if missing.is_some() { u64::MAX } else { 0 };
+        self.step_raft(now, raft::Input::Backlog(backlog), outputs);
+    }
+
+    /// Lets the leader send entries again if the missing one fits now, or its leader is gone.
+    pub(super) fn check_missing(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
+        let Some(MissingEntry { bytes, term }) = self.missing else { return };
+        if term < self.raft.hard_state().term || self.has_space_to_follow(bytes) {
+            self.set_missing(now, None, outputs);
         }
     }
 
@@ -195,8 +203,9 @@ impl Replica {
             Availability::Full(why) if bytes > self.record_bytes_max() => Availability::Full(why),
             Availability::Full(why) if leads => {
                 self.note_refusal(bytes);
-                // If a member with space can take over as leader, hold the proposal for that member.
-                if self.raft.can_hand_over() { Availability::NotYet } else { Availability::Full(why) }
+                // If a member with space will take over as leader, hold the proposal for that member.
+                let is_replaced = self.raft.can_hand_over() && !self.has_space_for_small_write();
+                if is_replaced { Availability::NotYet } else { Availability::Full(why) }
             }
             Availability::Ready if leads => {
                 self.why_no_quorum().map_or(Availability::Ready, Availability::Full)

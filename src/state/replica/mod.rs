@@ -28,7 +28,7 @@
 //! - The owner receives results during the step ([`Outputs::observer`]). It also supplies the commands that
 //!   it still holds in memory, so that they need not be decoded from their entries.
 //! - There are no ticks on which to measure the free space in the log. Instead, measuring starts when a write
-//!   is refused, and is repeated until there is space again.
+//!   is refused, and the owner flushes from time to time while [`Replica::needs_retry`] is true.
 //!
 //! # Terms
 //!
@@ -50,6 +50,7 @@
 //! | How do committed commands run, and when do watchers learn of them? | `apply`, `state_machine` |
 //! | Which writes are refused or delayed when the log or the disk is full? | `admission` |
 //! | How long may the log become, and which members have space? | `log_space`, `space_watch` |
+//! | Why do writes make no progress? | `stalls` |
 //! | When is a snapshot taken, sent, received and installed? | `snapshots`, `snapshot_content` |
 //! | How does a removed member go on as a new one? | `rejoin` |
 //! | What do members compare to detect that their logs have diverged? | `log_marks` |
@@ -80,6 +81,7 @@ mod rejoin;
 pub(crate) mod snapshot_content;
 mod snapshots;
 mod space_watch;
+mod stalls;
 mod state_machine;
 mod step;
 pub(crate) mod tree_lock;
@@ -201,7 +203,7 @@ pub enum Input {
         /// Request for the leader.
         request: Request,
     },
-    /// A peer has reported whether its log has free space. The owner only needs to pass reports that [have
+    /// A peer has reported whether its log has free space, and makes progress. The owner only needs to pass reports that [have
     /// changed](Replica::is_new_report).
     Space {
         /// Sender of the report.
@@ -336,11 +338,11 @@ pub struct Replica {
     proposals: waiting_callers::WaitingCallers,
     snapshots: snapshots::Snapshots,
     blocked: admission::BlockedProposals,
-    /// Size of the leader's entry that did not fit into this member's log, or 0 if there is space. While it
-    /// is not 0, the leader is asked to send no entries.
-    missing_bytes: usize,
+    /// The leader's entry that did not fit into this member's log. Until it does, the leader is asked to send no
+    /// entries.
+    missing: Option<admission::MissingEntry>,
     space_watch: space_watch::SpaceWatch,
-    /// The latest report of each peer that is short of log space. Peers that report no problem are left out.
+    /// The latest report of each peer that is short of log space or stalls. Peers that report no problem are left out.
     reports: BTreeMap<MemberId, SpaceReport>,
     /// The error with which the log has failed. Once it is set, nothing more is written.
     failure: Option<Arc<WalError>>,

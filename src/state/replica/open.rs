@@ -143,7 +143,7 @@ impl UnopenedReplica {
     pub fn open(self) -> Result<Replica, WalError> {
         let Self { mut replica, disk, recovery } = self;
         let wal = match recovery.identity() {
-            None => Wal::create(Arc::clone(&disk), replica.config.wal, replica.identity, None)?,
+            None => Wal::create_full_size(Arc::clone(&disk), replica.config.wal, replica.identity)?,
             Some(_) => recovery.into_wal(replica.config.wal)?,
         };
         replica.attach_log(wal)?;
@@ -226,7 +226,7 @@ impl Replica {
             proposals: WaitingCallers::new(identity.member, raft.boot()),
             snapshots: Snapshots::new(snapshot),
             blocked: BlockedProposals::default(),
-            missing_bytes: 0,
+            missing: None,
             space_watch: Default::default(),
             reports: BTreeMap::new(),
             raft,
@@ -245,6 +245,10 @@ impl Replica {
     /// Gives the replica its log, which must be the one that its state was recovered from.
     pub(crate) fn attach_log(&mut self, wal: Wal) -> Result<(), WalError> {
         let wal = self.wal.insert(wal);
+        if !self.config.is_standalone {
+            // The log may still be small if 0.5 or a standalone store has created it.
+            wal.require_full_size();
+        }
         self.lag_file = LagFile::open(&**wal.disk())?;
         Ok(())
     }

@@ -78,7 +78,7 @@ impl Replica {
         self.writes = Default::default();
         self.space_watch = Default::default();
         self.reports.clear();
-        self.missing_bytes = 0;
+        self.missing = None;
 
         super::open::remove_other_snapshots(&disk, applied)
     }

@@ -53,6 +53,9 @@ pub(super) struct Snapshots {
     is_cancelled: Arc<AtomicBool>,
     /// The snapshot that is arriving from the leader: its last entry, and the partly written file.
     receiving: Option<(EntryId, SnapshotReceiver)>,
+    /// Why the leader's snapshot could not be stored, and the last applied entry at that time. The error holds until
+    /// more is applied.
+    receive_error: Option<(EntryId, String)>,
     /// Whether a received snapshot is being checked. Its file must not be changed then.
     is_checking: bool,
     /// A received snapshot that has passed its check, with its last entry. Unless the Raft core installs it
@@ -75,6 +78,7 @@ impl Snapshots {
             released: LogIndex::default(),
             is_cancelled: Arc::default(),
             receiving: None,
+            receive_error: None,
             is_checking: false,
             checked: None,
         }
@@ -101,6 +105,10 @@ impl Snapshots {
     /// Stores the current time of the monotonic clock, which decides when failed jobs are retried.
     pub(super) fn set_time(&mut self, now: Duration) {
         self.now = now;
+    }
+
+    pub(super) fn now(&self) -> Duration {
+        self.now
     }
 
     /// Lets the next attempt to prepare a segment start without a pause.
@@ -251,9 +259,9 @@ impl Replica {
                 self.snapshots.checked = Some((snapshot, checked));
                 Some(raft::Input::SnapshotStored { snapshot, membership, time, applied_sequence })
             }
-            JobOutcome::Checked(snapshot, Err(_)) => {
+            JobOutcome::Checked(snapshot, Err(error)) => {
                 self.snapshots.is_checking = false;
-                Some(raft::Input::ChunkStored { snapshot, offset: 0 })
+                self.fail_to_store(snapshot, &error)
             }
         }
     }
@@ -418,15 +426,14 @@ impl Replica {
             Some((of, received)) if of == snapshot && received.offset() == offset => received,
             _ if offset == 0 => match SnapshotReceiver::create(self.disk(), snapshot.index) {
                 Ok(received) => received,
-                Err(_) => return Some(raft::Input::ChunkStored { snapshot, offset: 0 }),
+                Err(error) => return self.fail_to_store(snapshot, &error),
             },
             // This chunk does not continue the current transfer, so ask the leader to start again.
             _ => return Some(raft::Input::ChunkStored { snapshot, offset: 0 }),
         };
 
-        if received.write(bytes).is_err() {
-            // The write can fail if the disk is full, for example. The leader will offer the snapshot again.
-            return Some(raft::Input::ChunkStored { snapshot, offset: 0 });
+        if let Err(error) = received.write(bytes) {
+            return self.fail_to_store(snapshot, &error);
         }
 
         let offset = received.offset();
@@ -439,6 +446,24 @@ impl Replica {
             self.snapshots.receiving = Some((snapshot, received));
         }
         Some(raft::Input::ChunkStored { snapshot, offset })
+    }
+
+    /// Gives up receiving `snapshot`, for example because the disk is full. The leader will offer it again.
+    fn fail_to_store(&mut self, snapshot: EntryId, error: &WalError) -> Option<raft::Input> {
+        if matches!(error, WalError::NoSpace { .. }) {
+            self.snapshots.receive_error = Some((self.replicated.applied, error.to_string()));
+        }
+        Some(raft::Input::ChunkStored { snapshot, offset: 0 })
+    }
+
+    /// Returns the reason if this member is behind because its disk has no space for the leader's snapshot.
+    pub(super) fn why_snapshot_not_stored(&self) -> Option<String> {
+        let (_, why) =
+            self.snapshots.receive_error.as_ref().filter(|(at, _)| *at == self.replicated.applied)?;
+        Some(format!(
+            "member {} cannot store the leader's snapshot: {why}",
+            self.name_of(self.identity.member)
+        ))
     }
 
     /// Replaces the tree and all other applied state with the snapshot that was just received and verified.

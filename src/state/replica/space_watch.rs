@@ -1,10 +1,12 @@
 //! Tracks which members have space in their logs.
 //!
-//! Each member measures its own log on every tick, and attaches the result to its messages. A leader uses
-//! these reports to hand over to a member with space, or to tell callers why their writes are refused.
+//! Each member measures its own log on every tick, and attaches the result to its messages. From these
+//! reports, followers know when to replace a leader, and callers learn why their writes are refused.
+
+use std::time::Duration;
 
 use super::log_space::Availability;
-use super::wire::SpaceReport;
+use super::wire::{SpaceReport, StallReport};
 use super::{Outputs, Replica};
 use crate::base::model::ids::{MemberId, Timestamp};
 use crate::consensus::raft::{self, LogSpace, Role};
@@ -25,6 +27,10 @@ const TIMEOUTS_TO_WAIT: u32 = 10;
 /// that keeps filling up would move the leadership each time.
 const SPACE_TICKS: u32 = 100;
 
+/// A standalone store counts as full for at most this long after it has refused a write. Smaller writes may still
+/// fit, and one large write must not make the store unhealthy for ever.
+const REFUSAL_TIME: Duration = Duration::from_secs(5);
+
 /// Number of ticks between checks that the log's files still exist. A sync would notice that they were
 /// deleted, but an idle member does not sync.
 const PRESENCE_TICKS: u32 = 100;
@@ -34,8 +40,10 @@ const PRESENCE_TICKS: u32 = 100;
 pub(super) struct SpaceWatch {
     /// Number of ticks since the last check that the log's files still exist.
     unchecked_ticks: u32,
-    /// Size of the largest proposal that did not fit into the log. Reset to 0 once the log has space for it.
+    /// Size of the last write that a standalone store has refused, and the monotonic time of that. Reset to 0
+    /// once the log has space for it.
     refused_bytes: usize,
+    refused_at: Duration,
     /// Number of ticks for which writes have waited for space.
     blocked_ticks: u32,
     /// Number of ticks for which the log has had space.
@@ -67,6 +75,8 @@ impl Replica {
             }
         }
 
+        self.check_missing(now, outputs);
+
         // Report a full log at once, but withdraw that report only after the log has had space for a while.
         self.measure_space();
         let watch = &mut self.space_watch;
@@ -75,21 +85,21 @@ impl Replica {
         }
         watch.report.is_waiting = watch.blocked_ticks > 0;
 
-        // If writes are only waiting briefly, tell Raft that there is enough space, so that it does not
-        // transfer leadership.
+        // If writes are only waiting briefly, tell Raft that there is enough space, so that the
+        // leader stays.
         let space = if watch.report.full.is_some() { LogSpace::Full } else { LogSpace::Enough };
         self.note_space(now, self.identity.member, space, outputs);
         self.space_watch.report.refusal = self.why_refused();
+        self.space_watch.report.stall = self.stall_report();
         self.drop_outdated_reports(now, outputs);
     }
 
-    /// Records that a proposal of `bytes` bytes did not fit, so that the log counts as full until it has that
-    /// much space.
+    /// Records that a standalone store has refused a write of `bytes` bytes. It has no ticks that would notice
+    /// the full log, or retry after a pause.
     pub(super) fn note_refusal(&mut self, bytes: usize) {
-        self.space_watch.refused_bytes = self.space_watch.refused_bytes.max(bytes);
         if self.config.is_standalone {
-            // A standalone store has no ticks that would retry after a pause, so allow a new segment to be
-            // prepared at once.
+            self.space_watch.refused_bytes = bytes;
+            self.space_watch.refused_at = self.snapshots.now();
             self.snapshots.retry_segment();
         }
     }
@@ -101,11 +111,14 @@ impl Replica {
         self.space_watch.report.refusal.get_or_insert(why);
     }
 
-    /// Checks whether the log has space for the largest refused proposal, or at least for a small write, and
+    /// Checks whether the log has space for the write or entry that did not fit, or at least for a small write, and
     /// stores the result in `space_watch`.
     fn measure_space(&mut self) {
-        let bytes = self.space_watch.refused_bytes.clamp(DATA_BYTES, self.record_bytes_max());
-        let space = self.space(bytes, WriteClass::Ordinary);
+        if self.snapshots.now() > self.space_watch.refused_at + REFUSAL_TIME {
+            self.space_watch.refused_bytes = 0;
+        }
+        let needed = self.missing.map_or(self.space_watch.refused_bytes, |missing| missing.bytes);
+        let space = self.space(needed.max(DATA_BYTES), WriteClass::Ordinary);
         let election_ticks = self.config.raft.election_ticks_max;
         let log_bytes = self.log_bytes();
         let watch = &mut self.space_watch;
@@ -139,6 +152,21 @@ impl Replica {
         if self.config.is_standalone && (*refused_bytes > 0 || why_full.is_some()) {
             self.measure_space();
         }
+    }
+
+    /// Whether the log is full, or has failed to create a segment or a snapshot. The owner of a standalone store then
+    /// has to flush about once a second, so that the store notices free space without a write.
+    #[must_use]
+    pub fn needs_retry(&self) -> bool {
+        let Some(wal) = self.wal.as_ref().filter(|_| self.failure.is_none()) else { return false };
+        self.lacks_space()
+            || self.is_waiting_for_term()
+            || wal.has_spare_failed()
+            || self.snapshot_error().is_some()
+    }
+
+    pub(super) fn has_space_for_small_write(&mut self) -> bool {
+        !matches!(self.space(DATA_BYTES, WriteClass::Ordinary), Availability::Full(_))
     }
 
     /// Checks that the log has space to start a Raft term, which a standalone store must do before its first
@@ -203,6 +231,13 @@ impl Replica {
             SpaceReport { is_waiting: true, .. } => LogSpace::Soon,
             _ => LogSpace::Enough,
         };
+        // Followers repeat the refusal of their leader, so it says nothing about them.
+        let refuses = report.refusal.is_some() && self.raft.role() != Role::Leader;
+        let is_stuck = refuses || report.stall != StallReport::default();
+        if self.raft.is_reported_stuck(member) != is_stuck {
+            self.step_raft(now, raft::Input::Stuck { member, is_stuck }, outputs);
+        }
+
         if report == SpaceReport::default() {
             self.reports.remove(&member);
         } else {
@@ -254,13 +289,18 @@ impl Replica {
     }
 
     /// Returns why writes through this member are refused for lack of space: either the leader refuses them,
-    /// or this member cannot store the leader's entries. Returns `None` if neither is the case.
+    /// or this member cannot store the leader's entries or snapshot. Returns `None` if neither is the case.
     #[must_use]
     pub fn why_read_only(&self) -> Option<String> {
         if let Some(why) = self.why_refused() {
             return Some(why);
         }
-        if self.missing_bytes > 0 { self.space_watch.why_full.clone() } else { None }
+        if self.missing.is_some()
+            && let Some(why) = &self.space_watch.why_full
+        {
+            return Some(format!("the log of member {} is full: {why}", self.name_of(self.identity.member)));
+        }
+        self.why_snapshot_not_stored()
     }
 
     /// Describes a lack of log space, on the leader or on this member, that may explain why a write has timed
@@ -284,7 +324,7 @@ impl Replica {
         Some(format!("too few members have space in their logs; {reasons}"))
     }
 
-    fn name_of(&self, member: MemberId) -> String {
+    pub(super) fn name_of(&self, member: MemberId) -> String {
         let contact = self.raft.membership().contacts.get(&member);
         let name = contact.map(|contact| contact.name.clone()).filter(|name| !name.is_empty());
         name.unwrap_or_else(|| member.to_string())

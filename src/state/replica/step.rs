@@ -135,7 +135,7 @@ impl Replica {
 
     /// Returns a job that syncs the new log appends. Pass its result back as [`Input::Synced`]. Returns
     /// `None` if there is nothing to sync, a sync is in progress, or the log has failed.
-    pub(crate) fn begin_sync(&mut self) -> Option<SyncJob> {
+    pub fn begin_sync(&mut self) -> Option<SyncJob> {
         if self.failure.is_some() {
             return None;
         }
@@ -366,17 +366,27 @@ impl Replica {
 
         // Executing an output can step the core again, which appends more outputs. So iterate by position,
         // and leave an empty placeholder where an output is taken out.
+        let mut to_self = Vec::new();
         let mut next = 0;
         while next < raft_outputs.len() {
-            let output = std::mem::replace(&mut raft_outputs[next], raft::Output::Apply(Vec::new()));
-            if let Some(input) = self.execute(output, outputs) {
-                self.raft.step(now, input, &mut raft_outputs);
+            match std::mem::replace(&mut raft_outputs[next], raft::Output::Apply(Vec::new())) {
+                raft::Output::Send { envelope, .. } if envelope.to == envelope.from => to_self.push(envelope),
+                output => {
+                    if let Some(input) = self.execute(output, outputs) {
+                        self.raft.step(now, input, &mut raft_outputs);
+                    }
+                }
             }
             next += 1;
         }
 
         raft_outputs.clear();
         self.raft_outputs = raft_outputs;
+
+        // A leader's own proposals are checked for space only now, when all earlier appends are in the log.
+        for envelope in to_self {
+            self.receive(now, envelope, outputs);
+        }
     }
 
     /// Executes one output of the Raft core. If that has an immediate result, returns it as the core's next

@@ -4,6 +4,7 @@
 //!   version 1   │ envelope │
 //!   version 2   │ envelope │ extras │
 //!   version 3   │ envelope │ extras │ space report │
+//!   version 7   │ envelope │ extras │ space report │ stall report, unless all is well │
 //! ```
 //! The envelope is the Raft message with its sender, receiver and term. A sender appends only the parts that
 //! the peer's version of the protocol understands. The receiver needs no version number, because it decodes
@@ -25,6 +26,10 @@ pub(crate) const VERSION_WITH_EXTRAS: u16 = 2;
 #[cfg(feature = "cluster")]
 pub(crate) const VERSION_WITH_SPACE_REPORT: u16 = 3;
 
+/// First version of the protocol with a [`StallReport`].
+#[cfg(feature = "cluster")]
+pub(crate) const VERSION_WITH_STALL_REPORT: u16 = 7;
+
 /// What a member tells its peers about the free space in its log. The default value means that all is well.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpaceReport {
@@ -34,6 +39,18 @@ pub struct SpaceReport {
     pub is_waiting: bool,
     /// If the sender is the leader and refuses writes for lack of space, the reason that it gives.
     pub refusal: Option<String>,
+    /// Encoded separately after the other fields, because only version 7 and later understand it.
+    #[serde(skip)]
+    pub stall: StallReport,
+}
+
+/// What a member tells its peers if its writes make no progress. The default value means that all is well.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StallReport {
+    /// Whether the sender's syncs take too long.
+    pub is_disk_stalled: bool,
+    /// If the sender is the leader and cannot commit, the reason that it gives.
+    pub why_no_commit: Option<String>,
 }
 
 /// Additional fields that are sent after a Raft message, since version 2 of the protocol.
@@ -71,6 +88,9 @@ pub fn encode(envelope: &Envelope, extras: Option<Extras>) -> Vec<u8> {
         codec::encode_into(&extras, &mut bytes);
         if let Some(space) = &extras.space {
             codec::encode_into(space, &mut bytes);
+            if space.stall != StallReport::default() {
+                codec::encode_into(&space.stall, &mut bytes);
+            }
         }
     }
     bytes
@@ -83,9 +103,13 @@ pub fn decode(bytes: &[u8]) -> Result<(Envelope, Option<Extras>), DecodeError> {
         return Ok((envelope, None));
     }
     let (mut extras, extras_length) = codec::decode_prefix::<Extras>(&bytes[read..])?;
-    let space = &bytes[read + extras_length..];
-    if !space.is_empty() {
-        extras.space = Some(codec::decode(space)?);
+    let reports = &bytes[read + extras_length..];
+    if !reports.is_empty() {
+        let (mut space, space_length) = codec::decode_prefix::<SpaceReport>(reports)?;
+        if space_length < reports.len() {
+            space.stall = codec::decode(&reports[space_length..])?;
+        }
+        extras.space = Some(space);
     }
     if let Message::Forward { deadline, .. } = &mut envelope.message {
         *deadline = extras.deadline;

@@ -257,6 +257,9 @@ impl Cluster {
                     inputs.extend(self.synced(member, sequence, events));
                 }
             }
+            Output::Send { envelope, .. } if envelope.to == member => {
+                inputs.push_back(Input::Receive(envelope))
+            }
             Output::Send { envelope, after } => {
                 let pending = machine.pending.iter().any(|(sequence, _)| Some(*sequence) <= after);
                 match after {

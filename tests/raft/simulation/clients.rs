@@ -53,8 +53,8 @@ pub(super) struct Clients {
     index_floor: u64,
     /// Whether clients make new calls.
     pub(super) is_open: bool,
-    /// Last call that succeeded.
-    done: Option<u64>,
+    /// Calls that have succeeded.
+    done: BTreeSet<u64>,
 }
 
 /// Call without an answer.
@@ -93,7 +93,7 @@ impl Clients {
             floor: LogIndex::default(),
             index_floor: 0,
             is_open: true,
-            done: None,
+            done: BTreeSet::new(),
         }
     }
 
@@ -129,6 +129,11 @@ impl World {
     /// Returns a write with a TTL.
     pub(super) fn next_short_lived(&mut self, ttl_ms: u64) -> Request {
         self.clients.workload.short_lived(ttl_ms)
+    }
+
+    /// Returns a write of about `bytes` bytes.
+    pub(super) fn next_filler(&mut self, bytes: usize) -> Request {
+        self.clients.workload.filler(bytes)
     }
 
     /// Lets a client make its next call, unless it has its maximum in progress.
@@ -168,6 +173,18 @@ impl World {
 
     /// Makes a call to the member at `place`. Returns its token.
     pub(super) fn call(&mut self, client: Option<usize>, place: Place, request: Request) -> u64 {
+        let timeout = SECOND + self.clients.random.exponential(3 * SECOND);
+        self.call_within(client, place, request, timeout)
+    }
+
+    /// Makes a call with this timeout.
+    pub(super) fn call_within(
+        &mut self,
+        client: Option<usize>,
+        place: Place,
+        request: Request,
+        timeout: Time,
+    ) -> u64 {
         let called = self.happened;
         let token = self.clients.next_token;
         self.clients.next_token += 1;
@@ -191,7 +208,6 @@ impl World {
                 return token;
             }
         }
-        let timeout = SECOND + self.clients.random.exponential(3 * SECOND);
         let input = match &request {
             Request::Write { .. } => {
                 if self.clients.unique.contains_key(&encoded) {
@@ -215,9 +231,9 @@ impl World {
         self.clients.calls.contains_key(&token)
     }
 
-    /// Whether the call with this token was the last one that succeeded.
+    /// Whether the call with this token has succeeded.
     pub(super) fn is_done(&self, token: u64) -> bool {
-        self.clients.done == Some(token)
+        self.clients.done.contains(&token)
     }
 
     /// Lets a client stop waiting. Its call may still take effect.
@@ -275,13 +291,13 @@ impl World {
         }
         match answer {
             CallerAnswer::Written { entry, result } => {
-                self.clients.done = Some(token);
+                self.clients.done.insert(token);
                 let result = result.map_err(|refused| model::comparison::refusal(&refused));
                 self.check_written(&waiting, entry, result);
             }
             CallerAnswer::WrittenV3 { entry, result } => self.check_written_v3(&waiting, entry, &result),
             CallerAnswer::Readable => {
-                self.clients.done = Some(token);
+                self.clients.done.insert(token);
                 self.check_read(place, &waiting);
             }
             CallerAnswer::Refused(_) | CallerAnswer::NoSpace(_) => {

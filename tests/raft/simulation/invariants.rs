@@ -6,7 +6,8 @@ use std::sync::Arc;
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, EntryId, Membership, Payload};
 use spinney::internals::raft::Role;
-use spinney::internals::wal::{Disk, Recovery, ReplayError, SimulatedDisk};
+use spinney::internals::replica::Replica;
+use spinney::internals::wal::{Disk, Recovery, ReplayError, SimulatedDisk, WalError};
 use spinney::{LogIndex, MemberId, Term};
 
 use super::machine::{Condition, Kept, Machine};
@@ -132,7 +133,6 @@ impl World {
             format!("{member}: the applied index went back, {before:?} to {now:?}")
         });
         self.update_condition(place);
-        self.check_full_leader(place);
         let machine = &mut self.machines[place.0];
         machine.seen = now;
         machine.highest = machine.highest.max(now.last.index);
@@ -147,7 +147,10 @@ impl World {
             } else if now.membership > before.membership {
                 self.hit_leader(place);
             }
-            if now.committed > before.committed && self.checks.one_in(self.check_every) {
+            if now.committed > before.committed
+                && !self.plan.defers_syncs
+                && self.checks.one_in(self.check_every)
+            {
                 self.check_quorum(place, now.committed);
             }
             if now.membership > before.membership {
@@ -185,6 +188,26 @@ impl World {
         if machine.capacity.is_some_and(|bytes| machine.disk.bytes() + FULL_BYTES > bytes) {
             self.coverage.reach("a process was started on a full disk");
         }
+    }
+
+    /// Checks that a fault explains why the log at `place` has failed.
+    pub(super) fn check_failure(&self, place: Place, error: &WalError) {
+        let machine = &self.machines[place.0];
+        let Some(raft) = machine.replica.as_ref().map(Replica::raft) else { return };
+        let is_explained = match error {
+            _ if machine.condition == Condition::Damaged => true,
+            // Elections can use up the last room of a full log. But commands must be refused before they are appended.
+            WalError::NoSpace { .. } => {
+                let stored = Image::read(&machine.disk).map(|image| image.last()).unwrap_or_default();
+                let unstored = (stored.get() + 1..=raft.last().index.get()).map(LogIndex::new);
+                let mut unstored = unstored.filter_map(|index| raft.entry_in_memory(index));
+                !unstored.any(|entry| matches!(entry.payload, Payload::Command(_)))
+            }
+            _ => machine.has_bad_sync && !error.is_damage(),
+        };
+        self.require(is_explained, || {
+            format!("no fault explains why {} has failed: {error}", machine.member())
+        });
     }
 
     /// Compares the tree of a member with the reference tree at the same entry.

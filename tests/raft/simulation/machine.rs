@@ -127,8 +127,12 @@ pub struct Machine {
     pub highest: LogIndex,
     /// Commit index that was last written to the log in a record of its own.
     pub recorded_commit: LogIndex,
-    /// Time since which the process leads with a full log although others have space.
-    pub full_leader_since: Option<Time>,
+    /// Duration of each sync while the disk is slow for good, and otherwise 0.
+    pub sync_time: Time,
+    /// Whether a sync of this process was made to fail.
+    pub has_bad_sync: bool,
+    /// Whether no process may start.
+    pub is_switched_off: bool,
     /// State of this process at its last event.
     pub seen: super::invariants::Seen,
     /// Membership of the process after its last event as a leader.
@@ -173,7 +177,9 @@ impl Machine {
             watchers: Vec::new(),
             recorded_commit: LogIndex::default(),
             highest: LogIndex::default(),
-            full_leader_since: None,
+            sync_time: 0,
+            has_bad_sync: false,
+            is_switched_off: false,
             seen: super::invariants::Seen::default(),
             leads_with: Membership::default(),
         }
@@ -234,7 +240,7 @@ impl Machine {
     pub fn start(&mut self, seed: u64) -> Result<(), OpenError> {
         self.process += 1;
         self.seen = super::invariants::Seen::default();
-        self.full_leader_since = None;
+        self.has_bad_sync = false;
         self.newest.clear();
         self.dies_after = None;
         self.sync_since = None;

@@ -7,9 +7,9 @@
 //!                          ├─ Network, Clients, Admin, and faults: nemesis, leader_faults, replacement
 //!                          └─ checkers: ReferenceLog, invariants, promise_checker, linear, watch_checker
 //!
-//!   faults ─► heal ─► recovery within a limit ─► final checks
+//!   faults ─► heal ─► recovery within a limit ─► faults that last (liveness) ─► heal ─► final checks
 //! ```
-//! Every fourth seed enables etcd's v3 API, and mixes its commands with the others. These seeds also register
+//! One seed in eight runs a standalone store, with or without deferred syncs. Every fourth seed enables etcd's v3 API, and mixes its commands with the others. These seeds also register
 //! services, and `grace_laws` checks what outages do to registrations and leases.
 //!
 //! There is one thread, and one clock that jumps from event to event. All random numbers come from the seed,
@@ -24,12 +24,12 @@ pub mod coverage;
 mod dedup_model;
 mod false_alarms;
 mod final_checks;
-mod full_leader;
 mod grace_laws;
 mod invariants;
 mod leader_faults;
 #[path = "../../support/linearizability.rs"]
 pub mod linearizability;
+mod liveness;
 mod log_time;
 mod machine;
 mod nemesis;

@@ -64,7 +64,6 @@ impl World {
         let (lasts, rest) =
             (SECOND + self.faults.exponential(SECOND), 2 * SECOND + self.faults.exponential(2 * SECOND));
         self.network.join();
-        let lasts = self.fill_leader().unwrap_or(lasts);
         self.lull_until = self.now + lasts;
         self.after(lasts + rest, Event::Lull);
     }
@@ -192,6 +191,15 @@ impl World {
         let place = self.likely_leader();
         let until = self.now + self.faults.exponential(SECOND);
         self.machines[place.0].pause(until);
+
+        // A process that is only busy sends keepalives meanwhile.
+        let machine = &self.machines[place.0];
+        if let Some(replica) = machine.replica.as_ref().filter(|_| self.faults.one_in(2)) {
+            let (process, envelopes) = (machine.process, replica.raft().keepalives());
+            for delay in (50 * MS..until - self.now).step_by(50 * MS as usize) {
+                self.after(delay, Event::Keepalives { place, process, envelopes: envelopes.clone() });
+            }
+        }
         true
     }
 
@@ -237,12 +245,13 @@ impl World {
         let Some(place) = self.running_place() else { return false };
         let after = self.faults.below(4);
         self.machines[place.0].disk.fail_sync(after);
+        self.machines[place.0].has_bad_sync = true;
         true
     }
 
     fn fill_disk(&mut self) -> bool {
         let place = self.any_place();
-        let space = self.faults.below(40 << 10);
+        let space = self.faults.below(u64::from(self.options.wal.segment_bytes) * 5 / 2);
         let machine = &mut self.machines[place.0];
         machine.set_capacity(Some(machine.disk.bytes() + space));
         let lasts = self.faults.exponential(2 * SECOND);

@@ -11,6 +11,9 @@ use super::network::Place;
 use super::plan::{Fault, Plan};
 use super::random::Random;
 
+/// Size of the smallest segment.
+pub(super) const SEGMENT_BYTES_MIN: u32 = 16 << 10;
+
 /// Returns the name and the addresses of a member.
 #[must_use]
 pub fn contact(member: MemberId) -> MemberAddresses {
@@ -36,6 +39,8 @@ pub(super) fn of_one(all: &ReplicaConfig, plan: &Plan, place: Place) -> ReplicaC
             _ => {}
         }
     }
+    options.raft.stall_ticks = options.raft.stall_ticks.max(options.raft.election_ticks_max);
+    options.raft.commit_ticks = 2 * options.raft.stall_ticks;
     // Members differ in the number of edits that they keep.
     options.edits.edits = *random.pick(&[0, 3, 20]);
     options
@@ -68,15 +73,19 @@ pub(super) fn of(plan: &Plan) -> ReplicaConfig {
     let raft =
         raft::RaftConfig { election_ticks_max: raft.election_ticks_min * 2, lease, retention_ticks, ..raft };
     let short = plan.has(Fault::Compaction);
+    let mut sizes = Random::stream(plan.seed, "sizes");
+    let segment_bytes = *sizes.pick(&[1, 1, 1, 2, 8]) * SEGMENT_BYTES_MIN;
     ReplicaConfig {
         raft,
-        wal: WalConfig { segment_bytes: 16 << 10, salt_seed: plan.seed },
+        wal: WalConfig { segment_bytes, salt_seed: plan.seed },
         history: HistoryLimits {
             changes: pick(&[0, 3, 30, 1_000], 100) as usize,
             ..HistoryLimits::default()
         },
-        log_bytes: if short { 16 << 10 } else { 256 << 10 },
-        log_grows: false,
+        log_bytes: if short { segment_bytes.into() } else { 256 << 10 },
+        log_grows: sizes.one_in(2),
+        is_standalone: plan.is_standalone,
+        defers_syncs: plan.defers_syncs,
         log_entries: if short { pick(&[3, 20, 100], 50) } else { 10_000 },
         boot_id_base: BootId::default(),
         ..ReplicaConfig::default()
@@ -85,5 +94,6 @@ pub(super) fn of(plan: &Plan) -> ReplicaConfig {
 
 /// Returns the maximum size of a value, so that each entry fits into a segment.
 pub(super) fn value_bytes_max(options: &ReplicaConfig) -> usize {
-    options.wal.segment_bytes as usize / 8
+    // A segment begins with a header of 4 KiB, and a record needs less than 1 KiB besides its value.
+    options.wal.segment_bytes as usize - (5 << 10)
 }

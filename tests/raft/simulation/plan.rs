@@ -96,6 +96,12 @@ faults! {
     OldDisk = "old-disk" in "disk",
     /// A disk is lost, and its member replaced.
     DiskLoss = "disk-loss" in "disk",
+    /// A minority keeps its cut links and its full or stalled disks.
+    SickMinority = "sick-minority" in "lasting",
+    /// The disks of a majority stay full or stalled.
+    SickMajority = "sick-majority" in "lasting",
+    /// All disks stay slow.
+    SlowDisks = "slow-disks" in "lasting",
     /// Members are added, promoted and removed.
     Membership = "membership" in "admin",
     /// The leadership is transferred.
@@ -122,6 +128,9 @@ impl Fault {
                 | Self::Upheaval
                 | Self::Drift
                 | Self::SlowSync
+                | Self::SickMinority
+                | Self::SickMajority
+                | Self::SlowDisks
                 | Self::Membership
                 | Self::Transfer
                 | Self::Degenerate
@@ -217,6 +226,10 @@ pub struct Plan {
     pub is_busy: bool,
     /// Options of automatic voters, with [`Fault::Replacement`].
     pub voters: Option<VotersConfig>,
+    /// Whether the only member is a standalone store.
+    pub is_standalone: bool,
+    /// Whether that store acknowledges writes before their sync.
+    pub defers_syncs: bool,
 }
 
 impl Plan {
@@ -232,12 +245,26 @@ impl Plan {
         let voters = voters_of(seed);
         drawn.retain(|fault| *fault != Fault::Replacement);
         drawn.extend(voters.map(|_| Fault::Replacement));
+
+        let is_standalone = Random::stream(seed, "standalone").one_in(8);
+        let defers_syncs = is_standalone && Random::stream(seed, "durability").one_in(2);
+        if is_standalone {
+            drawn.retain(|fault| fault.group() != "admin");
+        }
+        if defers_syncs {
+            // Such a store may lose acknowledged writes with the power.
+            drawn.retain(|fault| ![Fault::PowerLoss, Fault::Blackout].contains(fault));
+        }
+
         let faults = Faults(drawn.intersection(&allowed.0).copied().collect());
+        let initial_members = *random.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5]);
         Self {
             seed,
+            is_standalone,
+            defers_syncs,
             voters: voters.filter(|_| faults.0.contains(&Fault::Replacement)),
             faults,
-            initial_members: *random.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5]),
+            initial_members: if is_standalone { 1 } else { initial_members },
             clients: random.between(1, 6),
             chaos: random.between(4, 14) * SECOND,
             think: *random.pick(&[2 * MS, 10 * MS, 30 * MS, 100 * MS]),

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use spinney::internals::replica::{Input, OpenError, StartMode};
-use spinney::internals::wal::Recovery;
+use spinney::internals::replica::{Input, OpenError, Output, StartMode};
+use spinney::internals::wal::{Recovery, Wal, WalConfig};
 use spinney::{Identity, MemberId, WalError};
 
 use super::machine::{Condition, Machine};
@@ -11,6 +11,7 @@ use super::network::Place;
 use super::options;
 use super::plan::{Fault, MS, SECOND, Time};
 use super::random::Random;
+use super::rare_events::InputKind;
 use super::replacement::Policy;
 use super::world::{CLUSTER, Event, World};
 
@@ -33,6 +34,13 @@ impl World {
             let hour = 3_600_000;
             machine.wall_ms +=
                 Random::stream(self.plan.seed + place.0 as u64, "wall clock").below(2 * hour) as i64;
+        }
+        if self.faults.one_in(2) {
+            // The log begins small and has to grow, like that of a standalone store, or of a member of 0.5.
+            let config = WalConfig { segment_bytes: options::SEGMENT_BYTES_MIN, ..machine.options.wal };
+            let created =
+                Wal::create(Arc::new(machine.disk.clone()), config, identity, None).and_then(Wal::close);
+            self.require_ok(created.map_err(|error| error.to_string()));
         }
         self.machines.push(machine);
         self.places.insert(member, place);
@@ -68,9 +76,21 @@ impl World {
                 self.machines[place.0].ticks += 1;
                 self.record_commit_index(place);
                 self.step(place, Input::Tick);
+                self.begin_deferred_sync(place);
                 self.check_no_false_alarm(place);
                 self.tick_voters(place);
             }
+        }
+    }
+
+    /// Syncs the log ten times a second, as the engine does if syncs are deferred.
+    fn begin_deferred_sync(&mut self, place: Place) {
+        let machine = &mut self.machines[place.0];
+        if self.plan.defers_syncs
+            && machine.ticks.is_multiple_of(10)
+            && let Some(job) = machine.replica.as_mut().and_then(|replica| replica.begin_sync())
+        {
+            self.carry_out(place, InputKind::Other, Output::Sync(job));
         }
     }
 
@@ -87,7 +107,11 @@ impl World {
     /// Starts a process on the machine's disk.
     pub(super) fn start(&mut self, place: Place) {
         let machine = &mut self.machines[place.0];
-        if machine.replica.is_some() || machine.condition == Condition::Lost || machine.stopped {
+        if machine.replica.is_some()
+            || machine.condition == Condition::Lost
+            || machine.stopped
+            || machine.is_switched_off
+        {
             return;
         }
         let seed = self.disks.next();
@@ -219,6 +243,7 @@ impl World {
         }
         // Some processes are back before others notice.
         let rest = match self.is_healed {
+            true if self.machines[place.0].capacity.is_some() => SECOND,
             true => MS,
             false if self.faults.one_in(3) => self.faults.below(20 * MS),
             false => 5 * MS + self.faults.exponential(800 * MS),

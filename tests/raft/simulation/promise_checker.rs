@@ -26,9 +26,11 @@ impl World {
         let raft = machine.replica.as_ref().map(|replica| replica.raft());
         let has_taken =
             raft.is_some_and(|raft| raft.leader() == Some(leader) && raft.hard_state().term == term);
-        if has_taken {
+        // A member that wants to replace a stuck leader promises it nothing, except by granting a lease.
+        let is_bound = self.has_granted_lease || raft.is_some_and(|raft| !raft.seeks_better_leader());
+        machine.has_followed |= has_taken;
+        if has_taken && is_bound {
             machine.heard = Some((term, machine.ticks));
-            machine.has_followed = true;
             // A leader relies on each lease that it receives, whatever the follower's options are.
             if self.has_granted_lease || machine.options.raft.lease.is_some() {
                 machine.lease_granted_at = Some(machine.ticks);

@@ -54,10 +54,10 @@ impl World {
                 self.note_step_down(place, before)
             }
             InputKind::Tick
-                if raft.space_of(raft.id()) == LogSpace::Full
-                    && sent(outputs).any(|message| matches!(message, Message::TimeoutNow { .. })) =>
+                if raft.leader().is_some()
+                    && sent(outputs).any(|message| matches!(message, Message::PreVote { .. })) =>
             {
-                self.coverage.reach("a leader with a full log transferred leadership");
+                self.coverage.reach("a follower of a stuck leader asked for pre-votes");
             }
             // The read was answered without asking other members, so the leader has a lease.
             InputKind::Read(token) if leads && raft.membership().voters.len() > 1 => {
@@ -88,17 +88,16 @@ impl World {
         }
     }
 
-    /// Notes why a leader has stepped down at a tick: its disk has stalled, or no quorum answers.
+    /// Notes why a leader has stepped down at a tick: its disk is full or stalls, or no quorum answers.
     fn note_step_down(&mut self, place: Place, before: Seen) {
         let machine = &self.machines[place.0];
         let Some(replica) = &machine.replica else { return };
         if replica.raft().hard_state().term != before.term {
             return;
         }
-        let timeout = u64::from(machine.options.raft.election_ticks_max);
-        let is_stalled = machine.sync_since.is_some_and(|since| machine.ticks - since > timeout);
-        self.coverage.reach(match is_stalled {
-            true => "a leader with a stalled disk stepped down",
+        let raft = replica.raft();
+        self.coverage.reach(match raft.is_disk_stalled() || raft.space_of(raft.id()) == LogSpace::Full {
+            true => "a leader with a full or stalled disk stepped down",
             false => "a leader without a quorum stepped down",
         });
     }

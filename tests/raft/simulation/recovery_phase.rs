@@ -43,6 +43,13 @@ impl World {
         // be in progress.
         self.wait_for_timeouts();
         self.wait_until("idle", Self::has_recovered);
+        if self.run_lasting_faults() {
+            self.wait_until("recovered from lasting faults", Self::has_recovered);
+            // Members retry after a second what a full disk has refused, and report space a second later.
+            self.run_until(self.now + 3 * SECOND);
+            self.wait_for_timeouts();
+            self.wait_until("idle", Self::has_recovered);
+        }
         // The cluster is idle, then it works, and then it is idle again.
         self.check_idle();
         self.probe();
@@ -193,7 +200,7 @@ impl World {
                 Some(replica) => {
                     let raft = replica.raft();
                     format!(
-                        "{:?} of {:?}, last {:?}, committed {}, applied {}, leader {:?}, {} wait, stopped {}, {}",
+                        "{:?} of {:?}, last {:?}, committed {}, applied {}, leader {:?}, {} wait, stopped {}, {}, {:?}",
                         raft.role(),
                         raft.hard_state().term,
                         raft.last(),
@@ -202,7 +209,8 @@ impl World {
                         raft.leader(),
                         replica.waiting(),
                         machine.stopped,
-                        show(raft.membership())
+                        show(raft.membership()),
+                        replica.space_report(),
                     )
                 }
             };
@@ -221,7 +229,8 @@ impl World {
             let Some(replica) = &machine.replica else { continue };
             let (applied, last) = (replica.applied().index, self.reference_log.last());
             self.require(applied == last, || format!("{member} is at {applied}, and the log ends at {last}"));
-            let limit = self.options.log_bytes + 8 * u64::from(self.options.wal.segment_bytes);
+            let growth = if self.options.log_grows { replica.state().tree().bytes() as u64 } else { 0 };
+            let limit = self.options.log_bytes + growth + 8 * u64::from(self.options.wal.segment_bytes);
             let bytes = replica.log_bytes();
             // A segment with overwritten entries is removed only when the log is beyond their positions.
             let is_beyond = replica.last_snapshot().index >= machine.highest;

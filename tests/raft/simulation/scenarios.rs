@@ -15,7 +15,15 @@ use super::world::{Event, World};
 /// Creates three voters without faults, clients or an administrator. Returns their places, the leader's first.
 fn three_voters() -> (World, [Place; 3]) {
     let plan = Plan::of(1, &Faults(BTreeSet::new()));
-    let mut world = World::new(Plan { initial_members: 3, clients: 0, latency: 100, sync: 50, ..plan });
+    let mut world = World::new(Plan {
+        initial_members: 3,
+        is_standalone: false,
+        defers_syncs: false,
+        clients: 0,
+        latency: 100,
+        sync: 50,
+        ..plan
+    });
     world.events.retain(|_, event| !matches!(event, Event::Admin | Event::Lull));
     world.check_every = 1;
     world.run_until(3 * SECOND);

@@ -2,11 +2,10 @@
 
 use spinney::internals::raft::{Envelope, Message};
 use spinney::internals::replica::wire::{self, Extras, SpaceReport};
-use spinney::internals::replica::{BackgroundJob, Input, Output, SyncJob};
+use spinney::internals::replica::{BackgroundJob, CallerAnswer, Input, Output, SyncJob};
 
-use super::machine::Condition;
 use super::network::{Frame, Place};
-use super::plan::{Fault, MS, SECOND};
+use super::plan::{Fault, MS, SECOND, Time};
 use super::rare_events::InputKind;
 use super::world::{Event, World};
 
@@ -41,7 +40,7 @@ impl World {
             return;
         }
         let (leader, term) = (frame.from, envelope.term);
-        let is_from_leader = is_leader_message(&envelope, self.plan.has(Fault::FullDisk));
+        let is_from_leader = is_leader_message(&envelope);
         self.has_granted_lease = false;
         let machine = &mut self.machines[place.0];
         let reading = machine.clock_reading(self.now);
@@ -120,6 +119,12 @@ impl World {
         self.require_ok(change_of_voters);
         self.note_rare_events(place, kind, &outputs);
         self.lose_power_after_sending(place, &outputs);
+        if self.plan.defers_syncs {
+            // A write may follow a read within one step. The reader sees it, so the reference log must have it first.
+            outputs.sort_by_key(|output| {
+                matches!(output, Output::Answer { answer: CallerAnswer::Readable, .. })
+            });
+        }
         for output in outputs {
             if let Some(left) = &mut self.machines[place.0].dies_after {
                 if *left == 0 {
@@ -162,7 +167,7 @@ impl World {
         }
     }
 
-    fn carry_out(&mut self, place: Place, kind: InputKind, output: Output) {
+    pub(super) fn carry_out(&mut self, place: Place, kind: InputKind, output: Output) {
         let process = self.machines[place.0].process;
         match output {
             Output::Send(envelope) => {
@@ -188,11 +193,13 @@ impl World {
                 let usual = if self.is_healed { self.plan.sync.min(2 * MS) } else { self.plan.sync };
                 let takes = if is_slow { 2 * SECOND } else { usual };
                 let delay = 10 + self.disks.exponential(takes);
+                let delay = delay.max(self.slow_sync_of(place));
                 self.after(delay, Event::Sync { place, process, job, began });
             }
             Output::Run(job) => {
                 let takes = if self.is_healed { self.plan.job.min(20 * MS) } else { self.plan.job };
-                let delay = 10 + self.disks.exponential(takes);
+                // A job syncs up to three times: a file twice, and the directory.
+                let delay = 10 + self.disks.exponential(takes) + 3 * self.slow_sync_of(place);
                 if !self.is_healed {
                     self.slow_jobs_until = self.slow_jobs_until.max(self.now + delay);
                 }
@@ -217,11 +224,8 @@ impl World {
             Output::SnapshotWritten(_) => {}
             Output::Stopped(stop) => self.stopped(place, stop),
             Output::Failed(error) => {
+                self.check_failure(place, &error);
                 if error.is_damage() {
-                    let condition = self.machines[place.0].condition;
-                    self.require(condition == Condition::Damaged, || {
-                        format!("a sound disk is damaged: {error}")
-                    });
                     self.coverage.reach("a running process found damage");
                 }
                 self.coverage.reach("a disk failed and its member was restarted");
@@ -232,6 +236,16 @@ impl World {
                 let by = self.machines[place.0].member();
                 self.require(false, || format!("{by} reports an impossible message of {member}: {what}"));
             }
+        }
+    }
+
+    /// Returns the duration of a sync on a disk that is slow for good, and otherwise 0.
+    fn slow_sync_of(&mut self, place: Place) -> Time {
+        let longest = self.machines[place.0].sync_time;
+        if longest == 0 || self.disks.one_in(2) {
+            longest
+        } else {
+            self.disks.between(longest * 3 / 4, longest)
         }
     }
 
@@ -267,12 +281,10 @@ fn is_answer(input: &Input) -> bool {
     matches!(input, Input::Receive(Envelope { message: Message::AppendAnswer { .. }, .. }))
 }
 
-/// Whether the receiver accepts this message as one from its leader. It may refuse entries if its disk
-/// `may_be_full`.
-fn is_leader_message(envelope: &Envelope, may_be_full: bool) -> bool {
-    match &envelope.message {
-        Message::Append { entries, .. } => entries.is_empty() || !may_be_full,
-        Message::SnapshotOffer { .. } | Message::Committed { .. } => true,
-        _ => false,
-    }
+/// Whether only a leader sends this message.
+fn is_leader_message(envelope: &Envelope) -> bool {
+    matches!(
+        envelope.message,
+        Message::Append { .. } | Message::SnapshotOffer { .. } | Message::Committed { .. }
+    )
 }

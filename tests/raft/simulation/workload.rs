@@ -98,6 +98,18 @@ impl Workload {
         Request::Write { command: Command::CreateInOrder(create), call: None }
     }
 
+    /// Returns a write of about `bytes` bytes that needs nothing but space to succeed.
+    pub fn filler(&mut self, bytes: usize) -> Request {
+        let put = Put { value: self.padded_value(bytes), ..set(filler_key(), 0) };
+        Request::Write { command: Command::Put(put), call: None }
+    }
+
+    fn padded_value(&mut self, size: usize) -> Value {
+        let mut bytes = self.value().to_string().into_bytes();
+        bytes.resize(size.max(bytes.len()), b'.');
+        Value::new(bytes)
+    }
+
     fn value(&mut self) -> u64 {
         self.next_value += 1;
         self.recent.push(self.next_value);
@@ -164,10 +176,12 @@ impl Workload {
             6 => Command::Put(Put { mode: PutMode::Update, ..self.put() }),
             7 => Command::Put(Put { mode: PutMode::Update, refresh: true, ..self.put() }),
             8 => {
-                let size = self.random.below(self.value_bytes_max as u64 + 1) as usize;
-                let mut bytes = self.value().to_string().into_bytes();
-                bytes.resize(size.max(bytes.len()), b'.');
-                Command::Put(Put { value: Value::new(bytes), ..self.put() })
+                let size = match self.random.below(40) {
+                    0 => self.value_bytes_max,
+                    1 => self.random.below(self.value_bytes_max as u64) as usize,
+                    _ => self.random.below(2 << 10) as usize,
+                };
+                Command::Put(Put { value: self.padded_value(size), ..self.put() })
             }
             _ => Command::Put(self.put()),
         }
@@ -214,6 +228,17 @@ impl Workload {
 #[must_use]
 pub fn register(number: u64) -> Key {
     Key::parse(&format!("/register/{number}")).expect("a key")
+}
+
+/// Returns a delete of the key that [`Workload::filler`] writes.
+#[must_use]
+pub fn delete_filler() -> Request {
+    let delete = Delete { key: filler_key(), dir: false, recursive: false, condition: None };
+    Request::Write { command: Command::Delete(delete), call: None }
+}
+
+fn filler_key() -> Key {
+    Key::parse("/filler").expect("a key")
 }
 
 fn set(key: Key, value: u64) -> Put {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use spinney::internals::entry::Membership;
 use spinney::internals::lineage::DataSummary;
+use spinney::internals::raft::Envelope;
 use spinney::internals::replica::{BackgroundJob, ReplicaConfig, StartMode, SyncJob};
 use spinney::internals::wal::SimulatedDisk;
 use spinney::{ClusterId, MemberId, Term};
@@ -35,6 +36,8 @@ pub(super) enum Event {
     Tick { place: Place, process: u64 },
     /// A frame arrives.
     Arrive(Frame),
+    /// A busy process shows that it is alive.
+    Keepalives { place: Place, process: u64, envelopes: Vec<Envelope> },
     /// A sync ends. `began` is the number of writes at its start.
     Sync { place: Place, process: u64, job: SyncJob, began: u64 },
     /// A background job ends.
@@ -200,6 +203,14 @@ impl World {
         self.events.insert((self.now + delay, self.scheduled), event);
     }
 
+    /// Lets all syncs and background jobs end at once.
+    pub(super) fn finish_disk_work_now(&mut self) {
+        for ((time, number), event) in std::mem::take(&mut self.events) {
+            let is_disk_work = matches!(event, Event::Sync { .. } | Event::Job { .. });
+            self.events.insert((if is_disk_work { self.now } else { time }, number), event);
+        }
+    }
+
     /// Runs all events up to `until`.
     pub fn run_until(&mut self, until: Time) {
         while let Some(entry) = self.events.first_entry().filter(|entry| entry.key().0 <= until) {
@@ -253,6 +264,11 @@ impl World {
         match event {
             Event::Tick { place, process } => self.tick(place, process),
             Event::Arrive(frame) => self.arrive(frame),
+            Event::Keepalives { place, process, envelopes } => {
+                if self.is_running(place, process) {
+                    envelopes.iter().for_each(|envelope| self.send(place, process, envelope, None));
+                }
+            }
             Event::Sync { place, process, job, began } => self.end_sync(place, process, job, began),
             Event::Job { place, process, job } => self.end_job(place, process, job),
             Event::Start(place) => self.start(place),

@@ -13,6 +13,7 @@ pub(super) mod combiner;
 pub(super) mod events;
 pub(super) mod forwarded;
 pub(super) mod publish;
+pub(super) mod pulse;
 pub(super) mod sessions;
 pub(super) mod sync_primitives;
 pub(super) mod threads;
@@ -50,6 +51,7 @@ use crate::state::tree::{Command, VERSION_WITH_LINEAGE};
 use events::{DriverEvent, HandleRequest, WakeSignal, Workers};
 use forwarded::ForwardedWrites;
 use publish::Publisher;
+use pulse::Pulse;
 
 /// Maximum number of events handled before the log is synced.
 const EVENTS_PER_TURN_MAX: usize = 1024;
@@ -91,6 +93,7 @@ pub(super) struct Driver {
     pub(super) shared: Arc<Shared>,
     pub(super) discovery: Discovery,
     pub(super) publisher: Publisher,
+    pub(super) pulse: Pulse,
     /// The latch on which the callers of the next batch of writes wait for their results.
     pub(super) next_latch: Arc<NextLatch>,
     /// Whether a sync of the log has ended since the queued writes were last considered.
@@ -195,6 +198,11 @@ impl Driver {
         self.execute_outputs();
 
         self.publisher.publish(&mut self.local, &self.shared, is_tick);
+        if is_tick {
+            let mut keepalives = self.local.replica.raft().keepalives();
+            keepalives.retain(|envelope| self.local.sessions.contains_key(&envelope.to));
+            self.pulse.leave(keepalives);
+        }
         if self.has_ended() {
             self.tick_thread.wake();
         }
@@ -550,7 +558,11 @@ impl Driver {
                 }
                 Output::Stopped(reason) => self.handle_stop(reason),
                 Output::Failed(error) => {
-                    self.local.status.update(|status| status.failure = Some(explain(&error)));
+                    let is_log_removed = self.local.replica.is_log_removed();
+                    self.local.status.update(|status| {
+                        status.failure = Some(explain(&error));
+                        status.is_log_removed = is_log_removed;
+                    });
                 }
                 // A peer has violated the protocol. The handshake authenticated it, so it either has a bug or
                 // runs another version.

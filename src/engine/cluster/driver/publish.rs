@@ -99,6 +99,7 @@ impl Publisher {
         }
         let why_full = local.replica.space_report().full.clone();
         let refusal = local.replica.why_read_only();
+        let why_stalled = if local.has_stopped() { None } else { local.replica.why_stalled() };
         let traffic = local.stats.traffic(now.running);
 
         local.status.update(|status| {
@@ -120,6 +121,8 @@ impl Publisher {
             status.commits = local.health.commits;
             status.why_full = why_full;
             status.refusal = refusal;
+            status.why_stalled = why_stalled;
+            status.sync_time = local.health.sync_time(now.running);
             status.snapshot_error = local.replica.snapshot_error().map(str::to_owned);
             status.leader_changes += u64::from(has_new_leader);
         });

@@ -22,7 +22,9 @@ use crate::consensus::raft::{Envelope, InitialMemberReply, Message};
 use crate::engine::clock::Clock;
 use crate::error::{Error, explain};
 use crate::lineage::{DataSummary, Gate, OwnState, Profile, StopKind, StopReason};
-use crate::state::replica::wire::{Extras, VERSION_WITH_EXTRAS, VERSION_WITH_SPACE_REPORT};
+use crate::state::replica::wire::{
+    Extras, StallReport, VERSION_WITH_EXTRAS, VERSION_WITH_SPACE_REPORT, VERSION_WITH_STALL_REPORT,
+};
 use crate::state::replica::{ClockReading, Input, Output, Replica};
 use pending_requests::{PendingRequest, PendingRequests};
 use votes::Votes;
@@ -230,7 +232,11 @@ impl LocalMember {
             let now = clock.read();
             let expects_space =
                 version >= VERSION_WITH_SPACE_REPORT || self.space_reporters.contains(&envelope.to);
-            let space = if expects_space { Some(self.replica.space_report().clone()) } else { None };
+            let mut space = self.replica.space_report().clone();
+            if version < VERSION_WITH_STALL_REPORT {
+                space.stall = StallReport::default();
+            }
+            let space = if expects_space { Some(space) } else { None };
             Some(Extras::new(now, self.replica.known_log_time(now), space))
         } else {
             None

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crossbeam_channel::unbounded;
 use parking_lot::Mutex;
@@ -24,6 +25,7 @@ use crate::engine::cluster::driver::Driver;
 use crate::engine::cluster::driver::events::WakeSignal;
 use crate::engine::cluster::driver::forwarded::ForwardedWrites;
 use crate::engine::cluster::driver::publish::Publisher;
+use crate::engine::cluster::driver::pulse::Pulse;
 use crate::engine::cluster::driver::threads::{EventQueue, run_ticks, serve_slow_watchers, start_workers};
 use crate::engine::cluster::join::request::Applicant;
 use crate::engine::cluster::join::{JoinState, Rejoin};
@@ -135,6 +137,7 @@ pub(super) fn start(
     let no_thread = |source| Error::NoThread { source };
     let workers = start_workers(&event_queue, &endpoint, &mut threads).map_err(no_thread)?;
     threads.push(serve_slow_watchers(replica.state()).map_err(no_thread)?);
+    let pulse = Pulse::start(&endpoint, cluster, &mut threads).map_err(no_thread)?;
 
     let mut status = initial_status(&replica, cluster.stays_learner);
     status.is_checking_peers = standing.phases.is_starting();
@@ -165,6 +168,7 @@ pub(super) fn start(
         join: JoinState::new(addresses, cluster),
         discovery,
         publisher: Publisher::default(),
+        pulse,
         next_latch: Arc::clone(&next_latch),
         snapshot_waiters: Vec::new(),
         has_sync_ended: false,
@@ -265,6 +269,7 @@ fn initial_status(replica: &Replica, stays_learner: bool) -> ClusterStatus {
         rejoining: None,
         stopped: None,
         failure: None,
+        is_log_removed: false,
         bootstrap_waiting_for: raft.bootstrap_waiting_for(),
         traffic: Arc::default(),
         leader_changes: 0,
@@ -274,6 +279,8 @@ fn initial_status(replica: &Replica, stays_learner: bool) -> ClusterStatus {
         problems: Vec::new(),
         why_full: None,
         refusal: None,
+        why_stalled: None,
+        sync_time: Duration::ZERO,
         snapshot_error: None,
     }
 }

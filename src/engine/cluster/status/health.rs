@@ -37,6 +37,8 @@ pub(crate) struct Health {
     sync_start: Option<Duration>,
     /// The exponential moving average of sync durations. The newest sync has a weight of 1/8.
     mean_sync: Duration,
+    /// Duration of the last sync.
+    last_sync_time: Duration,
     /// End of the last sync, by the monotonic clock.
     last_sync: Duration,
     pub(crate) syncs: SyncTimes,
@@ -59,8 +61,14 @@ impl Health {
             let duration = now.saturating_sub(began);
             self.syncs.add(duration);
             self.mean_sync = (self.mean_sync * 7 + duration) / 8;
+            self.last_sync_time = duration;
             self.last_sync = now;
         }
+    }
+
+    /// Returns how long the last sync took, or how long the current one has been running if that is longer.
+    pub(crate) fn sync_time(&self, now: Duration) -> Duration {
+        self.sync_start.map_or(Duration::ZERO, |began| now.saturating_sub(began)).max(self.last_sync_time)
     }
 
     /// Compares the time in a message from the leader with this member's clock when the message arrived.

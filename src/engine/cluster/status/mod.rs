@@ -72,6 +72,8 @@ pub(crate) struct ClusterStatus {
     pub(crate) stopped: Option<StopReason>,
     /// Reason why this member's log cannot be written any more.
     pub(crate) failure: Option<String>,
+    /// Whether the log has failed because its files were deleted.
+    pub(crate) is_log_removed: bool,
     /// Initial members whose replies this one needs before it takes part.
     pub(crate) bootstrap_waiting_for: Vec<MemberId>,
     pub(crate) traffic: Arc<Traffic>,
@@ -87,6 +89,10 @@ pub(crate) struct ClusterStatus {
     pub(crate) why_full: Option<String>,
     /// If writes through this member are refused for lack of space, the reason. Deletes are still accepted.
     pub(crate) refusal: Option<String>,
+    /// If writes through this member would time out, the reason.
+    pub(crate) why_stalled: Option<String>,
+    /// How long a sync of this member takes at present.
+    pub(crate) sync_time: Duration,
     pub(crate) snapshot_error: Option<String>,
 }
 
@@ -167,7 +173,15 @@ impl ClusterStatus {
         let mut add = |kind, text| problems.push(HealthProblem::new(kind, text));
 
         if let Some(why) = self.why_stopped() {
-            add(if self.failure.is_some() { ProblemKind::LogFailed } else { ProblemKind::Stopped }, why);
+            let kind = match self.failure {
+                Some(_) if self.is_log_removed => ProblemKind::LogRemoved,
+                Some(_) => ProblemKind::LogFailed,
+                None => ProblemKind::Stopped,
+            };
+            add(kind, why);
+        }
+        if let Some(why) = &self.why_stalled {
+            add(ProblemKind::WritesStall, format!("writes make no progress: {why}"));
         }
         if let Some(why) = &self.why_full {
             add(ProblemKind::LogFull, format!("the log is full: {why}"));

@@ -1,0 +1,129 @@
+//! What happens when a leader is heard, but writes make no progress.
+//!
+//! A member is *fit* if its log has space and its disk finishes syncs. A leader is *stuck* if it is not fit, or if
+//! it cannot commit, for example because the followers that it reaches are not fit. There is one rule:
+//!
+//! **A stuck leader does not keep fit voters from electing another one.**
+//!
+//! They go on following it, but its messages no longer restart their election timers. So they ask each other for
+//! pre-votes, which the other members refuse. A new leader is therefore elected exactly if a majority of fit voters
+//! reach each other. If all disks are full or slow, the leader stays, and serves reads and deletes.
+//!
+//! Members learn of each other's state from the owner, which attaches a report to each message.
+
+use super::leader::Leader;
+use super::quorum::is_quorum;
+use super::{LogSpace, Raft, RoleState};
+use crate::base::model::ids::MemberId;
+
+impl Raft {
+    pub(super) fn set_space(&mut self, member: MemberId, space: LogSpace) {
+        if space == LogSpace::Enough {
+            self.spaces.remove(&member);
+        } else {
+            self.spaces.insert(member, space);
+        }
+    }
+
+    pub(super) fn set_stuck(&mut self, member: MemberId, is_stuck: bool) {
+        if is_stuck {
+            self.stuck.insert(member);
+        } else {
+            self.stuck.remove(&member);
+        }
+    }
+
+    /// Space in the log of `member`, as far as this member knows.
+    #[must_use]
+    pub fn space_of(&self, member: MemberId) -> LogSpace {
+        self.spaces.get(&member).copied().unwrap_or_default()
+    }
+
+    /// Whether the peer `member` was [reported as stuck](super::Input::Stuck).
+    #[must_use]
+    pub fn is_reported_stuck(&self, member: MemberId) -> bool {
+        self.stuck.contains(&member)
+    }
+
+    /// Whether a sync of this member takes longer than [`stall_ticks`](super::RaftConfig::stall_ticks), or the
+    /// last one has just done so.
+    #[must_use]
+    pub fn is_disk_stalled(&self) -> bool {
+        self.writes.has_stalled_lately(self.config.stall_ticks)
+    }
+
+    pub(super) fn is_fit(&self, member: MemberId) -> bool {
+        let is_stalled =
+            if member == self.id { self.is_disk_stalled() } else { self.is_reported_stuck(member) };
+        !is_stalled && self.space_of(member) != LogSpace::Full
+    }
+
+    /// Whether this member is a fit voter that follows a stuck leader.
+    #[must_use]
+    pub fn seeks_better_leader(&self) -> bool {
+        self.leader.is_some_and(|leader| !self.is_fit(leader))
+            && self.is_fit(self.id)
+            && self.memberships.current().is_voter(self.id)
+    }
+
+    /// Whether this member leads, and has committed nothing for
+    /// [`commit_ticks`](super::RaftConfig::commit_ticks) although entries are waiting.
+    #[must_use]
+    pub fn is_commit_overdue(&self) -> bool {
+        matches!(&self.state, RoleState::Leader(leader) if leader.ticks_without_commit > self.config.commit_ticks)
+    }
+
+    /// Whether this member leads, and the others that answer it include a quorum of fit voters. They would then
+    /// replace it if its log were full.
+    #[must_use]
+    pub fn can_hand_over(&self) -> bool {
+        let RoleState::Leader(leader) = &self.state else { return false };
+        is_quorum(self.memberships.current(), |member| {
+            member != self.id && self.is_reached(leader, member) && self.is_fit(member)
+        })
+    }
+
+    /// Whether this leader cannot commit new data because the logs of its followers are full. It can reach a
+    /// quorum, but not a quorum of members with free space.
+    #[must_use]
+    pub fn lacks_space_quorum(&self) -> bool {
+        let RoleState::Leader(leader) = &self.state else { return false };
+        if self.spaces.is_empty() {
+            return false;
+        }
+        let is_reached = |member| self.is_reached(leader, member);
+        let has_space = |member| member == self.id || self.space_of(member) != LogSpace::Full;
+        let membership = self.memberships.current();
+        !is_quorum(membership, |member| is_reached(member) && has_space(member))
+            && is_quorum(membership, is_reached)
+    }
+
+    /// Whether `member` is this leader, or has answered it lately.
+    pub(super) fn is_reached(&self, leader: &Leader, member: MemberId) -> bool {
+        member == self.id || leader.peers.get(&member).is_some_and(|peer| peer.is_active(&self.config))
+    }
+
+    /// Counts for how long this leader has been stuck.
+    pub(super) fn tick_stuck(&mut self) {
+        let is_waiting = self.committed < self.log.last().index;
+        let is_replaceable = !self.is_fit(self.id) && self.can_hand_over();
+        let RoleState::Leader(leader) = &mut self.state else { return };
+        let count = |ticks: u32, goes_on| if goes_on { ticks.saturating_add(1) } else { 0 };
+        leader.ticks_without_commit = count(leader.ticks_without_commit, is_waiting);
+        leader.ticks_replaceable = count(leader.ticks_replaceable, is_replaceable);
+    }
+
+    /// Whether this stuck leader has to step down by itself.
+    pub(super) fn must_give_up(&self) -> bool {
+        let RoleState::Leader(leader) = &self.state else { return false };
+
+        // Voters before 0.6 wait for the leader to go. So do fit voters that reach only the leader.
+        let is_not_replaced = leader.ticks_replaceable > 2 * self.config.election_ticks_max;
+
+        // The followers' logs became full while entries were on their way. Those block all deletes, until stepping
+        // down truncates them. That cannot help if not even the first entry of the term fits.
+        let has_blocked_log =
+            self.is_commit_overdue() && self.lacks_space_quorum() && self.has_committed_in_term();
+        is_not_replaced || has_blocked_log
+    }
+}

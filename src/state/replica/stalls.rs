@@ -1,0 +1,58 @@
+//! Explains why writes wait in vain, although they are not refused: a disk stalls, or the leader cannot commit.
+
+use super::Replica;
+use super::wire::StallReport;
+use crate::base::model::ids::MemberId;
+
+impl Replica {
+    /// Returns why a write through this member would time out, or `None` if no reason is known.
+    #[must_use]
+    pub fn why_stalled(&self) -> Option<String> {
+        let me = self.identity.member;
+        if self.raft.is_disk_stalled() {
+            return Some(self.why_behind(me));
+        }
+        match self.raft.leader()? {
+            leader if leader == me => self.why_no_commit(),
+            leader => self.reports.get(&leader)?.stall.why_no_commit.clone(),
+        }
+    }
+
+    pub(super) fn stall_report(&self) -> StallReport {
+        StallReport { is_disk_stalled: self.raft.is_disk_stalled(), why_no_commit: self.why_no_commit() }
+    }
+
+    /// If this member leads and cannot commit, names the voters that it is waiting for.
+    fn why_no_commit(&self) -> Option<String> {
+        if !self.raft.is_commit_overdue() {
+            return None;
+        }
+
+        let me = self.identity.member;
+        let stored =
+            |member| if member == me { Some(self.raft.durable()) } else { self.raft.matched(member) };
+        let membership = self.raft.membership();
+        let is_awaited = |member: &MemberId| {
+            membership.is_voter(*member)
+                && stored(*member).is_none_or(|stored| stored <= self.raft.committed())
+        };
+        let reasons: Vec<_> =
+            membership.members().filter(is_awaited).map(|member| self.why_behind(member)).collect();
+        Some(format!("the leader {} cannot commit: {}", self.name_of(me), reasons.join("; ")))
+    }
+
+    /// Returns the best known reason why `member` does not store new entries.
+    fn why_behind(&self, member: MemberId) -> String {
+        let name = self.name_of(member);
+        let reports_stall = self.reports.get(&member).is_some_and(|report| report.stall.is_disk_stalled);
+        if member == self.identity.member || reports_stall {
+            format!("the disk of member {name} stalls")
+        } else if let Some(why) = self.why_full(member) {
+            format!("the log of member {name} is full: {why}")
+        } else if self.raft.is_answered_by(member) {
+            format!("member {name} is behind")
+        } else {
+            format!("member {name} does not answer")
+        }
+    }
+}
