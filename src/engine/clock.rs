@@ -40,8 +40,8 @@ pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(1000 * 365 * 24 * 3
 
 /// The source of log time, which is the time that the store uses for log entries and TTLs.
 ///
-/// Log time is the wall clock at the moment when the store was opened, plus the monotonic time since then. It
-/// therefore neither jumps nor goes back when someone changes the wall clock.
+/// Log time is the wall clock at the moment when the store was opened, minus the recorded lag, plus the
+/// monotonic time since then. It therefore neither jumps nor goes back when someone changes the wall clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     base: Timestamp,
@@ -123,8 +123,7 @@ impl Clock {
         Moment { wall: self.faults.wall(Self::wall), running: self.monotonic() }
     }
 
-    /// Returns the current log time, which the store uses for log entries and TTLs. It is the wall clock at
-    /// startup plus the monotonic time since then.
+    /// Returns the current log time, which the store uses for log entries and TTLs.
     pub(crate) fn now(&self) -> Timestamp {
         self.base.after(self.running())
     }

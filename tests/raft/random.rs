@@ -132,6 +132,7 @@ fn random_step(cluster: &mut Cluster, (kind, a, b, number): Draw, events: &mut V
             let spaces = [LogSpace::Full, LogSpace::Soon, LogSpace::Enough];
             let space = *pick(&spaces, number).unwrap();
             cluster.step(member, Input::Space { member: other, space }, events);
+            cluster.step(member, Input::Stuck { member: other, is_stuck: number % 2 == 0 }, events);
         }
         _ => {
             // Starts a member that was added.
@@ -156,6 +157,7 @@ fn heal(cluster: &mut Cluster, events: &mut Vec<Event>) {
         cluster.machine(member).syncs_at_once = true;
         for other in cluster.members.keys().copied().collect::<Vec<_>>() {
             cluster.step(other, Input::Space { member, space: LogSpace::Enough }, events);
+            cluster.step(other, Input::Stuck { member, is_stuck: false }, events);
         }
         cluster.sync(member, usize::MAX, events);
     }

@@ -28,6 +28,7 @@
 //!   slow M, sync M, quick M    M syncs on request only; sync now, or the oldest count=N; sync at once
 //!   fail M                the disk of M fails
 //!   full M…, space M…      the logs of these members have no space for data, or have it again; all members know
+//!   stuck M               all other members learn that the disk of M stalls, or that it cannot commit
 //!   crash M [kept=N], start M   M stops, and keeps N of its appends without a sync; M starts again
 //!   forget M              M stops, and its disk is replaced by a copy from before its first start
 //!   lose M                M stops, and its disk is lost; after the next start it runs the bootstrap check
@@ -316,6 +317,14 @@ impl goldenscript::Runner for Runner {
                     for other in self.cluster.members.keys().copied().collect::<Vec<_>>() {
                         self.cluster.step(other, Input::Space { member, space }, &mut events);
                     }
+                }
+            }
+            "stuck" => {
+                let member = member(&mut args)?;
+                for other in
+                    self.cluster.members.keys().copied().filter(|other| *other != member).collect::<Vec<_>>()
+                {
+                    self.cluster.step(other, Input::Stuck { member, is_stuck: true }, &mut events);
                 }
             }
             "crash" => {

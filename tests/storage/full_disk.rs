@@ -150,6 +150,19 @@ fn a_store_on_a_full_disk_is_idle_between_writes() {
     assert!(meanwhile < Duration::from_millis(100), "{meanwhile:?} of processor time in half a second");
 }
 
+#[test]
+fn a_store_notices_free_space_without_a_write() {
+    let disk = SimulatedDisk::new();
+    let store = open(&disk);
+    disk.set_capacity(Some(0));
+    fill(&store);
+    wait_until("the store reports its disk", || !store.status().problems.is_empty());
+
+    disk.set_capacity(None);
+    wait_until("no more problems", || store.status().problems.is_empty());
+    store.set("/again", [b'y'; 1000]).unwrap();
+}
+
 fn new_capacity_is_used_without_reopening(seeds: u64) {
     run_seeds_in_parallel(0..seeds, |seed| {
         let disk = SimulatedDisk::new();

@@ -19,10 +19,11 @@ pub struct RaftConfig {
     /// When the connection to the leader breaks, a follower campaigns after a random delay of at most this
     /// many ticks, instead of waiting for the full election timeout. Default: 5.
     pub failover_ticks_max: u32,
-    /// A disk *stalls* if one sync takes more than this many ticks. Default: 200.
+    /// A disk *stalls* if it takes more than this many ticks to make the log durable. That can be two syncs, if
+    /// the log has moved to a new file. Default: 350.
     pub stall_ticks: u32,
-    /// A leader is stuck if it commits nothing for this many ticks, although entries are waiting. An entry may
-    /// have to wait for two syncs, so this should be at least twice `stall_ticks`. Default: 400.
+    /// A leader is stuck if it commits nothing for this many ticks, although entries are waiting. This should
+    /// be at least [`RaftConfig::store_ticks`]. Default: 525.
     pub commit_ticks: u32,
     /// Maximum size of the entries in one message, and in one record of the log. A larger entry is sent
     /// alone. Default: 1 MiB.
@@ -71,8 +72,8 @@ impl Default for RaftConfig {
             election_ticks_min: 30,
             election_ticks_max: 60,
             failover_ticks_max: 5,
-            stall_ticks: 200,
-            commit_ticks: 400,
+            stall_ticks: 350,
+            commit_ticks: 525,
             message_bytes: 1 << 20,
             inflight_messages: 8,
             inflight_bytes: 8 << 20,
@@ -105,9 +106,11 @@ impl fmt::Display for BadOption {
 impl std::error::Error for BadOption {}
 
 impl RaftConfig {
-    /// Returns how long a voter may need to store its vote: for the sync in progress, and then for its own.
-    pub(super) fn vote_ticks(&self) -> u32 {
-        self.stall_ticks.saturating_mul(2)
+    /// Returns how long a member whose disk does not stall may need to store a vote or an entry. It first has to
+    /// wait for the sync in progress.
+    #[must_use]
+    pub fn store_ticks(&self) -> u32 {
+        self.stall_ticks.saturating_add(self.stall_ticks / 2)
     }
 
     /// Checks that each option is in range, and that the options are consistent with each other.

@@ -139,16 +139,20 @@ impl ElectionTimer {
         self.ticks_since_leader = 0;
         self.elapsed = 0;
         self.has_backed_off = false;
-        self.pre_votes.clear();
-        self.note_stuck_leader(config, random);
         self.has_heard_stuck_leader = false;
+        self.pre_votes.clear();
+        self.note_any_leader(config, random);
     }
 
     /// Notes a message from a leader that this member wants to replace. The timer keeps running.
     pub(super) fn note_stuck_leader(&mut self, config: &RaftConfig, random: &mut Random) {
         self.has_heard_stuck_leader = true;
+        self.note_any_leader(config, random);
+    }
+
+    fn note_any_leader(&mut self, config: &RaftConfig, random: &mut Random) {
         self.is_needed = false;
-        self.full_delay = config.vote_ticks();
+        self.full_delay = config.store_ticks();
         if self.is_disconnected {
             self.is_disconnected = false;
             self.restart(config, random);
@@ -158,7 +162,7 @@ impl ElectionTimer {
     /// Prepares the timer for the time after this member has led.
     pub(super) fn become_leader(&mut self, config: &RaftConfig) {
         self.is_needed = false;
-        self.full_delay = config.vote_ticks();
+        self.full_delay = config.store_ticks();
     }
 
     /// Advances the timer by one tick. Returns whether it has expired.
@@ -239,7 +243,7 @@ impl Raft {
             Some(granted) => *granted,
             None => member == self.id || backers.contains(&member),
         };
-        *ticks_waited <= self.config.vote_ticks() && is_quorum(self.memberships.current(), is_expected)
+        *ticks_waited <= self.config.store_ticks() && is_quorum(self.memberships.current(), is_expected)
     }
 
     /// Whether this member waits for its own disk or for those of its backers, and wants no new election meanwhile.

@@ -133,7 +133,7 @@ impl Raft {
 
         self.tick_stuck();
         if !self.has_active_quorum() || self.must_give_up() {
-            return self.step_down_without_quorum(outputs);
+            return self.step_down_and_truncate(outputs);
         }
 
         self.tick_transfer(outputs);
@@ -160,7 +160,7 @@ impl Raft {
         reached.count() * 2 > count
     }
 
-    /// Steps down because no quorum answers or stores entries, and truncates the entries of this term that no other member is
+    /// Steps down because no quorum answers or it is stuck, and truncates the entries of this term that no other member is
     /// known to have.
     ///
     /// Otherwise these entries would be committed as soon as the quorum is back, long after their callers
@@ -171,7 +171,7 @@ impl Raft {
     /// never leads in this term again. If a follower has the entries after all, the next leader commits or
     /// overwrites them. Entries of earlier terms stay, because an earlier leader may have committed them with
     /// the copy here.
-    fn step_down_without_quorum(&mut self, outputs: &mut Vec<Output>) {
+    fn step_down_and_truncate(&mut self, outputs: &mut Vec<Output>) {
         let RoleState::Leader(leader) = &self.state else { return };
         let known = leader.peers.values().map(|peer| peer.matched).max().unwrap_or_default();
         let from = known.max(self.committed).next().max(leader.first);

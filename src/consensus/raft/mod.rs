@@ -14,7 +14,7 @@
 //!                ▼                                                    │
 //!            Follower ── election timeout ──► PreCandidate ── quorum ──► Candidate ── quorum ──► Leader
 //!                ▲                                        of pre-votes             of votes        │
-//!                └──────── a newer term, no quorum answers, or the disk fails ────────────────────┘
+//!                └──────── a newer term, no quorum answers, it is stuck, or the disk fails ───────┘
 //! ```
 //! The protocol is Raft (Ongaro, "Consensus: Bridging Theory and Practice", 2014) with pre-votes, quorum
 //! checks by the leader, joint consensus, learners, leadership transfer and linearizable reads. Time is
@@ -45,7 +45,7 @@
 //! | question | open |
 //! | --- | --- |
 //! | When is a vote granted? | `election`: [`Raft::answer_vote`], and [`Raft::answer_pre_vote`] for pre-votes |
-//! | When does a member campaign? | `election`: [`Raft::tick`], [`Raft::start_pre_vote`], [`Raft::start_election`] |
+//! | When does a member campaign? | `election`: [`Raft::tick`], [`Raft::request_pre_votes`], [`Raft::start_election`] |
 //! | When does the commit index advance? | `commit`: [`Raft::advance_commit_index`] |
 //! | May a member with an empty disk take part (bootstrap)? | `bootstrap`: [`BootstrapCheck`] |
 //! | What does a leader send, and what does it count? | `leader`, `replication`, `progress` |
@@ -72,8 +72,8 @@
 //!   majority of the old voters too (`quorum`). A membership takes effect as soon as it is appended, and is
 //!   undone if its entry is truncated. At most one membership is uncommitted at a time.
 //! - **A leader commits entries of its own term.** Older entries are committed along with them.
-//! - **Followers truncate only on conflict**, and never truncate committed entries. A leader that loses its
-//!   quorum steps down, and truncates the entries of its own term that no other member has acknowledged.
+//! - **Followers truncate only on conflict**, and never truncate committed entries. A leader that cannot go
+//!   on steps down, and truncates the entries of its own term that no other member has acknowledged.
 //! - **Answers are valid only in their term.** A read is confirmed only by heartbeats sent after it arrived.
 //!
 //! `invariants` lists what is asserted after each step.

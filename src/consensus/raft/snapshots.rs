@@ -82,6 +82,13 @@ impl Raft {
         })
     }
 
+    /// Whether the current leader is sending this member a snapshot that it still needs.
+    pub(super) fn is_receiving_snapshot(&self) -> bool {
+        self.receiving.as_ref().is_some_and(|receiving| {
+            receiving.from == self.leader && receiving.snapshot.index > self.committed
+        })
+    }
+
     /// Handles a request for the next chunk of a snapshot.
     pub(super) fn send_chunk(
         &mut self,

@@ -52,6 +52,7 @@ impl Raft {
         self.writes.has_stalled_lately(self.config.stall_ticks)
     }
 
+    /// Whether `member` is fit, as far as this member knows. For a peer that leads, this also means that it can commit.
     pub(super) fn is_fit(&self, member: MemberId) -> bool {
         let is_stalled =
             if member == self.id { self.is_disk_stalled() } else { self.is_reported_stuck(member) };
@@ -59,10 +60,14 @@ impl Raft {
     }
 
     /// Whether this member is a fit voter that follows a stuck leader.
+    ///
+    /// A member that receives a snapshot first finishes that. The leader may be waiting just for it, and each new
+    /// leader would start the transfer again.
     #[must_use]
     pub fn seeks_better_leader(&self) -> bool {
         self.leader.is_some_and(|leader| !self.is_fit(leader))
             && self.is_fit(self.id)
+            && !self.is_receiving_snapshot()
             && self.memberships.current().is_voter(self.id)
     }
 
@@ -121,9 +126,11 @@ impl Raft {
         let is_not_replaced = leader.ticks_replaceable > 2 * self.config.election_ticks_max;
 
         // The followers' logs became full while entries were on their way. Those block all deletes, until stepping
-        // down truncates them. That cannot help if not even the first entry of the term fits.
-        let has_blocked_log =
-            self.is_commit_overdue() && self.lacks_space_quorum() && self.has_committed_in_term();
+        // down truncates them. It would keep entries that a follower has, and those of earlier terms.
+        let has_blocked_log = self.is_commit_overdue()
+            && self.lacks_space_quorum()
+            && self.has_committed_in_term()
+            && leader.peers.values().all(|peer| peer.matched <= self.committed);
         is_not_replaced || has_blocked_log
     }
 }

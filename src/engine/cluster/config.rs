@@ -26,8 +26,9 @@ pub(super) const TICK: Duration = Duration::from_millis(10);
 /// 10 %.
 const LEASE: raft::Lease = raft::Lease { tick_ms: TICK.as_millis() as u32, drift_percent: 10 };
 
-/// A disk stalls if one sync takes longer than this. Shared storage can need 1.5 s, and must keep working.
-const STALL_MIN: Duration = Duration::from_secs(2);
+/// A disk stalls if it takes longer than this to make the log durable. Shared storage can need 1.5 s for a sync, and
+/// sometimes there are two files to sync.
+const DISK_STALL_MIN: Duration = Duration::from_millis(3_500);
 
 /// When voters are chosen automatically, an unreachable voter is replaced by another member after this many
 /// maximum election timeouts. That leaves it enough time to restart.
@@ -321,30 +322,20 @@ impl ClusterConfig {
         }
     }
 
-    /// Returns how long a sync may take before its disk counts as stalled.
-    fn stall_timeout(&self) -> Duration {
-        self.election.1.max(STALL_MIN)
-    }
-
-    /// Returns how long a leader may fail to commit before it counts as stuck. A long request timeout raises this,
-    /// because large values on slow links need one.
-    pub(super) fn commit_timeout(&self) -> Duration {
-        self.stall_timeout().saturating_mul(2).max(self.request_timeout / 5 * 4)
-    }
-
     /// Config of the Raft core, with times in ticks.
     pub(super) fn raft(&self) -> raft::RaftConfig {
         let ticks = |time| u32::try_from(ticks(time)).unwrap_or(u32::MAX);
-        raft::RaftConfig {
+        let config = raft::RaftConfig {
             heartbeat_ticks: ticks(self.heartbeat),
             election_ticks_min: ticks(self.election.0),
             election_ticks_max: ticks(self.election.1),
-            stall_ticks: ticks(self.stall_timeout()),
-            commit_ticks: ticks(self.commit_timeout()),
+            stall_ticks: ticks(self.election.1.max(DISK_STALL_MIN)),
             retention_ticks: self.voters.map_or(u32::MAX, |_| ticks(self.replace_after())),
             lease: self.leases.then_some(LEASE),
             ..raft::RaftConfig::default()
-        }
+        };
+        // A user who allows writes more time, for example on slow links, does not want them taken for a stuck leader.
+        raft::RaftConfig { commit_ticks: config.store_ticks().max(ticks(self.request_timeout)), ..config }
     }
 }
 

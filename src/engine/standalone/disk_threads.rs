@@ -120,6 +120,8 @@ impl StandaloneEngine {
     pub(super) fn close_log(&self) {
         let mut writer = self.queue.lock_writer();
         writer.failure.get_or_insert_with(|| Arc::new(Error::Closed));
+        // An idle store has not noticed if the wall clock was set since its last write.
+        writer.replica.record_lag(self.shared.clock.read());
         // An error can be ignored. It leaves the log in the same state as a crash would, and the next start
         // recovers from that.
         let _ = writer.replica.close_log();

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::model::ids::millis;
+use crate::base::model::ids::{Timestamp, millis};
 use crate::base::model::key::Key;
-use crate::consensus::wal::SimulatedDisk;
-use crate::engine::clock::stepping;
+use crate::consensus::wal::{LAG_FILE, SimulatedDisk};
+use crate::engine::clock::{Clock, stepping};
 use crate::engine::{StandaloneEngine, StoreConfig};
 use crate::state::tree::{Command, Put, PutMode, Value};
 
@@ -34,6 +34,41 @@ fn keys_that_become_due_during_an_expiry_are_not_postponed() {
     assert!(engine.tree().get("/1").is_err(), "the first key has expired");
     let next_timer = engine.tree().next_wake().unwrap();
     assert_eq!(engine.next_timer(), Some(engine.shared.clock.instant_of(next_timer)));
+    engine.close();
+}
+
+#[test]
+fn a_store_keeps_the_lag_of_its_time_while_a_key_has_a_deadline() {
+    const PAUSE: Duration = Duration::from_millis(300);
+    let disk = SimulatedDisk::new();
+    let open = || StandaloneEngine::open_on(Arc::new(disk.clone()), StoreConfig::default()).unwrap();
+    let lag_of = |engine: &StandaloneEngine| {
+        let now = engine.now();
+        engine.shared.clock.read().wall.since(now)
+    };
+    let set = |engine: &StandaloneEngine, ttl_ms| {
+        let key = Key::parse("/a").unwrap();
+        let put =
+            Put { key, mode: PutMode::Set, value: Value::default(), ttl_ms, dir: false, refresh: false };
+        engine.write(Command::Put(put)).unwrap();
+        engine.close();
+    };
+    set(&open(), Some(millis(STEP)));
+
+    // With a damaged record, time continues from the last entry. That makes it lag, as a suspended machine would.
+    disk.flip_bit(LAG_FILE, 0);
+    std::thread::sleep(2 * PAUSE);
+    set(&open(), Some(millis(STEP)));
+
+    std::thread::sleep(PAUSE);
+    let engine = open();
+    assert!(lag_of(&engine) >= PAUSE, "the lag stays");
+    assert!(engine.now() > engine.tree().time(), "the outage counts");
+    set(&engine, None);
+
+    let before = Clock::start(Timestamp::default()).base();
+    let engine = open();
+    assert!(engine.shared.clock.base() >= before, "without deadlines, time catches up");
     engine.close();
 }
 

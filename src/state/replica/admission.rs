@@ -82,7 +82,7 @@ impl Replica {
     pub(super) fn receive(&mut self, now: Timestamp, mut envelope: Envelope, outputs: &mut dyn Outputs) {
         let mut reserve = WriteClass::Ordinary;
 
-        // A leader checks all writes here, because it forwards its own to itself.
+        // A leader forwards its own writes to itself, so these are checked here, too.
         if let Message::Forward { commands, .. } = &mut envelope.message
             && self.raft.role() == Role::Leader
         {
@@ -164,6 +164,12 @@ impl Replica {
     /// Whether the log has space for all entries or commands in `message`.
     fn has_space(&mut self, message: &Message, reserve: WriteClass) -> bool {
         match message {
+            // Without a new leader's first entry there are no reads, so even a log at its maximum size takes that.
+            Message::Append { entries, .. }
+                if matches!(entries[..], [Entry { payload: Payload::Noop, .. }]) =>
+            {
+                self.has_space_to_free(ENTRY_BYTES)
+            }
             Message::Append { entries, .. } if !entries.is_empty() => {
                 let estimate = entries.iter().map(entry_size).sum();
                 self.has_space_to_follow(estimate)
@@ -232,8 +238,7 @@ impl Replica {
             all.as_ref().iter().map(|(_, proposal)| proposal.command.len() + ENTRY_BYTES).sum();
         let bytes = entry_bytes + ENTRY_BYTES;
 
-        // A proposal without a caller expires keys. That frees space, so it may skip the queue and use the
-        // log's reserve.
+        // A proposal without a caller expires keys. That frees space, so it may use the log's reserve.
         let has_caller = all.as_ref().iter().any(|(token, _)| token.is_some());
         let space =
             if has_caller { self.space_for_new_write(bytes) } else { self.space(bytes, WriteClass::Freeing) };

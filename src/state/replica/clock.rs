@@ -68,7 +68,7 @@ impl LogClock {
         Self { recorded_lag, ..Self::default() }
     }
 
-    /// Returns log time, or the wall clock while log time is not known.
+    /// Returns log time, or the wall clock while nothing better is known.
     pub(super) fn now(&self, reading: ClockReading) -> Timestamp {
         self.known(reading).unwrap_or(reading.wall)
     }

@@ -111,9 +111,7 @@ impl Replica {
             self.retry_blocked(now, outputs);
         }
 
-        if let (Some(file), Some(lag)) = (&mut self.lag_file, self.clock.lag(reading)) {
-            file.update(lag);
-        }
+        self.record_lag(reading);
 
         // A snapshot mark is synced even if syncs are deferred, because the log cannot shrink until the mark
         // is durable.
@@ -131,6 +129,13 @@ impl Replica {
             self.step_raft(now, raft::Input::Released(upto), outputs);
         }
         self.maintain_log(outputs);
+    }
+
+    /// Records how far log time is behind the wall clock. That becomes durable with the next sync of the log.
+    pub(crate) fn record_lag(&mut self, reading: ClockReading) {
+        if let (Some(file), Some(lag)) = (&mut self.lag_file, self.clock.lag(reading)) {
+            file.update(lag);
+        }
     }
 
     /// Returns a job that syncs the new log appends. Pass its result back as [`Input::Synced`]. Returns

@@ -77,6 +77,44 @@ fn a_server_without_a_cluster_whose_disk_has_failed_exits_with_an_error() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_server_exits_by_itself_when_its_log_fails() {
+    use rustix::process::{Pid, Resource, Rlimit, prlimit};
+
+    let server = Server::spinney(&[]);
+    server.request("PUT", "/v2/keys/a", "value=1");
+    // From now on, each write to the log fails.
+    let limit = Rlimit { current: Some(1), maximum: Some(1) };
+    prlimit(Pid::from_raw(server.pid() as i32), Resource::Fsize, limit).unwrap();
+    let refusal = server.request("PUT", "/v2/keys/a", "value=2");
+    assert!(refusal.contains("errorCode"), "{refusal}");
+
+    let (status, log, directory) = server.wait();
+    assert!(status.code() == Some(1) && log.contains("the write-ahead log has failed"), "{status}: {log}");
+    let value = Server::spinney_in(directory, &[]).request("GET", "/v2/keys/a", "");
+    assert!(value.contains(r#""value":"1""#), "{value}");
+}
+
+#[test]
+fn each_member_logs_a_change_of_the_leader() {
+    let mut cluster = Cluster::of_three(&[]);
+    let old = cluster.leader(&[0, 1, 2]);
+    let rest = [(old + 1) % 3, (old + 2) % 3];
+    cluster.kill(old);
+    wait_until("both name the new leader last", || {
+        let name = format!("n{}", cluster.leader(&rest) + 1);
+        let logged = |member| {
+            cluster
+                .said(member)
+                .lines()
+                .rev()
+                .find_map(|line| Some(line.split_once("the leader is ")?.1.to_owned()))
+        };
+        rest.iter().all(|member| logged(*member).as_ref() == Some(&name))
+    });
+}
+
+#[test]
 fn cluster_health_tells_clusters_apart() {
     let mut cluster = Cluster::of_three(&[]);
     assert!(cluster.set(0, "/a", "1"));

@@ -34,7 +34,7 @@ fn no_space(error: &Error) -> String {
 
 #[test]
 #[ignore = "long"]
-fn a_leader_with_a_full_disk_transfers_leadership_and_no_write_fails() {
+fn a_leader_with_a_full_disk_is_replaced_and_no_write_fails() {
     let trio = Trio::with_small_logs();
     let (leader, name) = (trio.leader(), trio.leader() + 1);
     trio.disks[leader].set_full(true);

@@ -3,6 +3,7 @@
 
 mod full_disks;
 mod logs;
+mod stalls;
 mod trio;
 
 use std::time::Duration;

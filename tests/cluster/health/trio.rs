@@ -31,22 +31,19 @@ pub(crate) struct Trio {
 
 impl Trio {
     pub(crate) fn new() -> Self {
-        let trio = Self::open(|builder| builder);
-        trio.wait_until_healthy();
-        trio
+        Self::with(|builder| builder)
     }
 
     /// Opens members with small logs.
     pub(crate) fn with_small_logs() -> Self {
-        let trio = Self::open(|builder| {
+        Self::with(|builder| {
             let builder = builder.segment_bytes(SEGMENT).log_bytes(LOG_BYTES);
             builder.value_bytes(VALUE_BYTES_MAX).transaction_bytes(2 * VALUE_BYTES_MAX)
-        });
-        trio.wait_until_healthy();
-        trio
+        })
     }
 
-    fn open(set: impl Fn(Builder) -> Builder) -> Self {
+    /// Opens members with the options that `set` changes, and waits until they are healthy.
+    pub(crate) fn with(set: impl Fn(Builder) -> Builder) -> Self {
         let members = Members::prepare(3, |builder| builder.election_timeout(ELECTION.0, ELECTION.1));
         let disks: Vec<Arc<DiskControl>> = (0..3).map(|_| Arc::default()).collect();
         let open = |n: usize| {
@@ -54,7 +51,9 @@ impl Trio {
             open_on(Arc::new(disk), set(members.builder(n))).unwrap()
         };
         let stores = (0..3).map(open).collect();
-        Self { stores, disks, _members: members }
+        let trio = Self { stores, disks, _members: members };
+        trio.wait_until_healthy();
+        trio
     }
 
     pub(crate) fn wait_until_healthy(&self) {

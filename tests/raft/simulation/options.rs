@@ -40,7 +40,7 @@ pub(super) fn of_one(all: &ReplicaConfig, plan: &Plan, place: Place) -> ReplicaC
         }
     }
     options.raft.stall_ticks = options.raft.stall_ticks.max(options.raft.election_ticks_max);
-    options.raft.commit_ticks = 2 * options.raft.stall_ticks;
+    options.raft.commit_ticks = options.raft.store_ticks();
     // Members differ in the number of edits that they keep.
     options.edits.edits = *random.pick(&[0, 3, 20]);
     options

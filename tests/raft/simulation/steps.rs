@@ -193,7 +193,9 @@ impl World {
                 let usual = if self.is_healed { self.plan.sync.min(2 * MS) } else { self.plan.sync };
                 let takes = if is_slow { 2 * SECOND } else { usual };
                 let delay = 10 + self.disks.exponential(takes);
-                let delay = delay.max(self.slow_sync_of(place));
+                // Sometimes there are two files to sync.
+                let files = if self.disks.one_in(16) { 2 } else { 1 };
+                let delay = delay.max(files * self.slow_sync_of(place));
                 self.after(delay, Event::Sync { place, process, job, began });
             }
             Output::Run(job) => {

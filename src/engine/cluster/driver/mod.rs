@@ -197,11 +197,10 @@ impl Driver {
         self.local.replica.flush(now, &mut self.local.outputs);
         self.execute_outputs();
 
-        self.publisher.publish(&mut self.local, &self.shared, is_tick);
-        if is_tick {
+        if self.publisher.publish(&mut self.local, &self.shared, is_tick) {
             let mut keepalives = self.local.replica.raft().keepalives();
             keepalives.retain(|envelope| self.local.sessions.contains_key(&envelope.to));
-            self.pulse.leave(keepalives);
+            self.pulse.set_keepalives(keepalives);
         }
         if self.has_ended() {
             self.tick_thread.wake();
@@ -269,6 +268,7 @@ impl Driver {
     }
 
     fn tick(&mut self) {
+        self.pulse.tick();
         self.local.step(Input::Tick);
         if self.local.replica.raft().leader().is_some() || self.local.has_stopped() {
             self.local.requests.resume();

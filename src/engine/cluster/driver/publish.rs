@@ -47,12 +47,12 @@ impl Publisher {
 
     /// Copies this member's state into the status that other threads read. Cheap counters are copied at every
     /// call. The rest is copied at each tick, and whenever the role, term, leader or membership changes, or
-    /// the log fails.
+    /// the log fails. Returns whether that was the case.
     #[cfg_attr(
         not(feature = "tracing"),
         expect(unused_variables, reason = "only tracing needs all problems")
     )]
-    pub(super) fn publish(&mut self, local: &mut LocalMember, shared: &Shared, is_tick: bool) {
+    pub(super) fn publish(&mut self, local: &mut LocalMember, shared: &Shared, is_tick: bool) -> bool {
         let raft = local.replica.raft();
         let new = PublishedState {
             role: raft.role(),
@@ -68,7 +68,7 @@ impl Publisher {
         local.status.set_log_time(&local.clock, local.replica.log_time(now));
         local.status.set_counters(local.requests.len(), &local.replica);
         if self.published == Some(new) && !is_tick {
-            return;
+            return false;
         }
 
         // React to what has changed since the status was last published.
@@ -139,6 +139,7 @@ impl Publisher {
         if has_new_leader {
             local.requests.resume();
         }
+        true
     }
 }
 

@@ -2,12 +2,11 @@
 //!
 //! One turn can take longer than an election timeout, for example when it applies the deletion of many keys. The
 //! followers would then replace a healthy leader, or the leader would step down for lack of answers. So the driver
-//! leaves [keepalives](crate::consensus::raft::Raft::keepalives) here at each tick, and a thread sends them
+//! leaves [keepalives](crate::consensus::raft::Raft::keepalives) here, and a thread sends them
 //! whenever the ticks stop.
 
 use std::convert::Infallible;
 use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -19,8 +18,11 @@ use crate::base::os::threads::spawn;
 use crate::consensus::net::Endpoint;
 use crate::consensus::raft::Envelope;
 use crate::engine::clock::Clock;
-use crate::engine::cluster::config::ClusterConfig;
+use crate::engine::cluster::config::{ClusterConfig, TICK};
 use crate::engine::cluster::local::message_codec;
+
+/// For how long keepalives are sent at most. A driver that hangs must not keep its leadership.
+const BUSY_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The driver's end of the thread `spinney-pulse`. Dropping it ends the thread.
 pub(crate) struct Pulse {
@@ -30,7 +32,10 @@ pub(crate) struct Pulse {
 
 struct Keepalives {
     envelopes: Vec<Envelope>,
-    left_at: Instant,
+    last_tick: Instant,
+    /// For how much longer they may be sent. Each tick gives back only its own length, so that a driver that is
+    /// busy nearly all the time runs out.
+    budget: Duration,
 }
 
 impl Pulse {
@@ -39,34 +44,41 @@ impl Pulse {
         cluster: &ClusterConfig,
         threads: &mut Vec<JoinHandle<()>>,
     ) -> io::Result<Self> {
-        let latest = Arc::new(Mutex::new(Keepalives { envelopes: Vec::new(), left_at: Clock::instant() }));
+        let none = Keepalives { envelopes: Vec::new(), last_tick: Clock::instant(), budget: BUSY_TIME_MAX };
+        let latest = Arc::new(Mutex::new(none));
         let (is_open, closed) = bounded(0);
         let interval = cluster.heartbeat;
-        // A driver that hangs for good must not keep its leadership.
-        let busy_times = interval..cluster.commit_timeout();
 
         let endpoint = Arc::clone(endpoint);
         let keepalives = Arc::clone(&latest);
         threads.push(spawn("spinney-pulse", move || {
             while closed.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-                keepalives.lock().send_if_busy(&endpoint, &busy_times);
+                keepalives.lock().send_if_busy(&endpoint, interval);
             }
         })?);
         Ok(Self { latest, _is_open: is_open })
     }
 
-    /// Notes that the driver runs, and replaces the messages to send if it no longer does.
-    pub(super) fn leave(&self, envelopes: Vec<Envelope>) {
-        *self.latest.lock() = Keepalives { envelopes, left_at: Clock::instant() };
+    /// Replaces the messages to send while the driver is busy.
+    pub(super) fn set_keepalives(&self, envelopes: Vec<Envelope>) {
+        self.latest.lock().envelopes = envelopes;
+    }
+
+    pub(super) fn tick(&self) {
+        let mut latest = self.latest.lock();
+        latest.last_tick = Clock::instant();
+        latest.budget = BUSY_TIME_MAX.min(latest.budget + TICK);
     }
 }
 
 impl Keepalives {
-    fn send_if_busy(&self, endpoint: &Endpoint, busy_times: &Range<Duration>) {
-        if busy_times.contains(&Clock::since(self.left_at)) {
-            for envelope in &self.envelopes {
-                message_codec::send(endpoint, envelope, None);
-            }
+    fn send_if_busy(&mut self, endpoint: &Endpoint, interval: Duration) {
+        if Clock::since(self.last_tick) < interval || self.budget < interval {
+            return;
+        }
+        self.budget -= interval;
+        for envelope in &self.envelopes {
+            message_codec::send(endpoint, envelope, None);
         }
     }
 }
