@@ -55,10 +55,13 @@ fn members_forget_the_time_of_a_leader_that_committed_nothing() {
 
     elect(&mut replicas, second, |envelope| [FIRST, learner].contains(&envelope.to));
     replicas.pass(100);
-    assert_eq!([FIRST, learner].map(|member| ahead_ms(&replicas, member)), [0; 2]);
+    // It has recorded a small lag before the restart.
+    let ahead = ahead_ms(&replicas, second);
+    assert!((-100..=0).contains(&ahead), "{ahead}");
+    assert_eq!([FIRST, learner].map(|member| ahead_ms(&replicas, member)), [ahead; 2]);
 
     elect(&mut replicas, FIRST, |_| false);
-    assert_eq!([FIRST, second, third, learner].map(|member| ahead_ms(&replicas, member)), [0; 4]);
+    assert_eq!([FIRST, second, third, learner].map(|member| ahead_ms(&replicas, member)), [ahead; 4]);
 }
 
 /// Otherwise log time would jump ahead with the next leader, and a lock could have two holders.

@@ -292,6 +292,8 @@ fn the_only_member_that_is_left_answers_each_caller_with_its_own_write() {
     tokens.extend(replicas.write(LEADER, 1));
     replicas.resume_syncs(LEADER);
     tokens.extend(replicas.write(LEADER, 1));
+    // Writes that found no room are forwarded again.
+    replicas.pass(100);
 
     for token in tokens {
         let answer = replicas.member(LEADER).answers.get(&token);

@@ -194,7 +194,8 @@ fn truncated_and_missing_files_are_refused() {
     let directory = directory_on_disk();
     drop(fill(directory.path()));
     let pristine = content(directory.path());
-    for (file, bytes) in &pristine {
+    // Without the lag of its clock, a store loses no data.
+    for (file, bytes) in pristine.iter().filter(|(file, _)| name(file) != "clock-lag") {
         // An empty segment may be truncated: no data is lost, and the directory can be opened.
         let has_records = !name(file).ends_with(".wal") || bytes[4096..].iter().any(|byte| *byte != 0);
         for length in

@@ -28,6 +28,8 @@ impl Raft {
         }
 
         leader.ticks_without_commit = 0;
+        // This makes room for proposals that were refused.
+        self.proposals.backoff = 0;
         self.commit_to(agreed);
         self.continue_change(now, outputs);
     }

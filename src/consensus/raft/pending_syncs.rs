@@ -65,6 +65,7 @@ impl PendingSyncs {
         debug_assert!(self.pending.is_empty());
         self.next_sequence += 1;
         self.durable = last;
+        self.reset_times();
     }
 
     /// Marks all appends up to `sequence` as durable. Returns `false` if none of them was still pending.

@@ -38,7 +38,7 @@ pub(super) struct Proposals {
     /// Number of waiting proposals that were sent to the current leader.
     sent: usize,
     /// Ticks to wait before sending proposals again, after the leader has refused some.
-    backoff: u32,
+    pub(super) backoff: u32,
     /// For how many ticks the proposals have been waiting without any being sent or applied.
     idle: u32,
     /// The size in bytes of the committed entries that are still queued to be applied.

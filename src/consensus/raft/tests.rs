@@ -21,6 +21,12 @@ fn only_member() -> InitialState {
 fn step(raft: &mut Raft, now: u64, input: Input) -> Vec<Output> {
     let mut outputs = Vec::new();
     raft.step(Timestamp::new(now), input, &mut outputs);
+    let is_to_self = |output: &Output| matches!(output, Output::Send { envelope, .. } if envelope.to == ME);
+    if let Some(position) = outputs.iter().position(is_to_self)
+        && let Output::Send { envelope, .. } = outputs.remove(position)
+    {
+        outputs.extend(step(raft, now, Input::Receive(envelope)));
+    }
     outputs
 }
 

@@ -68,6 +68,11 @@ impl LogClock {
         Self { recorded_lag, ..Self::default() }
     }
 
+    /// Creates a clock that showed `time` when the monotonic clock was zero.
+    pub(super) fn starting_at(time: Timestamp) -> Self {
+        Self { known: Some(ClockAnchor { time, at: Duration::ZERO }), newest: time, ..Self::default() }
+    }
+
     /// Returns log time, or the wall clock while nothing better is known.
     pub(super) fn now(&self, reading: ClockReading) -> Timestamp {
         self.known(reading).unwrap_or(reading.wall)
@@ -132,13 +137,15 @@ impl LogClock {
     /// A snapshot can deliver entries that are newer than the last heartbeat. Their time is then the latest
     /// news of the leader's clock, so an estimate that is ahead of it is set back.
     pub(super) fn note_applied(&mut self, reading: ClockReading, time: Timestamp) {
-        if time > self.newest && self.known(reading).is_some_and(|known| time < known) {
+        // Entries that a restarted member applies from its own log are no news.
+        let has_heard = self.known.is_some();
+        if has_heard && time > self.newest && time < self.now(reading) {
             self.set(reading, time);
         }
         self.newest = self.newest.max(time);
     }
 
-    pub(super) fn set(&mut self, reading: ClockReading, time: Timestamp) {
+    fn set(&mut self, reading: ClockReading, time: Timestamp) {
         self.known = Some(ClockAnchor { time, at: reading.running });
     }
 }
@@ -185,6 +192,7 @@ mod tests {
     #[test]
     fn a_recorded_lag_competes_with_the_times_of_peers() {
         let mut clock = LogClock::new(Duration::from_secs(4));
+        clock.note_applied(reading(9_000, 0), Timestamp::new(1_000));
         clock.learn(reading(9_000, 0), Timestamp::new(9_000));
         assert_eq!(clock.known(reading(9_000, 0)), Some(Timestamp::new(5_000)));
         clock.learn(reading(9_000, 0), Timestamp::new(3_000));

@@ -468,7 +468,7 @@ impl Replica {
 
     /// Makes log time follow the clock of a standalone store, which showed `time` when it started.
     pub(crate) fn start_log_time(&mut self, time: Timestamp) {
-        self.clock.set(ClockReading { wall: time, running: Duration::ZERO }, time);
+        self.clock = clock::LogClock::starting_at(time);
     }
 
     /// Captures the current state for a backup, which can then be written while the replica continues. The

@@ -56,11 +56,23 @@ fn a_log_after_a_snapshot_has_its_full_reserve_at_once() {
     let disk = SimulatedDisk::new();
     let _wal = Wal::create(arc(&disk), GROWING, IDENTITY, Some(id(1, 1_000))).unwrap();
     assert_eq!(sizes(&disk), [2048]);
+}
 
+#[test]
+fn the_small_log_of_a_member_takes_only_deletes_until_it_has_a_full_segment() {
     let disk = SimulatedDisk::new();
     let mut wal = create_growing(&disk);
-    wal.append(&mark(id(1, 1_000))).unwrap();
     run_jobs(&mut wal);
+    wal.require_full_size();
+    disk.set_capacity(Some(disk.bytes() + (1 << 20)));
+    assert!(!wal.try_ensure_space(1, WriteClass::Ordinary).unwrap());
+    wal.next_spare_job().unwrap().run().unwrap_err();
+    assert!(matches!(wal.try_ensure_space(1, WriteClass::Ordinary), Err(WalError::NoSpace { .. })));
+    assert!(wal.try_ensure_space(1, WriteClass::Freeing).unwrap());
+
+    disk.set_capacity(None);
+    run_jobs(&mut wal);
+    assert!(wal.try_ensure_space(1, WriteClass::Ordinary).unwrap());
     assert_eq!(sizes(&disk), [256, 512, 2048]);
 }
 
