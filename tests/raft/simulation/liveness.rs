@@ -58,7 +58,9 @@ impl World {
         let majority = voters[..voters.len() / 2 + 1].to_vec();
         let members: Vec<Place> = membership.members().map(|member| self.places[&member]).collect();
 
-        let is_slow = self.plan.has(Fault::SlowDisks);
+        // Some plans send each entry alone, which no user can ask for. With one sync for each, the writers' entries
+        // would arrive faster than slow disks can store them.
+        let is_slow = self.plan.has(Fault::SlowDisks) && self.options.raft.message_bytes > 1;
         match self.faults.below(6) {
             0 | 1 if self.plan.has(Fault::SickMinority) => self.check_majority_serves(&majority, &members, 0),
             2 if is_slow => {

@@ -52,6 +52,10 @@ pub(super) fn of(plan: &Plan) -> ReplicaConfig {
     let ends = plan.has(Fault::Degenerate);
     // The clocks' speeds differ by a tenth at most.
     let lease = random.one_in(3).then_some(raft::Lease { tick_ms: 10, drift_percent: 15 });
+    let mut sizes = Random::stream(plan.seed, "sizes");
+    // Values grow with segments. Chunks must, too, or a snapshot could take minutes of round trips.
+    let scale = *sizes.pick(&[1, 1, 1, 2, 8]);
+    let segment_bytes = scale * SEGMENT_BYTES_MIN;
     let mut pick = |choices: &[u64], usual: u64| {
         let drawn = *random.pick(choices);
         if ends { drawn } else { usual }
@@ -66,15 +70,13 @@ pub(super) fn of(plan: &Plan) -> ReplicaConfig {
         uncommitted_bytes: pick(&[1_000, 100_000], 1 << 20),
         cache_bytes: pick(&[0, 500, 100_000], 20_000),
         reads: pick(&[1, 4, 100], 100) as usize,
-        chunk_bytes: pick(&[64, 500, 10_000], 4_000),
+        chunk_bytes: pick(&[64 * u64::from(scale), 500, 10_000], 4_000),
         ..raft::RaftConfig::default()
     };
     let retention_ticks = plan.voters.map_or(u32::MAX, |voters| voters.replace_ticks as u32);
     let raft =
         raft::RaftConfig { election_ticks_max: raft.election_ticks_min * 2, lease, retention_ticks, ..raft };
     let short = plan.has(Fault::Compaction);
-    let mut sizes = Random::stream(plan.seed, "sizes");
-    let segment_bytes = *sizes.pick(&[1, 1, 1, 2, 8]) * SEGMENT_BYTES_MIN;
     ReplicaConfig {
         raft,
         wal: WalConfig { segment_bytes, salt_seed: plan.seed },
