@@ -66,6 +66,13 @@ impl DataSummary {
         }
     }
 
+    /// Whether this data was restored or recovered, and has not served since.
+    #[must_use]
+    pub fn is_unused_restore(&self) -> bool {
+        // Each start begins a term, and a restore leaves none.
+        self.lineage.has_ancestors() && self.terms.is_empty()
+    }
+
     /// Returns how this data conflicts with `other`, or `None` if the summaries prove no conflict. The two
     /// summaries need not have been taken at the same time.
     #[must_use]

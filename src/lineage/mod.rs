@@ -37,13 +37,12 @@
 //! | What does it remember of the replies? | `tracker` |
 //! | Do the data of two members conflict? | `conflict` |
 //! | What does the member do next? | `decide`; with an empty directory, `founders`; in a conflict, `retirement` |
-//! | May a restored directory start? | `first_start` |
+//! | May a restored directory start? | `retirement` |
 //! | What is the operator told? | `stop_reason`, `wait_reason`, `second_cluster` |
 //! | How does a stop outlast a restart? | [`stop_file`] |
 
 mod conflict;
 mod decide;
-mod first_start;
 mod founders;
 mod gate;
 mod phase;
@@ -59,7 +58,6 @@ mod wait_reason;
 
 pub use conflict::{Conflict, DataSummary, log_proves_divergence};
 pub use decide::{Decision, decide};
-pub use first_start::FirstStart;
 pub use founders::{founder_replies, founder_reply};
 pub use gate::{Gate, Greeting};
 pub use phase::{Phase, RivalClaim, RunningTime};

@@ -1,6 +1,5 @@
 //! The inputs of [`decide`](super::decide()): the state of this member, and what it has heard from others.
 
-use super::first_start::FirstStart;
 use super::phase::RivalClaim;
 use super::profile::Profile;
 use super::targets::Target;
@@ -16,8 +15,8 @@ pub struct OwnState {
     /// The id of this member's previous start, according to its data directory. `None` if the directory was
     /// empty.
     pub stored_boot: Option<BootId>,
-    /// Whether the directory had served before this start.
-    pub first_start: FirstStart,
+    /// True if the directory was [unused](super::DataSummary::is_unused_restore) before this start.
+    pub is_unused_restore: bool,
     /// True while this is an initial member that started with an empty directory, and may not take part yet.
     pub is_bootstrapping: bool,
     /// True if the cluster removed this member after a long absence, so that it has to join again.

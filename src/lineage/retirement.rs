@@ -33,7 +33,7 @@ pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply)
         None if is_running_original(&own.profile, peer) => return stop_now(StopKind::RunsElsewhere),
         None if knows_lost_boot(own, peer) => return stop_now(StopKind::LostData),
         None => return None,
-        Some(Conflict::Supersedes) if is_starting && own.first_start.is_prevented_by(peer) => {
+        Some(Conflict::Supersedes) if is_starting && own.is_unused_restore && peer.phase.has_leader() => {
             return Some(Retirement::Now(StopReason::former_cluster_serves(config, data, reply)));
         }
         Some(Conflict::Supersedes) => return None,

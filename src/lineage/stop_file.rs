@@ -11,9 +11,10 @@
 //! need not be written atomically: even an empty file, left by a full disk, has the right effect. Versions
 //! before 0.4 ignore the file.
 //!
-//! A refused [first start](super::FirstStart) is not permanent, so it leaves a separate, empty file instead.
+//! When 0.5 refused a restored directory, it left the empty file `start-refused` instead. That has the same effect.
 
 use std::io::{self, Read, Write};
+use std::path::Path;
 
 use super::stop_reason::{StopKind, StopReason};
 use crate::consensus::wal::{Disk, REFUSED_FILE, STOP_FILE, WalError};
@@ -32,14 +33,16 @@ const STORED_KINDS: [(StopKind, &str); 4] = [
     (StopKind::Forked, "forked"),
 ];
 
+/// Name of the reason that the start of a restored or recovered directory was refused.
+const REFUSED_RESTORE: &str = "refused-restore";
+
 /// Stores `reason` durably. Does nothing if the reason may no longer apply after a restart.
 pub fn write(disk: &dyn Disk, reason: &StopReason) -> Result<(), WalError> {
-    if reason.is_refused_restore {
-        let created = disk.create(REFUSED_FILE).and_then(|mut file| file.sync());
-        return created.and_then(|()| disk.sync_directory()).map_err(io_error(disk, "create", REFUSED_FILE));
-    }
-
-    let Some((_, kind)) = STORED_KINDS.iter().find(|(kind, _)| *kind == reason.kind()) else { return Ok(()) };
+    let kind = match STORED_KINDS.iter().find(|(kind, _)| *kind == reason.kind()) {
+        Some((_, name)) => name,
+        None if reason.refusal_file.is_some() => REFUSED_RESTORE,
+        None => return Ok(()),
+    };
     let text = format!("{FIRST_LINE}\n{kind}\n{}\n{}\n", checksum(kind, &reason.finding), reason.finding);
 
     let mut file = disk.create(STOP_FILE).map_err(io_error(disk, "create", STOP_FILE))?;
@@ -52,31 +55,32 @@ pub fn write(disk: &dyn Disk, reason: &StopReason) -> Result<(), WalError> {
 
 /// Returns the stored reason, if the member has stopped before.
 pub fn read(disk: &dyn Disk) -> Result<Option<StopReason>, WalError> {
+    let directory = disk.path("");
     if !exists(disk, STOP_FILE)? {
-        return Ok(None);
+        if !exists(disk, REFUSED_FILE)? {
+            return Ok(None);
+        }
+        let finding =
+            "this member was restored or recovered, and refused because its former cluster still ran";
+        return Ok(Some(StopReason::refused_restore(finding.to_owned(), &directory, REFUSED_FILE)));
     }
 
     let mut text = String::new();
     let read = disk.open(STOP_FILE).and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text));
     if read.is_ok()
-        && let Some((kind, finding)) = parse(&text)
+        && let Some(reason) = parse(&text, &directory)
     {
-        return Ok(Some(StopReason::new(kind, finding, &disk.path(""))));
+        return Ok(Some(reason));
     }
 
     // A file that is damaged or unreadable still keeps the member stopped.
     let path = disk.path(STOP_FILE);
     let finding =
         format!("this member has stopped for good, but the reason in {} cannot be read", path.display());
-    Ok(Some(StopReason::new(StopKind::Unknown, finding, &disk.path(""))))
+    Ok(Some(StopReason::new(StopKind::Unknown, finding, &directory)))
 }
 
-/// Whether a start of this restored or recovered directory was refused, and none has succeeded since.
-pub(super) fn was_start_refused(disk: &dyn Disk) -> Result<bool, WalError> {
-    exists(disk, REFUSED_FILE)
-}
-
-/// Removes the stored reason or refusal, if there is one.
+/// Removes the stored reason, if there is one.
 pub fn clear(disk: &dyn Disk) -> Result<(), WalError> {
     for file in [STOP_FILE, REFUSED_FILE] {
         if exists(disk, file)? {
@@ -91,14 +95,17 @@ fn exists(disk: &dyn Disk, file: &str) -> Result<bool, WalError> {
     Ok(names.iter().any(|name| name == file))
 }
 
-fn parse(text: &str) -> Option<(StopKind, String)> {
+fn parse(text: &str, directory: &Path) -> Option<StopReason> {
     let lines: Vec<_> = text.strip_suffix('\n')?.splitn(4, '\n').collect();
     let [FIRST_LINE, name, stored_checksum, finding] = lines[..] else { return None };
     if stored_checksum != checksum(name, finding) {
         return None;
     }
+    if name == REFUSED_RESTORE {
+        return Some(StopReason::refused_restore(finding.to_owned(), directory, STOP_FILE));
+    }
     let (kind, _) = STORED_KINDS.iter().find(|(_, known)| *known == name)?;
-    Some((*kind, finding.to_owned()))
+    Some(StopReason::new(*kind, finding.to_owned(), directory))
 }
 
 fn checksum(kind: &str, finding: &str) -> String {
@@ -113,6 +120,23 @@ fn io_error(disk: &dyn Disk, action: &'static str, file: &str) -> impl FnOnce(io
 mod tests {
     use super::*;
     use crate::consensus::wal::FileDisk;
+
+    #[test]
+    fn a_refused_restore_names_the_file_that_keeps_it_out() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FileDisk::open(directory.path(), false).unwrap();
+        let reason = StopReason::refused_restore("refused".to_owned(), directory.path(), STOP_FILE);
+        write(&disk, &reason).unwrap();
+        std::fs::write(disk.path(REFUSED_FILE), "").unwrap();
+        assert_eq!(read(&disk).unwrap(), Some(reason));
+
+        for file in [STOP_FILE, REFUSED_FILE] {
+            let text = read(&disk).unwrap().unwrap().to_string();
+            assert!(text.contains(file), "{text}");
+            disk.remove(file).unwrap();
+        }
+        assert_eq!(read(&disk).unwrap(), None);
+    }
 
     #[test]
     fn any_damage_keeps_the_member_out() {

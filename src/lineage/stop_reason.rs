@@ -21,8 +21,8 @@ pub struct StopReason {
     directory: PathBuf,
     /// Address of the member that has caused the stop.
     known_at: Option<String>,
-    /// True if a restored directory was refused because its former cluster serves. That needs its own advice.
-    pub(super) is_refused_restore: bool,
+    /// If a restored directory was refused because its former cluster served, the file that keeps it out.
+    pub(super) refusal_file: Option<&'static str>,
 }
 
 /// The kinds of [`StopReason`].
@@ -65,7 +65,12 @@ impl StopReason {
     #[doc(hidden)]
     #[must_use]
     pub fn new(kind: StopKind, finding: String, directory: &Path) -> Self {
-        Self { kind, finding, directory: directory.to_owned(), known_at: None, is_refused_restore: false }
+        Self { kind, finding, directory: directory.to_owned(), known_at: None, refusal_file: None }
+    }
+
+    /// Creates the reason for a restored or recovered directory that stays out while it contains `file`.
+    pub(super) fn refused_restore(finding: String, directory: &Path, file: &'static str) -> Self {
+        Self { refusal_file: Some(file), ..Self::new(StopKind::OtherCluster, finding, directory) }
     }
 
     /// The address of the member that has caused the stop.
@@ -106,8 +111,7 @@ impl StopReason {
             config.name,
             own.describe()
         );
-        let reason = Self::new(StopKind::OtherCluster, finding, &config.directory);
-        Self { is_refused_restore: true, ..reason }.with_peer(reply)
+        Self::refused_restore(finding, &config.directory, STOP_FILE).with_peer(reply)
     }
 
     fn with_peer(mut self, reply: &Reply) -> Self {
@@ -145,12 +149,16 @@ impl fmt::Display for StopReason {
         let export = format!("`spinney export --all --data-dir {directory} /` shows its keys");
         let recover = format!("stop all members and run `spinney recover {directory}`");
         f.write_str(&self.finding)?;
-        match self.kind {
-            StopKind::OtherCluster if self.is_refused_restore => write!(
+        if let Some(file) = self.refusal_file {
+            return write!(
                 f,
                 "; to join that cluster, {move_away} and start with {JOINING}; to replace that cluster and give up \
-                 its newer writes, stop all its members first; to rehearse a restore, use other peers and another secret"
-            ),
+                 its newer writes, stop all its members first, and then delete the file {}; to rehearse a restore, \
+                 delete that file, and use other peers and another secret",
+                shell_word(&self.directory.join(file))
+            );
+        }
+        match self.kind {
             StopKind::MustRejoin => write!(
                 f,
                 "; to join as a new member, delete {directory}, which holds no keys, and start with {JOINING}"

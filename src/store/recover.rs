@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{BackupInfo, Store};
 use crate::base::model::entry::MemberAddresses;
-use crate::base::model::ids::{ClusterId, Index, MemberId};
+use crate::base::model::ids::{ClusterId, Index, MemberId, Term};
 use crate::consensus::wal::Disk;
 use crate::engine;
 use crate::error::Error;
@@ -25,6 +25,9 @@ pub struct ClusterRecovery {
     /// The other members, sorted by id. The recovered cluster does not contain them and rejects their
     /// connections.
     pub lost: Vec<LostMember>,
+    /// Raft term of the last entry in this member's log. Of several survivors, the one with the greatest term is the
+    /// newest, whatever their indexes are.
+    pub term: Term,
     /// Index of the newest change on the surviving member. Later changes that only other members received are
     /// lost.
     pub index: Index,
@@ -59,8 +62,9 @@ impl Store {
     ///
     /// Switch the lost machines off first. If they are only cut off, they keep serving as a second cluster.
     ///
-    /// If several members are left, choose the one with the greatest [`index`](ClusterRecovery::index), and let
-    /// the others join it with new directories. Their old ones may hold the only copy of some writes.
+    /// If several members are left, choose the one with the greatest [`term`](ClusterRecovery::term), and among
+    /// those the greatest [`index`](ClusterRecovery::index). Let the others join it with new directories. Their old
+    /// ones may hold the only copy of some writes.
     ///
     /// # Errors
     ///
@@ -98,6 +102,7 @@ impl ClusterRecovery {
             member: identity.member,
             name: contact(identity.member).name,
             lost: membership.members().filter(|&id| id != identity.member).map(lost).collect(),
+            term: directory.last_term(),
             index: meta.index,
             files,
             unconfirmed: directory.unconfirmed(),
@@ -129,12 +134,13 @@ impl ClusterRecovery {
 
 impl fmt::Debug for ClusterRecovery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cluster, member, name, lost, index, files, unconfirmed, is_incomplete, .. } = self;
+        let Self { cluster, member, name, lost, term, index, files, unconfirmed, is_incomplete, .. } = self;
         f.debug_struct("ClusterRecovery")
             .field("cluster", cluster)
             .field("member", member)
             .field("name", name)
             .field("lost", lost)
+            .field("term", term)
             .field("index", index)
             .field("files", files)
             .field("unconfirmed", unconfirmed)

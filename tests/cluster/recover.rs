@@ -190,7 +190,7 @@ fn a_leftover_does_not_stop_a_recovered_cluster_that_waits_for_its_majority() {
 
 #[test]
 #[ignore = "long"]
-fn a_recovered_member_opens_only_after_the_cluster_that_has_continued_is_stopped() {
+fn a_recovered_member_that_was_refused_opens_only_when_a_person_allows_it() {
     let trio = trio_with_first_recovered();
     let [second, third] = [1, 2].map(|n| trio.open(n));
     wait_until("the cluster continues", || second.set("/n/a", 2).is_ok());
@@ -208,9 +208,10 @@ fn a_recovered_member_opens_only_after_the_cluster_that_has_continued_is_stopped
     assert_eq!(second.cluster().unwrap().stop_reason(), None);
 
     drop(second);
+    assert_refused();
+    fs::remove_file(trio.path(0).join("stop-reason")).unwrap();
     let recovered = retry_while_locked(|| trio.builder(0).open()).unwrap();
     assert_eq!(recovered.get("/n/a").unwrap().text(), Some("1"));
-    assert!(!trio.path(0).join("start-refused").exists());
 }
 
 /// Three initial members, not started yet. Their election timeout is long, so that a leader without a
@@ -249,6 +250,29 @@ fn recovery_keeps_entries_that_are_not_known_to_be_committed() {
     assert_eq!(kept, [("/n/agreed".into(), "1".into()), ("/n/unknown".into(), "2".into())]);
     assert!(store.cluster().is_none(), "it is a store without a cluster now");
     store.set("/n/more", "3").unwrap();
+}
+
+#[test]
+#[ignore = "long"]
+fn the_survivor_with_the_acknowledged_writes_has_the_greater_term() {
+    let trio = trio_with_long_election_timeout();
+    let mut stores = open_all(&trio);
+    stores[0].set("/n/agreed", "1").unwrap();
+    let leader = stores[0].cluster().unwrap().leader().unwrap().get() as usize - 1;
+    let remaining = stores.remove(leader);
+    drop(stores);
+    let failing: Vec<_> =
+        (0..9).map(|n| remaining.put(format!("/n/failed{n}")).value("2").submit()).collect();
+    wait_until_on_disk(trio.path(leader), "/n/failed8");
+    drop((remaining, failing));
+
+    let others = [1, 2].map(|distance| (leader + distance) % 3);
+    let stores = others.map(|n| trio.open(n));
+    wait_until("the others continue", || stores[0].set("/n/acknowledged", "3").is_ok());
+    drop(stores);
+
+    let [stale, newest] = [leader, others[0]].map(|n| read_directory(trio.path(n)).unwrap());
+    assert!(stale.index > newest.index && stale.term < newest.term, "{stale:?} {newest:?}");
 }
 
 #[test]

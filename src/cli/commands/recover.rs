@@ -62,11 +62,13 @@ fn accepts_connections(address: &str) -> bool {
 /// Describes which members and data a recovery will keep and which it will lose, as lines to show to the
 /// user.
 pub(in crate::cli) fn describe(recovery: &ClusterRecovery) -> Vec<String> {
-    let ClusterRecovery { cluster, member, name, lost, index, files, unconfirmed, is_incomplete, .. } =
-        recovery;
+    let ClusterRecovery {
+        cluster, member, name, lost, term, index, files, unconfirmed, is_incomplete, ..
+    } = recovery;
     let keys = count(*files, "key", "keys");
-    let mut lines =
-        vec![format!("kept: {name} (member {member} of cluster {cluster}), {keys}, index {index}")];
+    let mut lines = vec![format!(
+        "kept: {name} (member {member} of cluster {cluster}), {keys}, term {term}, index {index}"
+    )];
     for member in lost {
         let learner = if member.is_voter { "" } else { ", a learner" };
         let addresses = member.peer_addresses.join(", ");

@@ -2,8 +2,8 @@
 //! new cluster of one before the server starts. This is refused while other members still run.
 //!
 //! Operators easily forget the flag in a unit file. If members have joined since, a second recovery would
-//! split the cluster. So a marker file in the data directory records that the recovery is done. A start
-//! without the flag removes the marker.
+//! split the cluster. And a supervisor repeats a refused start until the others happen to be down. So the flag
+//! counts only once, which a marker file in the data directory records. A start without the flag removes it.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::base::model::ids::ClusterId;
 use crate::cli::commands::recover::describe;
 use crate::cli::failure::{CommandFailure, explain};
 use crate::consensus::net::{self, Secret};
-use crate::consensus::wal::{Disk, FORCED_FILE, FileDisk, STOP_FILE};
+use crate::consensus::wal::{Disk, FORCED_FILE, FileDisk, REFUSED_FILE, STOP_FILE};
 use crate::engine::Clock;
 use crate::engine::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
 use crate::error::Error;
@@ -25,17 +25,17 @@ use crate::store::{ClusterRecovery, LostMember, Store};
 const FLAG: &str = "--force-new-cluster";
 
 /// Turns the data directory at `path` into a new cluster of one member, unless an earlier start with
-/// `--force-new-cluster` has already done so.
+/// `--force-new-cluster` has already done so, or was refused.
 pub(super) fn run(path: &Path, membership: Option<&MemberFlags>) -> Result<(), CommandFailure> {
     if path.join(FORCED_FILE).exists() {
         log(&format!(
-            "note: {FLAG} is ignored: it has recovered {0} at an earlier start; remove the flag; to recover again, run \
-             `spinney recover {0}`",
+            "note: {FLAG} is ignored: an earlier start has used it on {0}, or was refused; remove the flag; to recover \
+             now, stop all members and run `spinney recover {0}`",
             path.display()
         ));
         return Ok(());
     }
-    if path.join(STOP_FILE).exists() {
+    if path.join(STOP_FILE).exists() || path.join(REFUSED_FILE).exists() {
         // This member has stopped permanently, possibly in favour of another cluster, with which a recovery
         // would compete. Skip the recovery. Opening the store then fails with the stored reason.
         log(&format!("note: {FLAG} is ignored: this member has stopped for good"));
@@ -43,8 +43,11 @@ pub(super) fn run(path: &Path, membership: Option<&MemberFlags>) -> Result<(), C
     }
     recover(path, membership)?;
 
-    // Create the marker file that prevents a second recovery. A crash before this is harmless: the next start
-    // finds a cluster of one, skips the recovery, and creates the marker.
+    // A crash before this is harmless: the next start finds a cluster of one, and skips the recovery.
+    create_marker(path)
+}
+
+fn create_marker(path: &Path) -> Result<(), CommandFailure> {
     let disk = FileDisk::open(path, false)
         .map_err(|error| CommandFailure::plain(format_args!("{FLAG}: {}", explain(&error))))?;
     let created =
@@ -57,7 +60,7 @@ pub(super) fn run(path: &Path, membership: Option<&MemberFlags>) -> Result<(), C
     })
 }
 
-/// Removes the marker of an earlier recovery after a start without `--force-new-cluster`, so that the flag
+/// Removes the marker after a start without `--force-new-cluster`, so that the flag
 /// works again the next time it is given.
 pub(super) fn note_flag_removed(path: &Path) {
     // Ignore errors, because usually the marker does not exist. If it cannot be removed, the next start with
@@ -81,34 +84,11 @@ fn recover(path: &Path, membership: Option<&MemberFlags>) -> Result<(), CommandF
         }
     };
 
-    // Make sure that none of the other members is still running.
-    let (secret, tls) = match membership {
-        Some(flags) => flags.credentials().map_err(CommandFailure::plain)?,
-        None => (None, None),
-    };
-    let config = net::NetConfig { tls, ..net::NetConfig::new(Clock::instant) };
-    let mut running = Vec::new();
-    for member in &recovery.lost {
-        match cluster_of(&recovery, member, secret.as_ref(), &config) {
-            Some(cluster) if cluster == recovery.cluster => running.push(member.name.as_str()),
-            Some(cluster) => {
-                return Err(CommandFailure::plain(format_args!(
-                    "{FLAG} would make a second cluster: {} was recovered or restored, and runs as cluster {cluster}; \
-                     stop it first, or move this directory away (it may hold the only copy of some writes) and join it \
-                     with --initial-cluster-state existing",
-                    member.name
-                )));
-            }
-            None => {}
-        }
-    }
-    if !running.is_empty() {
-        return Err(CommandFailure::plain(format_args!(
-            "{FLAG} would split cluster {}, which still runs on {}; remove the flag, or, if the majority is lost, stop \
-             the other members first",
-            recovery.cluster,
-            running.join(", ")
-        )));
+    if let Some(why) = why_refused(&recovery, membership, path)? {
+        // This unlocks the directory.
+        drop(recovery);
+        create_marker(path)?;
+        return Err(CommandFailure::plain(format_args!("{FLAG} {why}; further starts ignore the flag")));
     }
 
     for line in describe(&recovery) {
@@ -117,6 +97,45 @@ fn recover(path: &Path, membership: Option<&MemberFlags>) -> Result<(), CommandF
     recovery.recover().map_err(|error| failed(&error))?;
     log(&format!("{FLAG}: done; further starts with the flag do not recover again"));
     Ok(())
+}
+
+/// Returns the reason against `recovery` of the directory at `path`, if one of the other members still runs.
+fn why_refused(
+    recovery: &ClusterRecovery,
+    membership: Option<&MemberFlags>,
+    path: &Path,
+) -> Result<Option<String>, CommandFailure> {
+    let (secret, tls) = match membership {
+        Some(flags) => flags.credentials().map_err(CommandFailure::plain)?,
+        None => (None, None),
+    };
+    let config = net::NetConfig { tls, ..net::NetConfig::new(Clock::instant) };
+    let mut running = Vec::new();
+    for member in &recovery.lost {
+        match cluster_of(recovery, member, secret.as_ref(), &config) {
+            Some(cluster) if cluster == recovery.cluster => running.push(member.name.as_str()),
+            Some(cluster) => {
+                return Ok(Some(format!(
+                    "would make a second cluster: {} was recovered or restored, and runs as cluster {cluster}; stop it \
+                     and run `spinney recover {}`, or move this directory away (it may hold the only copy of some \
+                     writes) and join it with --initial-cluster-state existing",
+                    member.name,
+                    path.display()
+                )));
+            }
+            None => {}
+        }
+    }
+    if running.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(format!(
+        "would split cluster {}, which still runs on {}; remove the flag, or, if the majority is lost, stop the other \
+         members and run `spinney recover {}`",
+        recovery.cluster,
+        running.join(", "),
+        path.display()
+    )))
 }
 
 /// Asks a supposedly lost `member` which cluster it belongs to: the one being recovered, or one that has

@@ -38,8 +38,8 @@ pub(super) fn check_entries(prev: EntryId, entries: &[Entry], term: Term) -> Res
 }
 
 impl Raft {
-    /// Accepts `leader` as the leader of the current term, and resets the election timer unless that
-    /// leader is stuck. Returns `false`, and reports a protocol violation, if the term already has a different leader.
+    /// Accepts `leader` as the leader of the current term, and resets the election timer unless that leader
+    /// is stuck. Returns `false`, and reports a protocol violation, if the term already has another leader.
     pub(super) fn follow_leader(&mut self, leader: MemberId, outputs: &mut Vec<Output>) -> bool {
         let is_other = self.leader.is_some_and(|known| known != leader);
         if is_other || matches!(self.state, RoleState::Leader(_)) {

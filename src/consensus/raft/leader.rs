@@ -160,8 +160,8 @@ impl Raft {
         reached.count() * 2 > count
     }
 
-    /// Steps down because no quorum answers or it is stuck, and truncates the entries of this term that no other member is
-    /// known to have.
+    /// Steps down because no quorum answers or it is stuck, and truncates the entries of this term that no
+    /// other member is known to have.
     ///
     /// Otherwise these entries would be committed as soon as the quorum is back, long after their callers
     /// were told that they had failed. Callers that still wait lose nothing, because their proposals go to

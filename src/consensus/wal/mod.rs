@@ -113,10 +113,10 @@ pub use sync::Syncer;
 /// Name of the file in the data directory that records why the member has stopped permanently.
 pub(crate) const STOP_FILE: &str = "stop-reason";
 
-/// Name of the file that records that a restored directory was refused, because its former cluster served.
+/// Name of the file that 0.5 wrote instead, when it refused a restored directory.
 pub(crate) const REFUSED_FILE: &str = "start-refused";
 
-/// Name of the file that records that `--force-new-cluster` was already applied to this data directory.
+/// Name of the file that records that `--force-new-cluster` was already applied to this data directory, or refused.
 pub(crate) const FORCED_FILE: &str = "forced-new-cluster";
 
 /// Name of the file that records how far log time is behind the wall clock.

@@ -2,8 +2,8 @@
 //! spare is either a new file, or is recycled from a segment that the log has released because it no longer
 //! needs it.
 //!
-//! Without a cluster, each new file is twice as large as the one before, up to the configured size. So a small store takes little space,
-//! and the space that it holds in reserve for deletes grows with the data that there is to delete. If a record is too
+//! Without a cluster, each new file is twice as large as the one before, up to the configured size. So a small store
+//! takes little space, and its reserve for deletes grows with the data that there is to delete. If a record is too
 //! large for the spares, a larger one is added, and the log passes through the others. They are never removed first,
 //! because on a full disk they could not be replaced.
 //!

@@ -8,8 +8,7 @@ use crate::base::model::ids::{BootId, MemberId};
 use crate::consensus::wal::{Disk, WalError};
 use crate::engine::offline::restored_index::restored_index;
 use crate::lineage::{
-    FirstStart, JoinConfig, OwnState, Phase, PhaseTracker, Profile, StopKind, StopReason, WaitReason,
-    stop_file,
+    JoinConfig, OwnState, Phase, PhaseTracker, Profile, StopKind, StopReason, WaitReason, stop_file,
 };
 use crate::state::replica::Replica;
 
@@ -28,7 +27,7 @@ pub(super) struct Standing {
     pub(super) diverged_members: BTreeSet<MemberId>,
     has_stopped: bool,
     stored_boot: Option<BootId>,
-    first_start: FirstStart,
+    is_unused_restore: bool,
     /// True if the membership is managed automatically (the option `voters`). A removed member then joins
     /// again at its next start, so the removal is not stored on disk as a reason to stay stopped.
     rejoins_after_removal: bool,
@@ -41,7 +40,7 @@ impl Standing {
         config: JoinConfig,
         cluster: &ClusterConfig,
         stored_boot: Option<BootId>,
-        first_start: FirstStart,
+        is_unused_restore: bool,
     ) -> Self {
         Self {
             config,
@@ -53,18 +52,9 @@ impl Standing {
             diverged_members: BTreeSet::new(),
             has_stopped: false,
             stored_boot,
-            first_start,
+            is_unused_restore,
             rejoins_after_removal: cluster.voters.is_some(),
             disk,
-        }
-    }
-
-    /// Records that this member has finished comparing its data with its peers at startup.
-    pub(super) fn finish_starting(&mut self) {
-        self.phases.finish_starting();
-        if self.first_start == FirstStart::Refused && !self.has_stopped {
-            // If this fails, the next start only checks once more that the former cluster is stopped.
-            let _ = stop_file::clear(&*self.disk);
         }
     }
 
@@ -104,7 +94,7 @@ impl Standing {
             restored_index: restored_index(profile.data.index, changed_at, changed_at),
             profile,
             token: self.token.clone(),
-            first_start: self.first_start,
+            is_unused_restore: self.is_unused_restore,
             stored_boot: self.stored_boot,
             // An initial member with an empty log is bootstrapping until the other initial members' replies
             // have shown whether it may take part. This becomes false as soon as Raft has decided, even

@@ -19,7 +19,7 @@ use super::new_history::NewHistory;
 use super::restored_index::{restored_index, restored_revision};
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::{EntryId, HardState, LogPosition, Membership};
-use crate::base::model::ids::MemberId;
+use crate::base::model::ids::{MemberId, Term};
 use crate::base::model::term_history::TermHistory;
 use crate::consensus::wal::{self, Disk, FileDisk, Identity, Recovery, SnapshotKind, WalError};
 use crate::engine::StoreConfig;
@@ -83,6 +83,11 @@ impl RecoverableDirectory {
     /// Newest membership in the log.
     pub(crate) fn membership(&self) -> &Membership {
         &self.membership
+    }
+
+    /// Term of the last entry. The member's current term says nothing about its log.
+    pub(crate) fn last_term(&self) -> Term {
+        self.last.term
     }
 
     /// Number of entries that are not known to be committed.

@@ -203,8 +203,8 @@ pub enum Input {
         /// Request for the leader.
         request: Request,
     },
-    /// A peer has reported whether its log has free space, and makes progress. The owner only needs to pass reports that [have
-    /// changed](Replica::is_new_report).
+    /// A peer has reported whether its log has free space, and makes progress. The owner only needs to pass
+    /// reports that [have changed](Replica::is_new_report).
     Space {
         /// Sender of the report.
         member: MemberId,

@@ -96,7 +96,7 @@ fn refusal(cluster: &mut Cluster, member: usize, words: &str) -> String {
     cluster.start(member, "new");
     let message = exit_message(cluster, member, words);
     let mut after = files_in(&cluster.data(member));
-    after.retain(|name, _| name != "start-refused");
+    after.retain(|name, _| name != "stop-reason" || before.contains_key(name));
     assert!(after == before, "the directory was changed");
     message
 }
@@ -265,8 +265,10 @@ fn two_members_were_recovered() {
     recover(&cluster, 1);
     refusal(&mut cluster, 1, STILL_RUNS);
 
-    // The later recovery wins only if the earlier one is not running.
+    // The later recovery wins only if the earlier one is not running, and a person decides so.
     cluster.stop(0);
+    refusal(&mut cluster, 1, STILL_RUNS);
+    fs::remove_file(cluster.data(1).join("stop-reason")).unwrap();
     start(&mut cluster, &[1]);
     write(&cluster, 1, "/wrong");
     start(&mut cluster, &[0]);

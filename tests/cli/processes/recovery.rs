@@ -37,7 +37,9 @@ fn recover_lists_the_losses_and_the_member_works_again() {
 
     let (code, out, err) = recover(&cluster, 2, &["--dry-run"]);
     assert_eq!((code, err.as_str()), (Some(1), ""));
-    for says in ["kept: n3 (member 3 of cluster ", "lost: n1 (member 1, 127.", "lost: n2 (member 2, 127."] {
+    for says in
+        ["kept: n3 (member 3 of cluster ", ", term ", "lost: n1 (member 1, 127.", "lost: n2 (member 2, 127."]
+    {
         assert!(out.contains(says), "{out}");
     }
     let (code, _, err) = recover(&cluster, 2, &[]);
@@ -77,22 +79,22 @@ fn serve_with_force_new_cluster_recovers_once() {
 
 #[test]
 #[ignore = "long"]
-fn force_new_cluster_is_refused_while_other_members_answer() {
+fn force_new_cluster_is_refused_for_good_if_other_members_answer() {
     let scratch = crate::support::directory();
     let secret = scratch.path().join("secret");
     std::fs::write(&secret, "a secret of many words").unwrap();
     let mut cluster = Cluster::of_three(&["--peer-secret-file", secret.to_str().unwrap(), "--peer-auto-tls"]);
     (0..3).for_each(|member| cluster.wait_until_whole(member));
     cluster.stop(2);
-    for (stopped, running) in [(0, "n1, n2;"), (1, "n2;")] {
-        cluster.start_with(2, "new", &["--force-new-cluster"]);
-        assert_eq!(cluster.ended(2), Some(1), "{}", cluster.said(2));
-        let why = format!("which still runs on {running} remove the flag");
-        assert!(cluster.said(2).contains(&why), "{}", cluster.said(2));
-        cluster.stop(stopped);
-    }
+    cluster.start_with(2, "new", &["--force-new-cluster"]);
+    assert_eq!(cluster.ended(2), Some(1), "{}", cluster.said(2));
+    assert!(cluster.said(2).contains("which still runs on n1, n2; remove the flag"), "{}", cluster.said(2));
+
+    // A supervisor tries again while the others are down.
+    (0..2).for_each(|member| cluster.stop(member));
+    cluster.start_with(2, "new", &["--force-new-cluster"]);
+    wait_until("the flag is ignored", || cluster.said(2).contains("--force-new-cluster is ignored"));
     cluster.start(1, "new");
-    cluster.start(2, "new");
     cluster.wait_until_well();
     assert_eq!(cluster.listed(2).len(), 3, "the directory is unchanged");
 }

@@ -3,8 +3,8 @@
 use spinney::internals::BootId;
 use spinney::internals::entry::LogPosition;
 use spinney::internals::lineage::{
-    DataSummary, Decision, FirstStart, JoinConfig, KnownMember, Lineage, OwnState, Phase, Profile, Reply,
-    ReplySource, RivalClaim, RunningTime, SecondCluster, StopKind, Target, WaitReason, decide,
+    DataSummary, Decision, JoinConfig, KnownMember, Lineage, OwnState, Phase, Profile, Reply, ReplySource,
+    RivalClaim, RunningTime, SecondCluster, StopKind, Target, WaitReason, decide,
 };
 use spinney::internals::raft::InitialMemberReply;
 use spinney::{ClusterId, Index, MemberId, RESTORE_INDEX_JUMP, Timestamp};
@@ -257,15 +257,15 @@ fn a_member_does_not_stop_on_the_word_of_a_peer() {
 }
 
 #[test]
-fn a_first_start_is_refused_beside_a_former_leader_and_then_beside_any_former_member() {
+fn only_the_first_start_of_a_restore_is_refused_beside_a_former_leader() {
     for_all_meetings(&[Phase::Starting], RUNNING, |one, other, source| {
-        let is_refused = |first_start| {
-            let one = Member { data: one.data.clone(), state: OwnState { first_start, ..one.state.clone() } };
+        let is_refused = |is_unused_restore| {
+            let state = OwnState { is_unused_restore, ..one.state.clone() };
+            let one = Member { data: one.data.clone(), state };
             one.stop_for(other, source).is_some()
         };
         let has_leader = matches!(other.phase(), Phase::Serving | Phase::Electing);
-        !one.supersedes(other)
-            || (is_refused(FirstStart::Pending) == has_leader && is_refused(FirstStart::Refused))
+        !one.supersedes(other) || (is_refused(true) == has_leader && !is_refused(false))
     });
 }
 

@@ -208,9 +208,9 @@ impl World {
         self.replace_directory(at, directory);
     }
 
-    /// Brings back a member that has given way, as its message says.
+    /// Brings back a member that has given way or was refused, as its message says.
     fn revive(&mut self, at: usize) {
-        if self.machines[at].directory.final_stop == Some(StopKind::Superseded) {
+        if let Some(StopKind::Superseded | StopKind::OtherCluster) = self.machines[at].directory.final_stop {
             self.kill(at);
             let directory = &mut self.machines[at].directory;
             stop_file::clear(&directory.disk).unwrap();

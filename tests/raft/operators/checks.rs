@@ -63,7 +63,7 @@ pub(super) fn check_stop(
 /// Returns the names and the contents of the files with data.
 pub(super) fn files_of(directory: &Directory) -> Vec<(String, Vec<u8>)> {
     let names = directory.disk.names().unwrap();
-    let data_files = names.iter().filter(|name| !["stop-reason", "start-refused"].contains(&name.as_str()));
+    let data_files = names.iter().filter(|name| *name != "stop-reason");
     data_files.map(|name| (name.clone(), directory.disk.content(name))).collect()
 }
 

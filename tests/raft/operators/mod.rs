@@ -7,8 +7,8 @@
 //! `checks` judges each start, stop and message by that. The rules are:
 //!
 //! 1. An empty member never stops a member that has data.
-//! 2. Data that was restored or recovered does not start beside a former cluster that serves. Once it has served, it
-//!    replaces relatives that have no leader, and never the other way round.
+//! 2. Data that was restored or recovered does not start beside a former cluster that serves, and then stays out until
+//!    the operator lets it in. Once it has served, it replaces relatives that have no leader, and never the reverse.
 //! 3. Strangers exchange no entries, and a member with a leader does not stop for other data.
 //! 4. A member follows a leader only if their writes agree, even after it was forgotten and has joined again.
 //! 5. When members with different writes find each other, a side without a leader stops, or both report the other.

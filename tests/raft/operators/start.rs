@@ -3,7 +3,7 @@
 use spinney::internals::BootId;
 use spinney::internals::entry::EntryId;
 use spinney::internals::lineage::{
-    DataSummary, Decision, FirstStart, Reply, Target, WaitReason, decide, founder_replies, stop_file,
+    DataSummary, Decision, Reply, Target, WaitReason, decide, founder_replies, stop_file,
 };
 use spinney::internals::raft::{RaftConfig, is_initial_member};
 use spinney::internals::replica::{Input, ReplicaConfig, StartMode, UnopenedReplica};
@@ -73,10 +73,8 @@ impl World {
         };
         let disk = machine.directory.shared_disk();
         let unopened = UnopenedReplica::read(disk, config, identity, mode, self.random.next()).unwrap();
-        let first_start =
-            FirstStart::of(&machine.directory.disk, &DataSummary::of(unopened.replica())).unwrap();
-        let standing =
-            Standing::new(machine.config.clone(), unopened.stored_boot(), first_start, self.rejoins);
+        let is_unused = DataSummary::of(unopened.replica()).is_unused_restore();
+        let standing = Standing::new(machine.config.clone(), unopened.stored_boot(), is_unused, self.rejoins);
         (unopened, standing)
     }
 

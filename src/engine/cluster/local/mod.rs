@@ -125,7 +125,7 @@ impl LocalMember {
     /// clients.
     pub(crate) fn finish_starting(&mut self) {
         if self.standing.phases.is_starting() {
-            self.standing.finish_starting();
+            self.standing.phases.finish_starting();
             self.status.update(|status| status.is_checking_peers = false);
         }
     }

@@ -12,7 +12,7 @@ use crate::engine::cluster::config::ClusterConfig;
 use crate::engine::cluster::discovery::{InitialMemberMemory, Prober};
 use crate::engine::cluster::standing::Standing;
 use crate::error::Error;
-use crate::lineage::{Decision, FirstStart, OwnState, Reply, Target, decide, founder_replies};
+use crate::lineage::{Decision, OwnState, Reply, Target, decide, founder_replies};
 use crate::state::replica::Replica;
 
 /// How long a starting member waits for other servers to describe their data. The wait is short because the
@@ -99,7 +99,7 @@ fn ask(prober: &Prober, own: &OwnState, targets: Vec<Target>) -> Vec<Reply> {
     // If the start depends on whether some cluster has a leader, wait for the slow answers too.
     let has_conflict =
         replies.iter().filter_map(Reply::profile).any(|peer| peer.conflict_for(&own.profile.data).is_some());
-    if own.first_start != FirstStart::Done || (has_conflict && !own.is_bootstrapping) {
+    if own.is_unused_restore || (has_conflict && !own.is_bootstrapping) {
         replies.extend(receiver);
     }
     replies

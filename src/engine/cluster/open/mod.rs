@@ -36,7 +36,7 @@ use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
 use crate::engine::ids::random;
 use crate::error::Error;
-use crate::lineage::{DataSummary, Decision, FirstStart, StopKind, StopReason, WaitReason, stop_file};
+use crate::lineage::{DataSummary, Decision, StopKind, StopReason, WaitReason, stop_file};
 use crate::state::replica::{OpenError, Replica, StartMode, UnopenedReplica};
 use first_round::FirstRound;
 use identity::{check_name, existing_member, initial_members, join_config};
@@ -261,9 +261,9 @@ impl MemberOpener<'_> {
         check_name(unopened.replica(), &self.cluster.name)?;
 
         let config = join_config(&*self.disk, self.cluster);
-        let first_start = FirstStart::of(&*self.disk, &DataSummary::of(unopened.replica()))?;
+        let is_unused = DataSummary::of(unopened.replica()).is_unused_restore();
         let standing =
-            Standing::new(Arc::clone(&self.disk), config, self.cluster, unopened.stored_boot(), first_start);
+            Standing::new(Arc::clone(&self.disk), config, self.cluster, unopened.stored_boot(), is_unused);
         Ok((unopened, standing))
     }
 

@@ -2,8 +2,7 @@
 
 use spinney::internals::BootId;
 use spinney::internals::lineage::{
-    FirstStart, JoinConfig, OwnState, Phase, PhaseTracker, Profile, StopKind, StopReason, WaitReason,
-    stop_file,
+    JoinConfig, OwnState, Phase, PhaseTracker, Profile, StopKind, StopReason, WaitReason, stop_file,
 };
 use spinney::internals::replica::Replica;
 use spinney::{Index, MemberId};
@@ -21,14 +20,14 @@ pub(in crate::operators) struct Standing {
     pub(super) is_forgotten: bool,
     pub(super) rejoins: bool,
     stored_boot: Option<BootId>,
-    first_start: FirstStart,
+    is_unused_restore: bool,
 }
 
 impl Standing {
     pub(crate) fn new(
         config: JoinConfig,
         stored_boot: Option<BootId>,
-        first_start: FirstStart,
+        is_unused_restore: bool,
         rejoins: bool,
     ) -> Self {
         let phases = PhaseTracker::new(&raft_config());
@@ -41,13 +40,12 @@ impl Standing {
             is_forgotten: false,
             rejoins,
             stored_boot,
-            first_start,
+            is_unused_restore,
         }
     }
 
     pub(crate) fn finish_starting(&mut self, directory: &mut Directory) {
         if self.phases.is_starting() && self.stopped.is_none() {
-            stop_file::clear(&directory.disk).unwrap();
             directory.is_unused = false;
         }
         self.phases.finish_starting();
@@ -57,10 +55,12 @@ impl Standing {
         self.stopped = Some(reason.clone());
         self.is_forgotten = false;
         stop_file::write(&directory.disk, reason).unwrap();
-        if matches!(
+        let is_refused = reason.to_string().contains("its former cluster still runs");
+        let is_lasting = matches!(
             reason.kind(),
             StopKind::Removed | StopKind::LostData | StopKind::Superseded | StopKind::Forked
-        ) {
+        );
+        if is_refused || is_lasting {
             directory.final_stop = Some(reason.kind());
         }
     }
@@ -74,7 +74,7 @@ impl Standing {
                 ..Profile::of(replica, &self.config, phase, is_connected)
             },
             token: String::new(),
-            first_start: self.first_start,
+            is_unused_restore: self.is_unused_restore,
             stored_boot: self.stored_boot,
             is_bootstrapping: !replica.raft().bootstrap_peers().is_empty(),
             is_forgotten: self.is_forgotten,
