@@ -64,9 +64,12 @@ impl Replica {
     /// Whether the log can store `bytes` bytes of commands that free space, such as deletes. Even these must
     /// leave room for Raft's votes and terms, because a member fails if it cannot record them.
     pub(super) fn has_space_to_free(&mut self, bytes: usize) -> bool {
+        matches!(self.space(self.with_vote_reserve(bytes), WriteClass::Freeing), Availability::Ready)
+    }
+
+    pub(super) fn with_vote_reserve(&self, bytes: usize) -> usize {
         let reserve = self.wal.as_ref().map_or(0, Wal::active_bytes) / VOTE_RESERVE_DIVISOR;
-        let bytes = (bytes + reserve as usize).min(self.record_bytes_max()).max(bytes);
-        matches!(self.space(bytes, WriteClass::Freeing), Availability::Ready)
+        (bytes + reserve as usize).min(self.record_bytes_max()).max(bytes)
     }
 
     /// Maximum size of a log record.

@@ -117,7 +117,10 @@ impl Replica {
         if self.snapshots.now() > self.space_watch.refused_at + REFUSAL_TIME {
             self.space_watch.refused_bytes = 0;
         }
-        let needed = self.missing.map_or(self.space_watch.refused_bytes, |missing| missing.bytes);
+        let needed = match self.missing {
+            Some(missing) => self.with_vote_reserve(missing.bytes),
+            None => self.space_watch.refused_bytes,
+        };
         let space = self.space(needed.max(DATA_BYTES), WriteClass::Ordinary);
         let election_ticks = self.config.raft.election_ticks_max;
         let log_bytes = self.log_bytes();

@@ -123,7 +123,9 @@ impl World {
         let mut story = String::new();
         match self.faults.below(6) {
             0 | 1 => {
-                let sync = *self.faults.pick(&[3 * SECOND, 10 * SECOND, FOR_EVER]);
+                // A disk of 3 s does not stall, but the tiny windows of some plans would overload it.
+                let shortest = if self.plan.has(Fault::Degenerate) { 4 * SECOND } else { 3 * SECOND };
+                let sync = *self.faults.pick(&[shortest, 10 * SECOND, FOR_EVER]);
                 self.machines[place.0].sync_time = sync;
                 story += &format!("; a sync of {place:?} takes {} s", sync / SECOND);
             }
@@ -231,7 +233,11 @@ impl World {
 
         let place = *self.faults.pick(majority);
         let began = self.now;
-        while !self.call_once(place, super::workload::delete_filler()) {
+        let mut deleter = place;
+        while !self.call_once(deleter, super::workload::delete_filler()) {
+            // A follower that could not store a large write cannot answer its callers either.
+            let leader = self.machines[place.0].replica.as_ref().and_then(|it| it.raft().leader());
+            deleter = leader.map_or(place, |leader| self.places[&leader]);
             self.require(self.now - began < GAP_MAX + self.extra_for_long_timeouts(), || {
                 format!("full disks take no delete: {}", self.describe_members())
             });
@@ -245,7 +251,7 @@ impl World {
         let has_space =
             self.machines[place.0].replica.as_ref().is_some_and(|it| it.why_refused() == it.why_read_only());
         self.require(!(is_unfair && has_space), || {
-            format!("the leader takes small writes, but {place:?} does not: {:?}", self.complaint_of(place))
+            format!("the leader takes small writes, but {place:?} does not: {}", self.describe_members())
         });
     }
 
