@@ -62,6 +62,7 @@ impl World {
         // would arrive faster than slow disks can store them.
         let is_slow = self.plan.has(Fault::SlowDisks) && self.options.raft.message_bytes > 1;
         match self.faults.below(6) {
+            _ if self.plan.is_young => self.check_deletes(&majority, &members),
             0 | 1 if self.plan.has(Fault::SickMinority) => self.check_majority_serves(&majority, &members, 0),
             2 if is_slow => {
                 let sync = *self.faults.pick(&[350 * MS, 700 * MS, SYNC_MAX]);
@@ -163,7 +164,7 @@ impl World {
         sync: Time,
         story: &str,
     ) {
-        let gap_max = if sync == 0 { GAP_MAX } else { SLOW_GAP_MAX } + self.extra_for_long_timeouts();
+        let gap_max = if sync == 0 { GAP_MAX } else { SLOW_GAP_MAX } + self.extra_for_options();
         let window = self.commit_timeout() + 2 * SECOND + 4 * sync;
         let began = self.now;
         let mut elections = self.report.elections;
@@ -226,9 +227,13 @@ impl World {
         }
 
         // Larger writes could use up the room for deletes, which is at least half a segment.
+        let large = super::options::value_bytes_max(&self.options) / 3;
         for _ in 0..self.faults.between(1, 6) {
             let place = *self.faults.pick(members);
-            self.write_once(place, super::options::value_bytes_max(&self.options) / 3);
+            self.write_once(place, large);
+        }
+        if self.faults.one_in(2) {
+            self.kill_leader_during_writes(members, large);
         }
 
         let place = *self.faults.pick(majority);
@@ -238,7 +243,7 @@ impl World {
             // A follower that could not store a large write cannot answer its callers either.
             let leader = self.machines[place.0].replica.as_ref().and_then(|it| it.raft().leader());
             deleter = leader.map_or(place, |leader| self.places[&leader]);
-            self.require(self.now - began < GAP_MAX + self.extra_for_long_timeouts(), || {
+            self.require(self.now - began < GAP_MAX + self.extra_for_options(), || {
                 format!("full disks take no delete: {}", self.describe_members())
             });
         }
@@ -253,6 +258,21 @@ impl World {
         self.require(!(is_unfair && has_space), || {
             format!("the leader takes small writes, but {place:?} does not: {}", self.describe_members())
         });
+    }
+
+    /// Lets writes of `bytes` bytes wait at each member while it may win an election.
+    fn kill_leader_during_writes(&mut self, members: &[Place], bytes: usize) {
+        let Some((leader, _)) = self.settled() else { return };
+        self.die(leader, false);
+        for &place in members {
+            for _ in 0..8 {
+                if self.machines[place.0].is_up() {
+                    let request = self.next_filler(bytes);
+                    self.call_within(None, place, request, 2 * REQUEST_TIMEOUT);
+                }
+            }
+        }
+        self.run_until(self.now + 2 * REQUEST_TIMEOUT);
     }
 
     /// Checks that all members name the cause while the disks of `majority` stall, and none does afterwards.
@@ -279,7 +299,7 @@ impl World {
         }
 
         self.end_lasting_faults();
-        self.run_until(self.now + self.commit_timeout() + self.extra_for_long_timeouts());
+        self.run_until(self.now + self.commit_timeout() + self.extra_for_options());
         for &place in members {
             let is_healthy = self.is_healthy(place);
             self.require(is_healthy, || {
@@ -367,9 +387,12 @@ impl World {
         ticks.max().unwrap_or(0)
     }
 
-    /// The promised times hold for the default election timeout. Returns how much longer this plan may take.
-    fn extra_for_long_timeouts(&self) -> Time {
+    /// The promised times hold for the default options. Returns how much longer this plan may take.
+    fn extra_for_options(&self) -> Time {
         let ticks = self.machines.iter().map(|machine| machine.options.raft.election_ticks_max).max();
-        u64::from(ticks.unwrap_or(0).saturating_sub(60)) * 10 * 10 * MS
+        let for_elections = u64::from(ticks.unwrap_or(0).saturating_sub(60)) * 10 * 10 * MS;
+        // A member of the majority may first need a snapshot.
+        let has_tiny_chunks = self.options.raft.chunk_bytes < u64::from(self.options.wal.segment_bytes) / 100;
+        for_elections + if has_tiny_chunks { 30 * SECOND } else { 0 }
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn of(plan: &Plan) -> ReplicaConfig {
     let lease = random.one_in(3).then_some(raft::Lease { tick_ms: 10, drift_percent: 15 });
     let mut sizes = Random::stream(plan.seed, "sizes");
     // Values grow with segments. Chunks must, too, or a snapshot could take minutes of round trips.
-    let scale = *sizes.pick(&[1, 1, 1, 2, 8]);
+    let scale = if plan.is_young { 8 } else { *sizes.pick(&[1, 1, 1, 2, 8]) };
     let segment_bytes = scale * SEGMENT_BYTES_MIN;
     let mut pick = |choices: &[u64], usual: u64| {
         let drawn = *random.pick(choices);

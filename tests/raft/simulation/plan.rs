@@ -226,6 +226,8 @@ pub struct Plan {
     pub is_busy: bool,
     /// Options of automatic voters, with [`Fault::Replacement`].
     pub voters: Option<VotersConfig>,
+    /// Whether the disks fill up before the logs have had time to grow.
+    pub is_young: bool,
     /// Whether the only member is a standalone store.
     pub is_standalone: bool,
     /// Whether that store acknowledges writes before their sync.
@@ -258,15 +260,19 @@ impl Plan {
 
         let faults = Faults(drawn.intersection(&allowed.0).copied().collect());
         let initial_members = *random.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5]);
+        let is_young = faults.0.contains(&Fault::SickMajority) && Random::stream(seed, "young").one_in(10);
+        let clients = random.between(1, 6);
+        let chaos = random.between(4, 14) * SECOND;
         Self {
             seed,
+            is_young,
             is_standalone,
             defers_syncs,
             voters: voters.filter(|_| faults.0.contains(&Fault::Replacement)),
             faults,
             initial_members: if is_standalone { 1 } else { initial_members },
-            clients: random.between(1, 6),
-            chaos: random.between(4, 14) * SECOND,
+            clients,
+            chaos: if is_young { SECOND / 2 } else { chaos },
             think: *random.pick(&[2 * MS, 10 * MS, 30 * MS, 100 * MS]),
             latency: *random.pick(&[100, 500, MS, 5 * MS, 20 * MS]),
             loss: *random.pick(&[5, 30, 100, 250]),

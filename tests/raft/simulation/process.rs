@@ -35,7 +35,7 @@ impl World {
             machine.wall_ms +=
                 Random::stream(self.plan.seed + place.0 as u64, "wall clock").below(2 * hour) as i64;
         }
-        if self.faults.one_in(2) {
+        if self.faults.one_in(2) || self.plan.is_young {
             // The log begins small and has to grow, like that of a standalone store, or of a member of 0.5.
             let config = WalConfig { segment_bytes: options::SEGMENT_BYTES_MIN, ..machine.options.wal };
             let created =
