@@ -44,6 +44,7 @@ const OCCASIONAL: [&str; 10] = [
     " problem: ",
     " resolved after ",
     "saved: ",
+    "the leader is ",
 ];
 
 /// Lines of each start and stop of a member. The manual shows them once.
