@@ -165,16 +165,19 @@ impl Wal {
     /// is enough for it.
     fn spare_bytes_for(&self, payload_bytes: usize, reserve: WriteClass) -> u32 {
         let to_fit = if self.active.fits(payload_bytes) { 0 } else { segment_bytes_for(payload_bytes) };
-        let full_bytes = self.pool.full_bytes();
-        let with_reserve = if self.needs_full_size {
-            full_bytes
-        } else {
-            payload_bytes.saturating_mul(SEGMENT_PER_RECORD_MIN).min(full_bytes as usize) as u32
-        };
-        if reserve == WriteClass::Ordinary && with_reserve > self.active.bytes {
-            return to_fit.max(with_reserve);
+        if reserve == WriteClass::Freeing {
+            return to_fit;
         }
-        to_fit
+
+        let full_bytes = self.pool.full_bytes();
+        if self.needs_full_size {
+            // A small spare, from the time when the log was growing, is no reserve.
+            let needs_spare = self.active.bytes < full_bytes || self.pool.ready_count() > 0;
+            return if needs_spare { full_bytes } else { to_fit };
+        }
+        let with_reserve =
+            payload_bytes.saturating_mul(SEGMENT_PER_RECORD_MIN).min(full_bytes as usize) as u32;
+        if with_reserve > self.active.bytes { to_fit.max(with_reserve) } else { to_fit }
     }
 
     pub(super) fn check_size(&self, payload_bytes: usize) -> Result<(), WalError> {

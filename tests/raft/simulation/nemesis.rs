@@ -451,7 +451,9 @@ impl World {
             let raft = machine.replica.as_ref().map(|replica| replica.raft());
             raft.is_some_and(|raft| raft.leader() == Some(leader_id) && raft.hard_state().term == term)
         };
-        let unnoticed = follows(&self.machines[place.0]) && follows(&self.machines[leader.0]);
+        // A busy leader sends only keepalives, which say nothing about the log.
+        let is_busy = self.machines[leader.0].paused_until + SECOND > self.now;
+        let unnoticed = follows(&self.machines[place.0]) && follows(&self.machines[leader.0]) && !is_busy;
         let member = self.machines[place.0].member();
         self.require(!unnoticed, || format!("{member} follows {leader_id} with an old copy of its disk"));
         self.destroy_disk(place);

@@ -77,6 +77,25 @@ fn the_small_log_of_a_member_takes_only_deletes_until_it_has_a_full_segment() {
 }
 
 #[test]
+fn a_recycled_small_file_is_no_reserve_for_a_member() {
+    let disk = SimulatedDisk::new();
+    let mut wal = create_growing(&disk);
+    wal.require_full_size();
+    write(&mut wal, 1, WriteClass::Ordinary).unwrap();
+    disk.set_capacity(Some(disk.bytes()));
+    wal.append(&append_of(2, 600 * KIB)).unwrap();
+
+    let snapshot = wal.last();
+    wal.append(&mark(snapshot)).unwrap();
+    wal.sync().unwrap();
+    wal.release(snapshot.index);
+    run_jobs(&mut wal);
+    assert_eq!(sizes(&disk), [2048, 256]);
+    assert!(matches!(wal.ensure_space(1, WriteClass::Ordinary), Err(WalError::NoSpace { .. })));
+    wal.ensure_space(1, WriteClass::Freeing).unwrap();
+}
+
+#[test]
 fn the_largest_record_fits_into_a_new_log() {
     let disk = SimulatedDisk::new();
     let mut wal = create_growing(&disk);
