@@ -263,7 +263,10 @@ impl World {
     /// Lets writes of `bytes` bytes wait at each member while it may win an election.
     fn kill_leader_during_writes(&mut self, members: &[Place], bytes: usize) {
         let Some((leader, _)) = self.settled() else { return };
+        self.machines[leader.0].is_switched_off = true;
         self.die(leader, false);
+        // Until the others notice, they repeat the leader's refusal.
+        self.run_until(self.now + SECOND);
         for &place in members {
             for _ in 0..8 {
                 if self.machines[place.0].is_up() {
@@ -273,6 +276,8 @@ impl World {
             }
         }
         self.run_until(self.now + 2 * REQUEST_TIMEOUT);
+        self.machines[leader.0].is_switched_off = false;
+        self.start(leader);
     }
 
     /// Checks that all members name the cause while the disks of `majority` stall, and none does afterwards.
