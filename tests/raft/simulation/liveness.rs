@@ -228,12 +228,13 @@ impl World {
 
         // Larger writes could use up the room for deletes, which is at least half a segment.
         let large = super::options::value_bytes_max(&self.options) / 3;
-        for _ in 0..self.faults.between(1, 6) {
+        let kills_leader_at = self.faults.below(4);
+        for nth in 0..self.faults.between(1, 6) {
+            if nth == kills_leader_at {
+                self.kill_leader_during_writes(members, large);
+            }
             let place = *self.faults.pick(members);
             self.write_once(place, large);
-        }
-        if self.faults.one_in(2) {
-            self.kill_leader_during_writes(members, large);
         }
 
         let place = *self.faults.pick(majority);
@@ -265,10 +266,8 @@ impl World {
         let Some((leader, _)) = self.settled() else { return };
         self.machines[leader.0].is_switched_off = true;
         self.die(leader, false);
-        // Until the others notice, they repeat the leader's refusal.
-        self.run_until(self.now + SECOND);
         for &place in members {
-            for _ in 0..8 {
+            for _ in 0..10 {
                 if self.machines[place.0].is_up() {
                     let request = self.next_filler(bytes);
                     self.call_within(None, place, request, 2 * REQUEST_TIMEOUT);
