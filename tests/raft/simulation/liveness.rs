@@ -241,6 +241,9 @@ impl World {
         let began = self.now;
         let mut deleter = place;
         while !self.call_once(deleter, super::workload::delete_filler()) {
+            if self.has_minority_kept_entries() {
+                return;
+            }
             // A follower that could not store a large write cannot answer its callers either.
             let leader = self.machines[place.0].replica.as_ref().and_then(|it| it.raft().leader());
             deleter = leader.map_or(place, |leader| self.places[&leader]);
@@ -259,6 +262,16 @@ impl World {
         self.require(!(is_unfair && has_space), || {
             format!("the leader takes small writes, but {place:?} does not: {}", self.describe_members())
         });
+    }
+
+    /// Whether the leader cannot commit entries that some follower has stored. It cannot truncate those, so they block
+    /// deletes until there is space. `docs/reference/guarantees.md` names this exception.
+    fn has_minority_kept_entries(&self) -> bool {
+        let Some((leader, membership)) = self.settled() else { return false };
+        let Some(raft) = self.machines[leader.0].replica.as_ref().map(Replica::raft) else { return false };
+        let is_ahead =
+            |member| self.places[&member] != leader && raft.matched(member) > Some(raft.committed());
+        raft.is_commit_overdue() && membership.members().any(is_ahead)
     }
 
     /// Lets writes of `bytes` bytes wait at each member while it may win an election.

@@ -89,7 +89,9 @@ impl World {
         let stamp = Stamp { log_ms: entry.time.get(), at };
         let least = *self.log_time.least.get_or_insert(stamp);
         let (passed_ms, true_time) = (stamp.log_ms - least.log_ms, stamp.at - least.at);
-        let allowed_ms = true_time / MS + self.drift_ms(true_time);
+        // A restarted member may take the time of a peer whose clock has drifted since an earlier term.
+        let drifts_for = if follows_restart { self.now - SECOND } else { true_time };
+        let allowed_ms = true_time / MS + self.drift_ms(drifts_for);
         self.require(passed_ms <= allowed_ms + JUMP_MS_MAX, || {
             format!(
                 "{:?} is {passed_ms} ms after an earlier entry, but {} ms have passed",
