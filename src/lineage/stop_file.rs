@@ -25,7 +25,7 @@ const FIRST_LINE: &str = "spinney stop reason 1";
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// The reasons to stop that are stored, with their names in the file. These are lasting facts about the data
-/// directory. The other reasons depend on which processes are running, so each start checks them anew.
+/// directory. Most other reasons depend on which processes are running, so each start checks them anew.
 const STORED_KINDS: [(StopKind, &str); 4] = [
     (StopKind::Removed, "removed"),
     (StopKind::LostData, "lost-data"),
@@ -33,7 +33,7 @@ const STORED_KINDS: [(StopKind, &str); 4] = [
     (StopKind::Forked, "forked"),
 ];
 
-/// Name of the reason that the start of a restored or recovered directory was refused.
+/// A refused start of a restored or recovered directory is stored, too, because only a person may lift it.
 const REFUSED_RESTORE: &str = "refused-restore";
 
 /// Stores `reason` durably. Does nothing if the reason may no longer apply after a restart.
@@ -102,7 +102,8 @@ fn parse(text: &str, directory: &Path) -> Option<StopReason> {
         return None;
     }
     if name == REFUSED_RESTORE {
-        return Some(StopReason::refused_restore(finding.to_owned(), directory, STOP_FILE));
+        let finding = format!("an earlier start was refused, which is final: {finding}");
+        return Some(StopReason::refused_restore(finding, directory, STOP_FILE));
     }
     let (kind, _) = STORED_KINDS.iter().find(|(_, known)| *known == name)?;
     Some(StopReason::new(*kind, finding.to_owned(), directory))
@@ -128,7 +129,7 @@ mod tests {
         let reason = StopReason::refused_restore("refused".to_owned(), directory.path(), STOP_FILE);
         write(&disk, &reason).unwrap();
         std::fs::write(disk.path(REFUSED_FILE), "").unwrap();
-        assert_eq!(read(&disk).unwrap(), Some(reason));
+        assert_eq!(read(&disk).unwrap().unwrap().kind(), StopKind::OtherCluster);
 
         for file in [STOP_FILE, REFUSED_FILE] {
             let text = read(&disk).unwrap().unwrap().to_string();

@@ -36,8 +36,8 @@ pub enum StopKind {
     /// The member's data directory is empty, but the cluster already exists. It can only join as a new
     /// member.
     MustRejoin,
-    /// One of the member's peers belongs to an unrelated cluster. Keep the member's data directory, because
-    /// it may hold the only copy of its data.
+    /// One of the member's peers belongs to an unrelated cluster, or to the one that the member was restored
+    /// from. Keep the member's data directory, because it may hold the only copy of its data.
     OtherCluster,
     /// The member's cluster had no leader, and was replaced by one that was restored from a backup, or recovered.
     /// The member's data directory may hold the only copy of the newest writes.

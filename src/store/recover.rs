@@ -25,8 +25,8 @@ pub struct ClusterRecovery {
     /// The other members, sorted by id. The recovered cluster does not contain them and rejects their
     /// connections.
     pub lost: Vec<LostMember>,
-    /// Raft term of the last entry in this member's log. Of several survivors, the one with the greatest term is the
-    /// newest, whatever their indexes are.
+    /// Raft term of the last entry in this member's log. Of several survivors of the same cluster, the one with the
+    /// greatest term is the newest, whatever their indexes are. A restore starts terms anew.
     pub term: Term,
     /// Index of the newest change on the surviving member. Later changes that only other members received are
     /// lost.
@@ -62,9 +62,9 @@ impl Store {
     ///
     /// Switch the lost machines off first. If they are only cut off, they keep serving as a second cluster.
     ///
-    /// If several members are left, choose the one with the greatest [`term`](ClusterRecovery::term), and among
-    /// those the greatest [`index`](ClusterRecovery::index). Let the others join it with new directories. Their old
-    /// ones may hold the only copy of some writes.
+    /// If several members of the [`cluster`](ClusterRecovery::cluster) are left, choose the one with the greatest
+    /// [`term`](ClusterRecovery::term), and among those the greatest [`index`](ClusterRecovery::index). Let the others
+    /// join it with new directories. Their old ones may hold the only copy of some writes.
     ///
     /// # Errors
     ///

@@ -198,7 +198,7 @@ pub(crate) struct Serve {
     )]
     pub(crate) initial_cluster_token: String,
     /// Turn this member into a new cluster of one after the majority is lost: see `spinney help recover`.
-    /// Refused while other members respond. If the flag is left set, later starts ignore it
+    /// Refused while other members respond. If the flag is left set, later starts ignore it, also after a refusal
     #[arg(long, env = "ETCD_FORCE_NEW_CLUSTER", value_parser = values::switch, help_heading = "Cluster")]
     pub(crate) force_new_cluster: bool,
     /// Number of voting members to maintain; must be odd and the same on all members. The others are

@@ -36,7 +36,8 @@ pub(crate) struct Backup {
 #[derive(Args, Debug)]
 #[command(
     after_help = "Use this when the majority of the members is lost for good. Switch the lost machines off first: \
-        if they are only cut off, they keep serving. Choose the directory with the greatest term, and then the greatest index. \
+        if they are only cut off, they keep serving. Of the directories with the cluster's id, \
+        choose the one with the greatest term, and then the greatest index. \
         It becomes a new cluster of one member: its keys stay, the cluster id changes, and the index jumps ahead.\nThe other \
         members cannot continue with their old directories. Move those away, because they may hold the only copy of \
         some writes, and start the members with --initial-cluster-state existing.\n\nExamples:\n  spinney recover --dry-run n2.spinney\n  \
