@@ -460,10 +460,7 @@ impl Replica {
     pub(super) fn why_snapshot_not_stored(&self) -> Option<String> {
         let (_, why) =
             self.snapshots.receive_error.as_ref().filter(|(at, _)| *at == self.replicated.applied)?;
-        Some(format!(
-            "member {} cannot store the leader's snapshot: {why}",
-            self.name_of(self.identity.member)
-        ))
+        Some(format!("it cannot store the leader's snapshot: {why}"))
     }
 
     /// Replaces the tree and all other applied state with the snapshot that was just received and verified.

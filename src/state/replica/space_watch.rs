@@ -121,7 +121,11 @@ impl Replica {
             Some(missing) => self.with_vote_reserve(missing.bytes),
             None => self.space_watch.refused_bytes,
         };
-        let space = self.space(needed.max(DATA_BYTES), WriteClass::Ordinary);
+        let space = match self.why_snapshot_not_stored() {
+            // Space in the log is of no use without the snapshot, so the leader must not count on this member.
+            Some(why) => Availability::Full(why),
+            None => self.space(needed.max(DATA_BYTES), WriteClass::Ordinary),
+        };
         let election_ticks = self.config.raft.election_ticks_max;
         let log_bytes = self.log_bytes();
         let watch = &mut self.space_watch;
@@ -298,12 +302,9 @@ impl Replica {
         if let Some(why) = self.why_refused() {
             return Some(why);
         }
-        if self.missing.is_some()
-            && let Some(why) = &self.space_watch.why_full
-        {
-            return Some(format!("the log of member {} is full: {why}", self.name_of(self.identity.member)));
-        }
-        self.why_snapshot_not_stored()
+        let is_behind = self.missing.is_some() || self.why_snapshot_not_stored().is_some();
+        let why = self.space_watch.why_full.as_ref().filter(|_| is_behind)?;
+        Some(format!("the log of member {} is full: {why}", self.name_of(self.identity.member)))
     }
 
     /// Describes a lack of log space, on the leader or on this member, that may explain why a write has timed
