@@ -110,9 +110,11 @@ impl LogClock {
     /// Learns log time from any peer, as long as this member has not known a leader since it started. If
     /// peers disagree, the earliest time wins, because a peer that was cut off from the cluster may be ahead.
     pub(super) fn learn(&mut self, reading: ClockReading, time: Timestamp) {
-        if self.term.is_none() && self.known(reading).is_none_or(|known| time < known) {
-            self.newest = time;
-            self.set(reading, time);
+        if self.term.is_none()
+            && let Some(earlier) = self.correction(reading, time)
+        {
+            self.newest = earlier;
+            self.set(reading, earlier);
         }
     }
 
@@ -127,9 +129,18 @@ impl LogClock {
             return;
         }
         self.newest = time;
-        if has_entry || self.known(reading).is_none_or(|known| time < known) {
+        if has_entry {
             self.set(reading, time);
+        } else if let Some(earlier) = self.correction(reading, time) {
+            self.set(reading, earlier);
         }
+    }
+
+    /// Returns the earlier of `time` and this member's estimate, or `None` if that estimate can stay. One from the
+    /// recorded lag cannot, because it would still move when the wall clock is set.
+    fn correction(&self, reading: ClockReading, time: Timestamp) -> Option<Timestamp> {
+        let Some(estimate) = self.known(reading) else { return Some(time) };
+        if time < estimate || self.known.is_none() { Some(time.min(estimate)) } else { None }
     }
 
     /// Corrects the estimate after an entry with the log time `time` was applied.
@@ -197,6 +208,17 @@ mod tests {
         assert_eq!(clock.known(reading(9_000, 0)), Some(Timestamp::new(5_000)));
         clock.learn(reading(9_000, 0), Timestamp::new(3_000));
         assert_eq!(clock.lag(reading(9_010, 10)), Some(Duration::from_secs(6)));
+    }
+
+    #[test]
+    fn the_wall_clock_no_longer_counts_once_a_peer_was_heard() {
+        let mut clock = LogClock::new(Duration::from_secs(4));
+        clock.follow(reading(9_000, 0), Term::new(1), Timestamp::new(6_000), false);
+        assert_eq!(clock.now(reading(90_000, 10)), Timestamp::new(5_010));
+
+        let mut clock = LogClock::new(Duration::from_secs(4));
+        clock.learn(reading(9_000, 0), Timestamp::new(6_000));
+        assert_eq!(clock.now(reading(90_000, 10)), Timestamp::new(5_010));
     }
 
     #[test]

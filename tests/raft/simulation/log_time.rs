@@ -89,9 +89,14 @@ impl World {
         let stamp = Stamp { log_ms: entry.time.get(), at };
         let least = *self.log_time.least.get_or_insert(stamp);
         let (passed_ms, true_time) = (stamp.log_ms - least.log_ms, stamp.at - least.at);
-        // A restarted member may take the time of a peer whose clock has drifted since an earlier term.
-        let drifts_for = if follows_restart { self.now - SECOND } else { true_time };
-        let allowed_ms = true_time / MS + self.drift_ms(drifts_for);
+        // A member whose wall clock is behind log time records no lag. After a restart it may take the time of a peer
+        // that was cut off, which is wrong by at most as much as the clocks are.
+        let error_ms = if follows_restart {
+            self.drift_ms(self.now - SECOND) + self.wall_clock_spread_ms()
+        } else {
+            self.drift_ms(true_time)
+        };
+        let allowed_ms = true_time / MS + error_ms;
         self.require(passed_ms <= allowed_ms + JUMP_MS_MAX, || {
             format!(
                 "{:?} is {passed_ms} ms after an earlier entry, but {} ms have passed",
@@ -118,6 +123,12 @@ impl World {
     fn appended_at(&self, entry: &Entry) -> Option<Time> {
         let (&(term, _), &at) = self.log_time.appended.range((entry.id.term, entry.id.index)..).next()?;
         (term == entry.id.term).then_some(at)
+    }
+
+    /// Returns the greatest difference between two wall clocks.
+    fn wall_clock_spread_ms(&self) -> u64 {
+        let walls = self.machines.iter().map(|machine| machine.clock_reading(self.now).wall.get());
+        walls.clone().max().unwrap_or(0) - walls.min().unwrap_or(0)
     }
 
     /// Returns how far two clocks can drift apart within `time`.
