@@ -254,7 +254,7 @@ impl World {
         self.coverage.reach("full disks took a delete");
 
         self.run_until(self.now + 3 * SECOND);
-        let Some((leader, _)) = self.settled() else { return };
+        let Some((leader, _)) = self.settled().filter(|(leader, _)| *leader != place) else { return };
         let is_unfair =
             self.write_once(leader, 0) && !self.write_once(place, 0) && self.write_once(leader, 0);
         let has_space =
