@@ -64,7 +64,7 @@ fn as_shown(log: &str, printed: &str) -> String {
 }
 
 /// Masks the parts of an output that differ between runs: the cluster id, which depends on the addresses, the
-/// leader, and indexes, since each election may add an entry. Removes occasional lines.
+/// leader, terms, and indexes, since each election may add an entry. Removes occasional lines.
 fn comparable(text: &str) -> String {
     let mut words = Vec::new();
     let is_in_all_runs = |line: &&str| !OCCASIONAL.iter().any(|text| line.contains(text));
@@ -74,7 +74,7 @@ fn comparable(text: &str) -> String {
             words.push(match word {
                 id if before == "cluster" && id.ends_with(',') => "ID,",
                 id if ["cluster", "cluster:"].contains(&before) && id.len() > 20 => "ID",
-                _ if before == "index" => "INDEX",
+                _ if before == "index" || before == "term" => "INDEX",
                 word if is_large_number(word.trim_end_matches([';', ',', ':'])) => "INDEX",
                 "isLeader=true" | "isLeader=false" => "isLeader=?",
                 word => word,
