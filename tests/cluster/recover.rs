@@ -220,6 +220,14 @@ fn trio_with_long_election_timeout() -> Members {
     Members::prepare(3, |builder| crate::with_steady_leader(with_small_sizes(builder)))
 }
 
+/// Commits `/n/agreed`, and closes the followers. Returns the leader's number and its store.
+fn leader_without_followers(trio: &Members) -> (usize, Store) {
+    let mut stores = open_all(trio);
+    stores[0].set("/n/agreed", "1").unwrap();
+    let leader = stores[0].cluster().unwrap().leader().unwrap().get() as usize - 1;
+    (leader, stores.remove(leader))
+}
+
 /// Waits until a file of the data directory at `path` contains the key.
 fn wait_until_on_disk(path: &Path, key: &str) {
     let is_in = |file: fs::DirEntry| {
@@ -231,11 +239,7 @@ fn wait_until_on_disk(path: &Path, key: &str) {
 #[test]
 fn recovery_keeps_entries_that_are_not_known_to_be_committed() {
     let trio = trio_with_long_election_timeout();
-    let mut stores = open_all(&trio);
-    stores[0].set("/n/agreed", "1").unwrap();
-    let leader = stores[0].cluster().unwrap().leader().unwrap().get() as usize - 1;
-    let remaining = stores.remove(leader);
-    drop(stores);
+    let (leader, remaining) = leader_without_followers(&trio);
     let unknown = remaining.put("/n/unknown").value("2").submit();
     wait_until_on_disk(trio.path(leader), "/n/unknown");
     assert!(remaining.get("/n/unknown").is_err());
@@ -256,11 +260,7 @@ fn recovery_keeps_entries_that_are_not_known_to_be_committed() {
 #[ignore = "long"]
 fn the_survivor_with_the_acknowledged_writes_has_the_greater_term() {
     let trio = trio_with_long_election_timeout();
-    let mut stores = open_all(&trio);
-    stores[0].set("/n/agreed", "1").unwrap();
-    let leader = stores[0].cluster().unwrap().leader().unwrap().get() as usize - 1;
-    let remaining = stores.remove(leader);
-    drop(stores);
+    let (leader, remaining) = leader_without_followers(&trio);
     let failing: Vec<_> =
         (0..9).map(|n| remaining.put(format!("/n/failed{n}")).value("2").submit()).collect();
     wait_until_on_disk(trio.path(leader), "/n/failed8");
