@@ -138,16 +138,11 @@ impl Wal {
     /// Whether enough spare segments are ready to accept a record with `payload_bytes` of payload.
     ///
     /// A write that frees space only has to fit. An ordinary write must also leave room for such writes, so
-    /// it may use the second half of the active segment only if a spare is ready. After creating a spare has
+    /// it may use the second half of the active segment only if a spare of that size is ready. After creating a spare has
     /// failed, an ordinary write must leave a whole spare unused, and is refused if there is none.
     fn has_spares_for(&self, payload_bytes: usize, reserve: WriteClass) -> bool {
         let used = self.spares_used_by(payload_bytes);
-        let is_half_full = self.active.end > self.active.bytes / 2;
-        let needed = match reserve {
-            WriteClass::Freeing => used,
-            WriteClass::Ordinary if self.pool.has_failed() => used + 1,
-            WriteClass::Ordinary => used.max(usize::from(is_half_full)),
-        };
+        let needed = used + usize::from(reserve == WriteClass::Ordinary && self.pool.has_failed());
         let spare_bytes = self.spare_bytes_for(payload_bytes, reserve);
         self.pool.ready_count() >= needed && (spare_bytes == 0 || self.pool.has_spare_of(spare_bytes))
     }
@@ -169,15 +164,19 @@ impl Wal {
             return to_fit;
         }
 
+        // A small spare, from the time when the log was growing, is no reserve.
         let full_bytes = self.pool.full_bytes();
+        let passes_half = self.active.end as usize + payload_bytes > self.active.bytes as usize / 2;
         if self.needs_full_size {
-            // A small spare, from the time when the log was growing, is no reserve.
-            let needs_spare = self.active.bytes < full_bytes || self.pool.ready_count() > 0;
-            return if needs_spare { full_bytes } else { to_fit };
+            let needs_spare = passes_half || self.active.bytes < full_bytes || self.pool.ready_count() > 0;
+            return if needs_spare { full_bytes } else { 0 };
         }
-        let with_reserve =
-            payload_bytes.saturating_mul(SEGMENT_PER_RECORD_MIN).min(full_bytes as usize) as u32;
-        if with_reserve > self.active.bytes { to_fit.max(with_reserve) } else { to_fit }
+        let for_record = payload_bytes.saturating_mul(SEGMENT_PER_RECORD_MIN).min(full_bytes as usize) as u32;
+        if passes_half || for_record > self.active.bytes {
+            to_fit.max(for_record).max(self.active.bytes.min(full_bytes))
+        } else {
+            0
+        }
     }
 
     pub(super) fn check_size(&self, payload_bytes: usize) -> Result<(), WalError> {

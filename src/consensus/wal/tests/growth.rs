@@ -173,6 +173,9 @@ fn a_log_without_a_spare_recycles_a_small_file() {
     wal.release(snapshot.index);
     run_jobs(&mut wal);
     assert_eq!(sizes(&disk), [512, 256]);
+    // That file is too small to be the reserve, so the rest of the active segment is.
+    assert!(matches!(write(&mut wal, 50 * KIB, WriteClass::Ordinary), Err(WalError::NoSpace { .. })));
+    write(&mut wal, 200 * KIB, WriteClass::Freeing).unwrap();
 }
 
 /// The segments that the log has passed through are nearly empty, like one in which it ends.
