@@ -125,6 +125,11 @@ impl PendingSyncs {
         self.is_stalled(limit) || (self.times.last > limit && self.times.idle < limit)
     }
 
+    /// Returns the duration of the last sync, or of the one in progress if that is longer.
+    pub(super) fn sync_ticks(&self) -> u32 {
+        self.times.running.max(self.times.last)
+    }
+
     /// Forgets how long syncs have taken.
     pub(super) fn reset_times(&mut self) {
         self.times = SyncTicks::default();

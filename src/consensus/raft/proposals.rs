@@ -46,6 +46,10 @@ pub(super) struct Proposals {
     /// The latest reading of the clock that measures deadlines. If it was never set, log time is used
     /// instead.
     clock: Option<DeadlineClock>,
+    /// The latest deadline that a waiting proposal has missed.
+    missed_deadline: Option<Timestamp>,
+    /// For how many more ticks that counts. A success or another leader ends it at once.
+    pub(super) late_ticks: u32,
 }
 
 /// Records how far a leader has accepted the proposals that one member forwarded in this term.
@@ -68,6 +72,8 @@ impl Proposals {
             idle: 0,
             backlog: 0,
             clock: None,
+            missed_deadline: None,
+            late_ticks: 0,
         }
     }
 
@@ -91,6 +97,7 @@ impl Proposals {
         self.sent = 0;
         self.backoff = 0;
         self.idle = 0;
+        self.late_ticks = 0;
     }
 
     /// Removes the waiting proposals that appear in the applied `entries`. `member` is this member's own id.
@@ -106,6 +113,9 @@ impl Proposals {
     pub(super) fn note_applied_upto(&mut self, sequence: u64) {
         let count = sequence.saturating_sub(self.applied_sequence).min(self.waiting.len() as u64) as usize;
         if count > 0 {
+            if self.waiting[count - 1].deadline > self.missed_deadline {
+                self.late_ticks = 0;
+            }
             self.bytes -= self.waiting.drain(..count).map(|proposal| size_in_bytes(&[proposal])).sum::<u64>();
             self.sent = self.sent.saturating_sub(count);
             self.applied_sequence += count as u64;
@@ -117,6 +127,19 @@ impl Proposals {
     fn tick(&mut self) {
         self.backoff = self.backoff.saturating_sub(1);
         self.idle = if self.waiting.is_empty() { 0 } else { self.idle.saturating_add(1) };
+    }
+
+    /// Notes if a proposal that the leader should have has missed its deadline since the last tick. That counts for
+    /// `ticks`, so that it lasts until the caller's next attempt has failed, too.
+    fn note_missed_deadline(&mut self, ticks: u32) {
+        self.late_ticks = self.late_ticks.saturating_sub(1);
+        let Some(DeadlineClock { now, .. }) = self.clock else { return };
+        let deadlines = self.waiting.range(..self.sent).filter_map(|proposal| proposal.deadline);
+        let missed = deadlines.take_while(|deadline| *deadline < now).last();
+        if missed > self.missed_deadline {
+            self.missed_deadline = missed;
+            self.late_ticks = ticks;
+        }
     }
 
     /// Returns the next batch of unsent proposals, preceded by the sequence number of its first one. The
@@ -330,6 +353,7 @@ impl Raft {
 
     pub(super) fn tick_callers(&mut self) {
         self.proposals.tick();
+        self.proposals.note_missed_deadline(self.config.commit_ticks);
         self.reads.tick(self.config.election_ticks_min);
         self.requests.tick();
     }

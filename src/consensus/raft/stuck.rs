@@ -52,6 +52,18 @@ impl Raft {
         self.writes.has_stalled_lately(self.config.stall_ticks)
     }
 
+    /// Whether this member's syncs are slower than a healthy one's, although they may not stall.
+    #[must_use]
+    pub fn is_disk_slow(&self) -> bool {
+        self.writes.sync_ticks() > self.config.stall_ticks / 2
+    }
+
+    /// Whether a write through this member has just missed its deadline, and none has succeeded since.
+    #[must_use]
+    pub fn are_writes_late(&self) -> bool {
+        self.proposals.late_ticks > 0
+    }
+
     /// Whether `member` is fit, as far as this member knows. For a peer that leads, this also means that it can commit.
     pub(super) fn is_fit(&self, member: MemberId) -> bool {
         let is_stalled =

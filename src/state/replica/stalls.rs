@@ -1,4 +1,5 @@
-//! Explains why writes wait in vain, although they are not refused: a disk stalls, or the leader cannot commit.
+//! Explains why writes wait in vain, although they are not refused: a disk stalls, the leader cannot commit, or both
+//! are too slow.
 
 use super::Replica;
 use super::wire::StallReport;
@@ -12,10 +13,25 @@ impl Replica {
         if self.raft.is_disk_stalled() {
             return Some(self.why_behind(me));
         }
-        match self.raft.leader()? {
-            leader if leader == me => self.why_no_commit(),
-            leader => self.reports.get(&leader)?.stall.why_no_commit.clone(),
+        let leader = self.raft.leader()?;
+        let why_no_commit = if leader == me {
+            self.why_no_commit()
+        } else {
+            self.reports.get(&leader).and_then(|report| report.stall.why_no_commit.clone())
+        };
+        why_no_commit.or_else(|| self.why_late(leader))
+    }
+
+    /// If writes have just timed out although they make progress, says who is too slow.
+    fn why_late(&self, leader: MemberId) -> Option<String> {
+        if !self.raft.are_writes_late() {
+            return None;
         }
+        Some(if self.raft.is_disk_slow() {
+            format!("the disk of member {} is too slow", self.name_of(self.identity.member))
+        } else {
+            format!("the leader {} commits too slowly, because of slow disks or links", self.name_of(leader))
+        })
     }
 
     pub(super) fn stall_report(&self) -> StallReport {

@@ -316,7 +316,7 @@ impl World {
         }
 
         self.end_lasting_faults();
-        self.run_until(self.now + self.commit_timeout() + self.extra_for_options());
+        self.run_until(self.now + self.commit_timeout() + SECOND / 2 + self.extra_for_options());
         for &place in members {
             let is_healthy = self.is_healthy(place);
             self.require(is_healthy, || {
