@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Cluster;
-use crate::base::model::entry::{MemberAddresses, Membership};
+use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::MemberId;
+use crate::base::options::{LEARNER, VOTERS};
 use crate::consensus::raft::{Change, LeaderError, LeaderResponse, Request, Role};
 use crate::consensus::voters::Intent;
 use crate::engine::ClusterStatus;
@@ -21,7 +22,7 @@ impl Cluster {
     /// all data but does not vote.
     ///
     /// [`Builder::join`](super::Builder::join) does this itself. Call `add` if you need the id before the
-    /// member starts.
+    /// member starts. It gets that id if it joins with this name and one of these addresses.
     ///
     /// # Errors
     ///
@@ -58,12 +59,18 @@ impl Cluster {
         self.change(Change::Promote(member)).map(drop)
     }
 
-    /// Turns a voter into a learner, which receives all data but does not vote.
+    /// Turns a voter into a learner, which receives all data but does not vote. It stays one, also after a
+    /// restart, until it is [promoted](Cluster::promote).
     ///
     /// # Errors
     ///
-    /// [`Error::Denied`] if no voter would be left, and the errors of [`Cluster::remove`].
+    /// [`Error::InvalidSetting`] with [`Builder::voters`](super::Builder::voters), because the leader then chooses
+    /// who votes. [`Error::Denied`] if no voter would be left, and the errors of [`Cluster::remove`].
     pub fn demote(&self, member: MemberId) -> Result<(), Error> {
+        if self.engine_status().votes.count.is_some() {
+            let reason = format!("would undo the demotion: start the member with {LEARNER} instead");
+            return Err(Error::invalid_option(VOTERS, reason));
+        }
         self.change(Change::Demote(member)).map(drop)
     }
 
@@ -77,7 +84,15 @@ impl Cluster {
     /// - [`Error::Unavailable`] if the leader did not confirm the change. Check [`members`](Cluster::members)
     ///   for the result.
     pub fn remove(&self, member: MemberId) -> Result<(), Error> {
-        self.change(Change::Remove(member)).map(drop)
+        let end = self.engine.request_deadline();
+        match self.change(Change::Remove(member)) {
+            // A member that removes itself may learn of its removal without applying the change.
+            Err(unknown @ Error::Unavailable { .. }) if member == self.member_id() => {
+                let is_removed = |status: &ClusterStatus| status.has_stopped_as(StopKind::Removed);
+                self.engine.wait_for(self.engine.until(end), is_removed).map_err(|_| unknown)
+            }
+            result => result.map(drop),
+        }
     }
 
     /// Removes this member from the cluster permanently. Call this before you close the store if its data
@@ -193,7 +208,7 @@ impl Cluster {
             let request = Request::Change { changes: vec![change.clone()], expected: None };
             let denied = match self.engine.ask_leader(request, end) {
                 Err(Error::Denied { reason }) => reason,
-                Ok(granted) => return self.wait_until_complete(granted, &change, end),
+                Ok(granted) => return self.wait_until_complete(granted, end),
                 Err(error) => return Err(error),
             };
             let is_transient = matches!(
@@ -206,52 +221,19 @@ impl Cluster {
         }
     }
 
-    /// After the leader has appended a membership change to its log, waits until the change is committed and
-    /// in effect, or until `end`. Returns the leader's response `granted` on success.
-    fn wait_until_complete(
-        &self,
-        granted: LeaderResponse,
-        change: &Change,
-        end: Instant,
-    ) -> Result<LeaderResponse, Error> {
-        let LeaderResponse::Change { entry, added } = granted else { return Ok(granted) };
-        let unknown = |cause| Error::Unavailable { may_have_applied: true, cause: Arc::new(cause) };
-
-        // A leader that removes itself may learn of its removal, but not that the change was committed.
-        let is_gone = |status: &ClusterStatus| {
-            *change == Change::Remove(self.engine.identity().member)
-                && status.has_stopped_as(StopKind::Removed)
-        };
+    /// Waits until the status shows the change that this member has applied. A change of the voters is complete only
+    /// after a second entry.
+    fn wait_until_complete(&self, granted: LeaderResponse, end: Instant) -> Result<LeaderResponse, Error> {
+        let LeaderResponse::Change { entry, .. } = granted else { return Ok(granted) };
         let is_complete = |status: &ClusterStatus| {
             status.membership_index >= entry.index
                 && status.is_membership_committed
                 && !status.membership.is_joint()
-                || is_gone(status)
+                || status.has_stopped_as(StopKind::Removed)
         };
-        let timeout = self.engine.until(end);
-        self.engine.wait_for(timeout, is_complete).map_err(|_| unknown(Error::TimedOut))?;
-
-        // Another leader may have replaced the entry, so check that the members have changed.
-        let status = self.engine_status();
-        if is_gone(&status) || is_applied(change, added, &status.membership) {
-            Ok(granted)
-        } else {
-            Err(unknown(Error::NoLeader))
+        match self.engine.wait_for(self.engine.until(end), is_complete) {
+            Ok(()) => Ok(granted),
+            Err(cause) => Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(cause) }),
         }
-    }
-}
-
-/// Whether `membership` reflects `change`. If the change adds a member, `added` is the id that the leader
-/// assigned.
-fn is_applied(change: &Change, added: Option<MemberId>, membership: &Membership) -> bool {
-    match change {
-        Change::Add(_) => added.is_some_and(|added| membership.contains(added)),
-        Change::Promote(member) => membership.voters.contains(member),
-        Change::Demote(member) => membership.learners.contains(member),
-        Change::Remove(member) => !membership.contains(*member),
-        Change::Update(member, wanted) => membership
-            .contacts
-            .get(member)
-            .is_some_and(|contact| contact.peer_addresses == wanted.peer_addresses),
     }
 }

@@ -188,13 +188,9 @@ fn calls_of_a_member_do_not_block_while_it_has_no_majority() {
         }
         let other = second.cluster().unwrap();
         cluster.demote_async(other.member_id()).await.unwrap();
-        // The member asks for its vote again by itself, and may be faster than this call.
-        let promoted = cluster.promote_async(other.member_id()).await;
-        assert!(matches!(
-            promoted,
-            Ok(()) | Err(Error::Denied { reason: spinney::error::LeaderError::Exists })
-        ));
-        wait_until("the member votes again", || find(other.member_id()).unwrap().is_voter);
+        assert!(!find(other.member_id()).unwrap().is_voter);
+        cluster.promote_async(other.member_id()).await.unwrap();
+        assert!(find(other.member_id()).unwrap().is_voter);
         other.leave_async().await.unwrap();
     });
     wait_until("the second member has left", || cluster.members().len() == 1);

@@ -91,6 +91,13 @@ fn members_are_promoted_demoted_and_removed_and_the_leadership_is_transferred() 
     assert_eq!(first.cluster().members().len(), 1);
 }
 
+#[test]
+fn a_demotion_is_refused_if_the_leader_chooses_the_voters() {
+    let first = Member::open_with(Store::builder().voters(3), "n1", None);
+    let error = first.cluster().demote(first.id()).unwrap_err();
+    assert!(matches!(error, Error::InvalidSetting { setting: "voters", .. }), "{error}");
+}
+
 /// A member may learn of its own election before the old leader's answer arrives.
 #[test]
 fn each_member_takes_over_the_leadership_without_an_error() {

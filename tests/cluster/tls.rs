@@ -268,7 +268,9 @@ fn with_authentication_a_certificate_replaces_only_a_member_of_its_host() {
     assert!(why.contains(&format!("member remove {old_id}")), "{why}");
 
     authority.sign_for("local", &old.host());
-    let _successor = old.joining("n2", &first).peer_tls(tls(&authority, "local")).open().unwrap();
+    let same_host = TcpListener::bind((old.address.ip(), 0)).unwrap().local_addr().unwrap();
+    let successor = old.joining("n2", &first).listen(same_host.to_string());
+    let _successor = successor.peer_tls(tls(&authority, "local")).open().unwrap();
     assert!(store.cluster().unwrap().members().iter().all(|member| member.id != old_id));
 }
 

@@ -2,23 +2,15 @@
 
 use std::time::Duration;
 
-use crate::replicas::Replicas;
+use crate::replicas::{FIRST, Replicas, three_voters};
 use spinney::MemberId;
 use spinney::internals::raft::{Envelope, Message, Role};
 use spinney::internals::replica::{CallerAnswer, Input, ReplicaConfig};
 
-const FIRST: MemberId = MemberId::new(1);
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Ticks after which a member votes again, when it has started or heard a leader.
 const UNTIL_VOTES: usize = 300;
-
-/// Creates three voters. [`FIRST`] leads, and the other two are returned.
-fn three_voters() -> (Replicas, [MemberId; 2]) {
-    let mut replicas = Replicas::alone(ReplicaConfig::default());
-    let followers = [(); 2].map(|()| replicas.add_voter(FIRST));
-    (replicas, followers)
-}
 
 /// Lets `member` win an election. Returns the messages that `is_held` selects, without delivering them.
 fn elect(replicas: &mut Replicas, member: MemberId, is_held: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {

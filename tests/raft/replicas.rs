@@ -17,6 +17,8 @@ use spinney::{ClusterId, Key, LogIndex, MemberId, Timestamp};
 
 const CLUSTER: ClusterId = ClusterId::new(7);
 
+pub(crate) const FIRST: MemberId = MemberId::new(1);
+
 /// Size of each value.
 pub(crate) const VALUE_BYTES: usize = 4 << 10;
 
@@ -50,7 +52,14 @@ pub(crate) struct Replicas {
     next_token: u64,
 }
 
-fn contact(name: &str) -> MemberAddresses {
+/// Creates three voters. [`FIRST`] leads, and the other two are returned.
+pub(crate) fn three_voters() -> (Replicas, [MemberId; 2]) {
+    let mut replicas = Replicas::alone(ReplicaConfig::default());
+    let followers = [(); 2].map(|()| replicas.add_voter(FIRST));
+    (replicas, followers)
+}
+
+pub(crate) fn contact(name: &str) -> MemberAddresses {
     MemberAddresses {
         name: name.to_owned(),
         peer_addresses: vec![name.to_owned()],
@@ -168,8 +177,11 @@ impl Replicas {
 
     /// Writes `count` values like [`Replicas::write`], in one batch.
     pub(crate) fn write_together(&mut self, member: MemberId, count: usize) -> Vec<u64> {
+        self.write_within(member, count, Duration::from_secs(60))
+    }
+
+    pub(crate) fn write_within(&mut self, member: MemberId, count: usize, timeout: Duration) -> Vec<u64> {
         let tokens: Vec<u64> = (0..count).map(|_| self.token()).collect();
-        let timeout = Duration::from_secs(60);
         let proposal = |&token| Proposal { token, command: put_of(token), timeout };
         self.step(member, Input::ProposeAll(tokens.iter().map(proposal).collect()));
         tokens
@@ -258,7 +270,7 @@ impl Replicas {
             if until(envelope) {
                 return;
             }
-            if let Some(envelope) = self.wire.pop_front() {
+            if let Some(envelope) = self.wire.pop_front().filter(|it| self.members.contains_key(&it.to)) {
                 self.step(envelope.to, Input::Receive(envelope));
             }
         }

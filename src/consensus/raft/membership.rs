@@ -157,7 +157,7 @@ impl Raft {
         if is_changing || !self.has_committed_in_term() || leader.transfer.is_some() {
             return Err(LeaderError::NotNow);
         }
-        if expected.is_some_and(|expected| expected != self.memberships.index()) {
+        if expected.is_some_and(|expected| expected < self.memberships.index()) {
             return Err(LeaderError::Outdated);
         }
 

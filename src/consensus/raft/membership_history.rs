@@ -30,7 +30,8 @@ impl MembershipHistory {
         &self.newest().1
     }
 
-    /// Returns the log position of the membership in effect.
+    /// Returns the log position of the membership in effect. If that comes from a snapshot, this is the snapshot's
+    /// position, so it can differ between members.
     pub(super) fn index(&self) -> LogIndex {
         self.newest().0
     }

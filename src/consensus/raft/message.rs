@@ -234,8 +234,8 @@ pub enum Request {
     Change {
         /// Changes to make in one step.
         changes: Vec<Change>,
-        /// The log index of the membership that the changes are based on. The leader refuses them if the
-        /// membership has changed since. `None` skips this check.
+        /// The log index up to which the sender knows all memberships. The leader refuses the changes if it
+        /// has a later one. `None` skips this check.
         expected: Option<LogIndex>,
     },
     /// Transfers the leadership to the given member. With `None`, the leader chooses a reachable voter,

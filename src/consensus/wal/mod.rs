@@ -119,6 +119,9 @@ pub(crate) const REFUSED_FILE: &str = "start-refused";
 /// Name of the file that records that `--force-new-cluster` was already applied to this data directory, or refused.
 pub(crate) const FORCED_FILE: &str = "forced-new-cluster";
 
+/// Name of the file that records that the member was demoted.
+pub(crate) const DEMOTED_FILE: &str = "demoted";
+
 /// Name of the file that records how far log time is behind the wall clock.
 pub(crate) const LAG_FILE: &str = "clock-lag";
 

@@ -16,7 +16,7 @@ pub(crate) enum JoinPlace {
     /// The server becomes an additional member.
     New,
     /// The server becomes the member that an operator added in advance for its address. That member has no
-    /// name yet.
+    /// name yet, or has the server's name and has never run.
     Reserved(MemberId),
     /// The server has the same name as this member and replaces it, under a new id. The old member must not
     /// be running.
@@ -37,10 +37,16 @@ impl JoinPlace {
     /// Decides whether the joining `server` replaces a member with the same name, takes an entry that an
     /// operator reserved for its address, or is added as a new member. No membership change may be in
     /// progress.
-    pub(crate) fn find(membership: &Membership, server: &MemberAddresses) -> Self {
+    pub(crate) fn find(
+        membership: &Membership,
+        server: &MemberAddresses,
+        has_run: impl Fn(MemberId) -> bool,
+    ) -> Self {
         for (&member, known) in &membership.contacts {
             if known.name == server.name {
-                return Self::Replaces(member);
+                let is_unused = membership.learners.contains(&member) && !has_run(member);
+                let is_reserved = is_unused && shares_address(known, server);
+                return if is_reserved { Self::Reserved(member) } else { Self::Replaces(member) };
             }
         }
         for (&member, known) in &membership.contacts {
@@ -157,7 +163,7 @@ mod tests {
             let mut membership = Membership::initial((1..).map(MemberId::new).zip(all));
             for (id, (name, address)) in (1000..).map(MemberId::new).zip(joins) {
                 let server = server(&name.to_string(), address);
-                let Ok(changes) = JoinPlace::find(&membership, &server).changes(&membership, server.clone(), |_| false) else {
+                let Ok(changes) = JoinPlace::find(&membership, &server, |_| true).changes(&membership, server.clone(), |_| false) else {
                     let is_taken = membership.contacts.values().any(|known| shares_address(known, &server));
                     prop_assert!(is_taken || is_full(&membership));
                     continue;

@@ -31,7 +31,7 @@ pub(super) struct Standing {
     /// True if the membership is managed automatically (the option `voters`). A removed member then joins
     /// again at its next start, so the removal is not stored on disk as a reason to stay stopped.
     rejoins_after_removal: bool,
-    disk: Arc<dyn Disk>,
+    pub(super) disk: Arc<dyn Disk>,
 }
 
 impl Standing {

@@ -76,6 +76,7 @@ mod log_space;
 #[cfg(feature = "connect")]
 mod mirrored;
 mod open;
+mod pending_changes;
 mod pending_syncs;
 mod rejoin;
 pub(crate) mod snapshot_content;
@@ -309,7 +310,7 @@ pub enum CallerAnswer {
     },
     /// The linearizable read can run on this member now.
     Readable,
-    /// Answer of the leader to a request.
+    /// Answer of the leader to a request. A change succeeds only once this member has applied its entry.
     FromLeader(Result<LeaderResponse, LeaderError>),
     /// The command or the read was refused. It has no effect.
     Refused(ProposalError),
@@ -336,6 +337,7 @@ pub struct Replica {
     state: Arc<StateMachine>,
     replicated: state_machine::AppliedState,
     proposals: waiting_callers::WaitingCallers,
+    changes: Vec<pending_changes::PendingChange>,
     snapshots: snapshots::Snapshots,
     blocked: admission::BlockedProposals,
     /// The leader's entry that did not fit into this member's log. Until it does, the leader is asked to send no

@@ -237,6 +237,7 @@ impl Replica {
             state,
             replicated,
             failure: None,
+            changes: Vec::new(),
             raft_outputs: Vec::new(),
             config,
         }

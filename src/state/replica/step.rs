@@ -8,10 +8,11 @@ use super::apply::{CommandResult, CommandResults};
 use super::background::SyncJob;
 use super::clock::ClockReading;
 use super::lag_file::LagFile;
+use super::pending_changes::PendingChange;
 use super::{CallerAnswer, Input, Output, Outputs, Proposal, Replica};
 use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
-use crate::consensus::raft::{self, Envelope, Message};
+use crate::consensus::raft::{self, Envelope, LeaderResponse, Message};
 use crate::consensus::wal::{Identity, WalError};
 
 /// Maximum size of the entries that are read from the log at once to be applied.
@@ -87,6 +88,10 @@ impl Replica {
                 }
                 self.discard_unused_snapshot(outputs);
             }
+        }
+
+        if !self.changes.is_empty() {
+            self.answer_changes(outputs);
         }
 
         if self.raft.role() == raft::Role::Leader {
@@ -433,6 +438,9 @@ impl Replica {
             RaftOutput::ReadReady { token } => answer(Some(token), CallerAnswer::Readable, outputs),
             RaftOutput::ReadRefused { token, reason } => {
                 answer(Some(token), CallerAnswer::Refused(reason), outputs)
+            }
+            RaftOutput::Answer { token, result: Ok(LeaderResponse::Change { entry, added }) } => {
+                self.changes.push(PendingChange { token, entry, added });
             }
             RaftOutput::Answer { token, result } => {
                 answer(Some(token), CallerAnswer::FromLeader(result), outputs)

@@ -11,8 +11,8 @@ use crate::base::os::calls::{Access, Folder, MappedFile, Process, is_unlinked};
 use crate::consensus::wal::error::WalError;
 use crate::consensus::wal::log::REMOVED;
 use crate::consensus::wal::{
-    FORCED_FILE, LAG_FILE, RECEIVED_SUFFIX, REFUSED_FILE, STOP_FILE, UNFINISHED_SUFFIX, access, segment,
-    snapshot,
+    DEMOTED_FILE, FORCED_FILE, LAG_FILE, RECEIVED_SUFFIX, REFUSED_FILE, STOP_FILE, UNFINISHED_SUFFIX, access,
+    segment, snapshot,
 };
 
 /// Name of the file whose lock marks the directory as in use.
@@ -256,7 +256,7 @@ fn open_directory(path: &Path) -> Result<(Folder, Vec<String>), WalError> {
 
 /// Whether `name` is one of the file names that the store itself uses in its data directory.
 fn is_store_file(name: &str) -> bool {
-    [LOCK, STOP_FILE, REFUSED_FILE, FORCED_FILE, LAG_FILE].contains(&name)
+    [LOCK, STOP_FILE, REFUSED_FILE, FORCED_FILE, DEMOTED_FILE, LAG_FILE].contains(&name)
         || segment::sequence_of(name).is_some()
         || snapshot::index_of(name).is_some()
         || is_unfinished(name)

@@ -299,12 +299,11 @@ pub(super) fn answer_search(local: &LocalMember, cluster: ClusterId) -> JoinResp
     older_versions::answer_search(&local.profile(), cluster)
 }
 
-/// If this member has no leader, connects to the members that `peer` reports as running. This applies only if
-/// the membership is managed automatically (the option `voters`), because then all members that we know may
-/// have been replaced or have moved.
+/// If this member has no leader, connects to the members that `peer` reports as running, because all members that we
+/// know may have been replaced or have moved. If this member was removed meanwhile, they tell it so.
 fn dial_members_of(local: &mut LocalMember, peer: &Profile) {
     let raft = local.replica.raft();
-    let is_searching = local.votes.is_automatic() && raft.leader().is_none() && !raft.is_bootstrapping();
+    let is_searching = raft.leader().is_none() && !raft.is_bootstrapping();
     if is_searching && peer.runs_with_data() && peer.conflict_for(&DataSummary::of(&local.replica)).is_none()
     {
         local.found_members.extend(peer.running_members());

@@ -20,9 +20,11 @@
 //! | Which entry does a server get? | [`join_place`](super::join_place) |
 //! | What happens if it never connects? | [`newcomers`] |
 //! | How does a member publish its addresses, and get a vote? | [`own_entry`] |
+//! | Why does a demoted member not ask for its vote again? | [`demotion`] |
 //! | How does a member that was removed for being absent join again? | [`rejoin`] |
 
 mod authorization;
+mod demotion;
 mod newcomers;
 mod own_entry;
 mod rejoin;
@@ -43,6 +45,8 @@ use crate::consensus::net::JoinRequest;
 use crate::consensus::raft::{Change, LeaderError, LeaderResponse, Request};
 use crate::state::replica::Input;
 use crate::state::tree::{VERSION_WITH_GRACE, VERSION_WITH_V3};
+use demotion::Demotion;
+pub(super) use demotion::is_demoted;
 use newcomers::Newcomers;
 use own_entry::{OwnEntry, REQUEST_TICKS_MAX, propose_first_entry};
 pub(super) use rejoin::Rejoin;
@@ -87,9 +91,7 @@ pub(super) struct JoinState {
     /// The log index of the membership when the waiting requests to join were last retried. They are retried
     /// again as soon as the membership changes.
     retried_at: LogIndex,
-    /// The servers that the leader has added, each with its id, connection and deadline. They get their
-    /// response once this member has applied the change.
-    added: Vec<(MemberId, JoinRequest, Instant)>,
+    demotion: Demotion,
     newcomers: Newcomers,
 }
 
@@ -102,7 +104,7 @@ impl JoinState {
             checked: Vec::new(),
             retries: Vec::new(),
             retried_at: LogIndex::default(),
-            added: Vec::new(),
+            demotion: Demotion::default(),
             newcomers: Newcomers::default(),
         }
     }
@@ -194,7 +196,7 @@ impl JoinState {
         }
 
         let raft = local.replica.raft();
-        let place = JoinPlace::find(raft.membership(), &addresses);
+        let place = JoinPlace::find(raft.membership(), &addresses, |member| local.has_met(member));
         if let Err(why) = authorization::check(local, &addresses, place, &joiner) {
             return refuse(joiner, why);
         }
@@ -221,7 +223,7 @@ impl JoinState {
 
         // With `expected`, the leader refuses the change if the membership has changed in the meantime,
         // because another server may have joined with the same name or address.
-        let change = Request::Change { changes, expected: Some(raft.membership_index()) };
+        let change = Request::Change { changes, expected: Some(local.membership_known_at()) };
         if !matches!(place, JoinPlace::Reserved(_)) {
             self.newcomers.expect(addresses, place.replaced());
         }
@@ -239,7 +241,7 @@ impl JoinState {
         // does, report the real conflict instead, such as an address that is in use.
         let PendingJoin { addresses, joiner, .. } = pending;
         let membership = local.replica.raft().membership();
-        let place = JoinPlace::find(membership, &addresses);
+        let place = JoinPlace::find(membership, &addresses, |member| local.has_met(member));
         let reason = match place.changes(membership, addresses.clone(), |_| false) {
             Err(reason) if place == JoinPlace::New => reason,
             _ => Refused::NameInUse(addresses.name),
@@ -262,13 +264,13 @@ impl JoinState {
             Some(Change::Add(addresses)) => (None, addresses),
             _ => return,
         };
-        let unexpected = || "the leader sent an unexpected response".to_owned();
         match response {
-            Ok(LeaderResponse::Change { added, .. }) => match added.or(updated) {
-                Some(member) => self.added.push((member, joiner, deadline)),
-                None => refuse(joiner, unexpected()),
+            Ok(LeaderResponse::Change { added: Some(member), .. }) => welcome(local, joiner, member),
+            // The change is pointless if the reserved entry has the server's name and addresses already.
+            Ok(_) | Err(LeaderError::Pointless) => match updated {
+                Some(member) => welcome(local, joiner, member),
+                None => refuse(joiner, LeaderError::Pointless.to_string()),
             },
-            Ok(LeaderResponse::Transfer { .. }) => refuse(joiner, unexpected()),
             // The joining server would replace an existing member, but the leader sees that this member is
             // still running. Wait a little for it to stop.
             Err(LeaderError::Exists) => {
@@ -285,10 +287,10 @@ impl JoinState {
         }
     }
 
-    /// Handles a tick: answers servers that have joined, and sends requests to the leader.
+    /// Handles a tick: retries servers that wait to join, and sends requests to the leader.
     pub(super) fn tick(&mut self, local: &mut LocalMember) {
         self.ticks += 1;
-        self.welcome_added(local);
+        self.demotion.tick(local);
         self.own.offer_client_urls(&local.status.take_offered_client_urls());
         if self.ticks.is_multiple_of(REDIAL_TICKS) {
             local.endpoint.redial_learner();
@@ -314,8 +316,8 @@ impl JoinState {
         if is_due {
             propose_first_entry(local);
             if let Some(member) = absent {
-                let request =
-                    Request::Change { changes: vec![Change::Remove(member)], expected: Some(membership) };
+                let expected = Some(local.membership_known_at());
+                let request = Request::Change { changes: vec![Change::Remove(member)], expected };
                 local.step(Input::Ask { token: NO_TOKEN, request });
             }
         }
@@ -325,24 +327,7 @@ impl JoinState {
     /// Advances the timers of the learners that joined through this member. Returns one that has not
     /// connected in time and should be removed.
     fn absent_newcomer(&mut self, local: &LocalMember) -> Option<MemberId> {
-        let has_arrived = |member| local.versions.contains_key(&member) || local.replica.has_seen(member);
-        self.newcomers.tick(local.replica.raft().applied_membership(), has_arrived)
-    }
-
-    /// Sends each joining server its new id, once this member has applied the change that adds it.
-    fn welcome_added(&mut self, local: &LocalMember) {
-        let membership = local.replica.raft().applied_membership();
-        let cluster = local.replica.identity().cluster;
-        let now = local.clock.monotonic();
-        for (member, joiner, deadline) in std::mem::take(&mut self.added) {
-            // A member that an operator added in advance is in the membership already, but has no name until
-            // the join is applied. So check for the name.
-            if membership.contacts.get(&member).is_some_and(|addresses| !addresses.name.is_empty()) {
-                joiner.respond(codec::encode(&JoinResponse::Welcome { cluster, member }));
-            } else if deadline > now {
-                self.added.push((member, joiner, deadline));
-            }
-        }
+        self.newcomers.tick(local.replica.raft().applied_membership(), |member| local.has_met(member))
     }
 }
 
@@ -350,6 +335,11 @@ impl JoinState {
 fn is_membership_settled(local: &LocalMember) -> bool {
     let raft = local.replica.raft();
     raft.committed() >= raft.membership_index() && !raft.membership().is_joint()
+}
+
+fn welcome(local: &LocalMember, request: JoinRequest, member: MemberId) {
+    let cluster = local.replica.identity().cluster;
+    request.respond(codec::encode(&JoinResponse::Welcome { cluster, member }));
 }
 
 fn refuse(request: JoinRequest, why: String) {

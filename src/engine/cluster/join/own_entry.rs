@@ -94,7 +94,7 @@ impl OwnEntry {
         // Several changes mean that the request also removes our addresses from other members' entries. That
         // is correct only for the membership that we have seen, so let the leader refuse it if the membership
         // has changed.
-        let expected = if changes.len() > 1 { Some(raft.membership_index()) } else { None };
+        let expected = if changes.len() > 1 { Some(local.membership_known_at()) } else { None };
         let request = Request::Change { changes, expected };
         local.step(Input::Ask { token: NO_TOKEN, request });
     }

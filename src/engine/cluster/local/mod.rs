@@ -16,7 +16,7 @@ use super::status::SharedStatus;
 use super::status::health::Health;
 use super::status::replication_stats::StatsRecorder;
 use crate::base::model::entry::MemberAddresses;
-use crate::base::model::ids::MemberId;
+use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::net::{Endpoint, SessionId};
 use crate::consensus::raft::{Envelope, InitialMemberReply, Message};
 use crate::engine::clock::Clock;
@@ -174,6 +174,23 @@ impl LocalMember {
             status.stopped = Some(reason);
             status.rejoining = None;
         });
+    }
+
+    /// Whether `member` is known to have run: it has connected to this member, or has left a trace in the log.
+    pub(crate) fn has_met(&self, member: MemberId) -> bool {
+        self.versions.contains_key(&member) || self.replica.has_seen(member)
+    }
+
+    /// Returns the log index up to which this member knows all membership changes. It goes with a request that is
+    /// right only if there is no later one.
+    pub(crate) fn membership_known_at(&self) -> LogIndex {
+        let raft = self.replica.raft();
+        // A leader before 0.6 accepts only the index that it has for the membership itself.
+        let version = raft.leader().and_then(|leader| self.versions.get(&leader));
+        if version.is_some_and(|version| *version < VERSION_WITH_STALL_REPORT) {
+            return raft.membership_index();
+        }
+        raft.membership_index().max(raft.committed())
     }
 
     pub(crate) fn is_v3_enabled(&self) -> bool {

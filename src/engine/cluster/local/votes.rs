@@ -73,6 +73,11 @@ impl Votes {
         self.usual_intent == Intent::Vote && self.voters.as_ref().is_none_or(is_needed)
     }
 
+    /// Makes this member stop asking for a vote.
+    pub(crate) fn stay_learner(&mut self) {
+        self.usual_intent = Intent::Abstain;
+    }
+
     pub(crate) fn connected(&mut self, endpoint: &Endpoint, peer: MemberId, version: u16) {
         self.disconnected(peer);
         let Some(voters) = &mut self.voters else { return };

@@ -28,7 +28,7 @@ use crate::engine::cluster::driver::publish::Publisher;
 use crate::engine::cluster::driver::pulse::Pulse;
 use crate::engine::cluster::driver::threads::{EventQueue, run_ticks, serve_slow_watchers, start_workers};
 use crate::engine::cluster::join::request::Applicant;
-use crate::engine::cluster::join::{JoinState, Rejoin};
+use crate::engine::cluster::join::{JoinState, Rejoin, is_demoted};
 use crate::engine::cluster::local::LocalMember;
 use crate::engine::cluster::standing::Standing;
 use crate::engine::cluster::status::{ClusterStatus, PeerStatus, SharedStatus};
@@ -104,6 +104,8 @@ pub(super) fn start(
     let applicant = if has_automatic_voters { Some(net.applicant(cluster)) } else { None };
     let BoundListeners { mut listeners, secret, config: net_config, addresses } = net;
     let identity = replica.identity();
+    let is_demoted = !has_automatic_voters && is_demoted(&*standing.disk)?;
+    let cluster = &ClusterConfig { stays_learner: cluster.stays_learner || is_demoted, ..cluster.clone() };
     let is_bootstrapping = replica.raft().is_bootstrapping();
     let cluster_existed =
         !is_bootstrapping || standing.config.waits_for_peers || first_round.has_found_running_cluster();

@@ -61,7 +61,7 @@ pub(crate) struct ClusterStatus {
     /// The URLs at which this process serves HTTP clients, waiting for the member's event loop to pick them
     /// up. The member advertises them if no client URLs are configured.
     pub(super) offered_client_urls: Vec<String>,
-    /// Whether this member stays a learner, because its config says so.
+    /// Whether this member stays a learner, because its config says so or it was demoted.
     pub(crate) stays_learner: bool,
     /// Whether the cluster has committed this member's current addresses.
     pub(crate) has_published_addresses: bool,

@@ -1,0 +1,93 @@
+//! The answers to membership changes, and to writes that are too slow.
+
+use std::time::Duration;
+
+use spinney::internals::raft::{Change, LeaderError, LeaderResponse, Request};
+use spinney::internals::replica::{CallerAnswer, Input};
+use spinney::{LogIndex, MemberId};
+
+use crate::replicas::{FIRST, Replicas, contact, three_voters};
+
+fn ask_to_add(replicas: &mut Replicas, member: MemberId, name: &str, expected: Option<LogIndex>) -> u64 {
+    let token = replicas.token();
+    let request = Request::Change { changes: vec![Change::Add(contact(name))], expected };
+    replicas.step(member, Input::Ask { token, request });
+    token
+}
+
+fn answer(replicas: &Replicas, member: MemberId, token: u64) -> Option<Result<LeaderResponse, LeaderError>> {
+    match replicas.members[&member].answers.get(&token)? {
+        CallerAnswer::FromLeader(result) => Some(result.clone()),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Delivers all messages, except those of `absent` members.
+fn deliver_without(replicas: &mut Replicas, absent: &[MemberId]) {
+    replicas.deliver_except(|envelope| absent.contains(&envelope.to) || absent.contains(&envelope.from));
+}
+
+#[test]
+fn a_change_whose_entry_is_replaced_does_not_succeed() {
+    let (mut replicas, [second, _]) = three_voters();
+    replicas.write(FIRST, 1);
+    let lost = ask_to_add(&mut replicas, FIRST, "left", None);
+    let index = replicas.member(FIRST).replica.raft().membership_index();
+    replicas.pass_without_network(100);
+    assert_eq!(answer(&replicas, FIRST, lost), None);
+
+    // The next leader adds another server at the same index, and so with the same id.
+    replicas.step(second, Input::Campaign);
+    deliver_without(&mut replicas, &[FIRST]);
+    let made = ask_to_add(&mut replicas, second, "right", None);
+    replicas.pass(100);
+
+    let Some(Ok(LeaderResponse::Change { entry, .. })) = answer(&replicas, second, made) else { panic!() };
+    assert_eq!(entry.index, index);
+    assert_eq!(answer(&replicas, FIRST, lost), Some(Err(LeaderError::Unanswered)));
+}
+
+#[test]
+fn a_change_is_outdated_only_if_its_sender_has_missed_another_one() {
+    let (mut replicas, [second, _]) = three_voters();
+    let changed_at = replicas.member(FIRST).replica.raft().membership_index();
+    replicas.write(FIRST, 3);
+    replicas.pass(10);
+    replicas.save(second);
+    replicas.reopen(second);
+    replicas.pass(20);
+    let snapshot = replicas.member(second).replica.raft().membership_index();
+    assert!(snapshot > changed_at);
+
+    let accepted = ask_to_add(&mut replicas, second, "new", Some(snapshot));
+    replicas.pass(10);
+    assert!(matches!(answer(&replicas, second, accepted), Some(Ok(_))));
+
+    let refused = ask_to_add(&mut replicas, second, "newer", Some(snapshot));
+    replicas.pass(10);
+    assert_eq!(answer(&replicas, second, refused), Some(Err(LeaderError::Outdated)));
+}
+
+#[test]
+fn a_member_whose_disk_is_too_slow_for_its_writes_says_so_for_a_while() {
+    let (mut replicas, [second, _]) = three_voters();
+    let why = |replicas: &Replicas| replicas.members[&second].replica.why_stalled();
+    let miss_deadline = |replicas: &mut Replicas| {
+        replicas.member(second).stalls = true;
+        replicas.write_within(second, 1, Duration::from_millis(2_500));
+        replicas.pass(240);
+        assert_eq!(why(replicas), None);
+        replicas.pass(60);
+        replicas.resume_syncs(second);
+        assert!(why(replicas).unwrap().ends_with("is too slow"), "{:?}", why(replicas));
+    };
+
+    miss_deadline(&mut replicas);
+    replicas.write_together(second, 1);
+    replicas.pass(5);
+    assert_eq!(why(&replicas), None, "a write has succeeded");
+
+    miss_deadline(&mut replicas);
+    replicas.pass(525);
+    assert_eq!(why(&replicas), None, "no write has failed lately");
+}
