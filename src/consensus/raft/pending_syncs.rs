@@ -24,8 +24,19 @@ struct SyncTicks {
     running: u32,
     /// Duration of the last finished sync.
     last: u32,
+    /// Whether appends were left waiting when it finished.
+    is_back_to_back: bool,
+    /// The longest that one of its appends may have taken, including the wait for the sync before it.
+    last_wait: u32,
     /// Ticks without a sync since then.
     idle: u32,
+}
+
+impl SyncTicks {
+    /// Returns the longest that an append may have been waiting for the sync in progress.
+    fn wait(&self) -> u32 {
+        self.running.saturating_add(if self.is_back_to_back { self.last } else { 0 })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -76,7 +87,12 @@ impl PendingSyncs {
             self.pending.pop_front();
         }
         if let Some(last) = reached {
-            self.times = SyncTicks { last: self.times.running, ..SyncTicks::default() };
+            self.times = SyncTicks {
+                last: self.times.running,
+                is_back_to_back: !self.pending.is_empty(),
+                last_wait: self.times.wait(),
+                ..SyncTicks::default()
+            };
             let overwritten = self.pending.iter().filter_map(|write| write.truncate_from).min();
             self.durable = overwritten.map_or(last, |from| last.min(from.previous()));
         }
@@ -122,7 +138,12 @@ impl PendingSyncs {
     /// Whether the sync in progress or the last one has taken more than `limit` ticks. Otherwise a disk that is always
     /// too slow would look quick after each sync. An idle disk may have recovered, so it is forgiven after `limit`.
     pub(super) fn has_stalled_lately(&self, limit: u32) -> bool {
-        self.is_stalled(limit) || (self.times.last > limit && self.times.idle < limit)
+        // Two syncs in a row may take a little longer: 5 s instead of 3.5 s by default, when writes time out.
+        let wait_limit = limit.saturating_add(limit / 7 * 3);
+        let has_last_stalled = self.times.last > limit || self.times.last_wait > wait_limit;
+        self.is_stalled(limit)
+            || self.times.wait() > wait_limit
+            || (has_last_stalled && self.times.idle < limit)
     }
 
     /// Returns the duration of the last sync, or of the one in progress if that is longer.
@@ -154,6 +175,24 @@ mod tests {
         assert!(!writes.confirm(1));
         assert!(writes.confirm(2));
         assert_eq!((writes.durable(), writes.newest()), (index(7), None));
+    }
+
+    #[test]
+    fn two_syncs_in_a_row_stall_if_an_append_that_waits_for_both_would_time_out() {
+        let stalls = |first, second, is_back_to_back| {
+            let mut writes = PendingSyncs::new(index(0));
+            writes.push(None, index(1));
+            (0..first).for_each(|_| writes.tick());
+            writes.push(None, index(2));
+            writes.confirm(if is_back_to_back { 1 } else { 2 });
+            writes.push(None, index(3));
+            (0..second).for_each(|_| writes.tick());
+            writes.confirm(3);
+            writes.has_stalled_lately(350)
+        };
+        assert!(stalls(300, 300, true));
+        assert!(!stalls(300, 300, false));
+        assert!(!stalls(300, 150, true));
     }
 
     #[test]

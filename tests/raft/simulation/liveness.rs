@@ -409,7 +409,10 @@ impl World {
         let ticks = self.machines.iter().map(|machine| machine.options.raft.election_ticks_max).max();
         let for_elections = u64::from(ticks.unwrap_or(0).saturating_sub(60)) * 10 * 10 * MS;
         // A member of the majority may first need a snapshot.
-        let has_tiny_chunks = self.options.raft.chunk_bytes < u64::from(self.options.wal.segment_bytes) / 100;
-        for_elections + if has_tiny_chunks { 30 * SECOND } else { 0 }
+        for_elections + if self.has_tiny_chunks() { 30 * SECOND } else { 0 }
+    }
+
+    pub(super) fn has_tiny_chunks(&self) -> bool {
+        self.options.raft.chunk_bytes < u64::from(self.options.wal.segment_bytes) / 100
     }
 }

@@ -61,13 +61,15 @@ impl World {
     /// Runs the world until `holds` is true. Fails if that takes too long.
     fn wait_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
         let began = self.now;
+        // Each chunk of a snapshot takes a round trip, and a snapshot with a long history can have thousands of tiny ones.
+        let limit = if self.has_tiny_chunks() { 4 * RECOVERY_MAX } else { RECOVERY_MAX };
         while !holds(self) {
             self.run_until(self.now + 50 * MS);
             let waited = self.now - began;
             if waited > RECOVERY_MAX / 2 {
                 self.stop_forgotten_members();
             }
-            self.require(waited < RECOVERY_MAX, || {
+            self.require(waited < limit, || {
                 format!("not {what} after {} s: {}", waited / SECOND, self.describe_members())
             });
         }
