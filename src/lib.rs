@@ -374,6 +374,15 @@ pub mod internals {
         };
         pub use crate::engine::mirror::protocol::*;
     }
+    /// A whole member, with the clocks, the network and the threads of a simulation.
+    #[cfg(feature = "cluster")]
+    pub mod member {
+        pub use crate::engine::host::*;
+        #[cfg(feature = "testing")]
+        pub use crate::engine::{SteppedMember, Surroundings, simulate};
+        #[cfg(feature = "testing")]
+        pub use crate::store::stepped::*;
+    }
     /// Messages for joining a cluster.
     #[cfg(feature = "cluster")]
     pub mod joining {

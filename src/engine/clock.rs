@@ -9,6 +9,7 @@ pub(super) mod stepping;
 
 use std::time::{Duration, Instant, SystemTime};
 
+use super::simulated::surroundings;
 #[cfg(feature = "cluster")]
 use crate::base::model::ids::BootId;
 use crate::base::model::ids::{Timestamp, millis};
@@ -60,7 +61,7 @@ impl Clock {
     pub(crate) fn start_behind(lag: Duration, newest: Timestamp) -> Self {
         Self {
             base: Self::wall().before(lag).max(newest),
-            started: Instant::now(),
+            started: Self::instant(),
             faults: ClockFaults::NONE,
         }
     }
@@ -73,10 +74,13 @@ impl Clock {
     /// Returns a clock that a test can skew or freeze through `faults`.
     #[cfg(feature = "cluster")]
     pub(crate) fn with_faults(self, faults: ClockFaults) -> Self {
-        Self { started: faults.instant(Instant::now), faults, ..self }
+        Self { started: faults.instant(Self::instant), faults, ..self }
     }
 
     fn wall() -> Timestamp {
+        if let Some(simulated) = surroundings() {
+            return simulated.wall;
+        }
         let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
         Timestamp::default().after(wall)
     }
@@ -104,7 +108,7 @@ impl Clock {
         if let Some(instant) = stepping::read() {
             return instant;
         }
-        self.faults.instant(Instant::now)
+        self.faults.instant(Self::instant)
     }
 
     /// The instant of [`Clock::monotonic`] at which `reading` was taken.
@@ -141,24 +145,24 @@ impl Clock {
         self.started + time.since(self.base).min(TIMEOUT_MAX)
     }
 
-    /// Reads the system's monotonic clock, which tests cannot skew or freeze.
+    /// Reads the system's monotonic clock, which [`ClockFaults`] neither skew nor freeze.
     pub(crate) fn instant() -> Instant {
-        Instant::now()
+        surroundings().map_or_else(Instant::now, |simulated| simulated.monotonic)
     }
 
     /// The instant at which a timeout that begins now is over.
     pub(crate) fn deadline(timeout: Duration) -> Instant {
-        Instant::now() + timeout.min(TIMEOUT_MAX)
+        Self::instant() + timeout.min(TIMEOUT_MAX)
     }
 
     /// Time since `instant`.
     pub(crate) fn since(instant: Instant) -> Duration {
-        Instant::now().saturating_duration_since(instant)
+        Self::instant().saturating_duration_since(instant)
     }
 
     /// Time until `instant`; zero if it has passed.
     pub(crate) fn until(instant: Instant) -> Duration {
-        instant.saturating_duration_since(Instant::now())
+        instant.saturating_duration_since(Self::instant())
     }
 }
 

@@ -177,7 +177,7 @@ impl Engine {
         match &self.kind {
             EngineKind::Standalone(_) => Ok(()),
             #[cfg(feature = "cluster")]
-            EngineKind::Cluster(engine) => engine.catch_up(),
+            EngineKind::Cluster(engine) => super::run_blocking(engine.catch_up()),
             #[cfg(feature = "connect")]
             EngineKind::Mirror(_) => Ok(()),
         }

@@ -2,6 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
+use super::simulated;
 use crate::base::model::ids::{ClusterId, MemberId};
 
 /// Id of the member that starts a cluster alone.
@@ -9,7 +10,7 @@ pub(super) const FIRST_MEMBER: MemberId = MemberId::new(1);
 
 /// Unpredictable number, from the random keys of the standard library's hasher.
 pub(super) fn random() -> u64 {
-    RandomState::new().hash_one(0u8)
+    simulated::random().unwrap_or_else(|| RandomState::new().hash_one(0u8))
 }
 
 pub(super) fn random_cluster() -> ClusterId {

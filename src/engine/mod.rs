@@ -37,6 +37,7 @@ pub(crate) mod mirror;
 mod offline;
 mod result;
 mod shared;
+mod simulated;
 mod standalone;
 mod stats;
 mod sync_primitives;
@@ -44,12 +45,16 @@ mod sync_primitives;
 pub(crate) use clock::{Clock, Moment};
 #[cfg(feature = "testing")]
 pub(crate) use clock::{ClockControl, ClockFaults};
+#[cfg(feature = "testing")]
+pub use cluster::SteppedMember;
 #[cfg(feature = "cluster")]
-pub(crate) use cluster::join_protocol;
-#[cfg(feature = "cluster")]
-pub(crate) use cluster::{ClusterConfig, ClusterEngine, ClusterStatus, PeerStatus};
+pub(crate) use cluster::{
+    ClusterConfig, ClusterEngine, ClusterStatus, PeerStatus, RunMember, System, run_blocking, start_threads,
+};
 #[cfg(feature = "cluster")]
 pub use cluster::{Flow, Follower, Latency, Traffic};
+#[cfg(feature = "cluster")]
+pub(crate) use cluster::{host, join_protocol};
 pub use config::Durability;
 pub(crate) use config::StoreConfig;
 pub(crate) use dispatch::Engine;
@@ -65,6 +70,8 @@ pub(crate) use result::oneshot::Oneshot;
 pub(crate) use result::pending::sealed::FromWriteResult;
 pub use result::pending::{Outcome, Pending};
 pub(crate) use shared::Deadline;
+#[cfg(feature = "testing")]
+pub use simulated::{Surroundings, simulate};
 pub(crate) use standalone::StandaloneEngine;
 pub(crate) use stats::{LogStats, SyncTimes};
 

@@ -10,7 +10,9 @@ use crate::consensus::wal::{Disk, FileDisk};
 #[cfg(feature = "testing")]
 use crate::engine::ClockFaults;
 #[cfg(feature = "cluster")]
-use crate::engine::{ClusterConfig, ClusterEngine};
+use crate::engine::{
+    ClusterConfig, ClusterEngine, RunMember, System, host::Host, run_blocking, start_threads,
+};
 use crate::engine::{Durability, Engine, StandaloneEngine, StoreConfig};
 use crate::error::Error;
 use crate::state::tree::Command;
@@ -235,18 +237,30 @@ pub fn open_on(disk: Arc<dyn Disk>, builder: Builder) -> Result<Store, Error> {
 
 /// Opens a store on `disk`, but does not wait until a member of a cluster has caught up.
 fn start_on(disk: Arc<dyn Disk>, builder: Builder) -> Result<Store, Error> {
-    let warning = disk.warning();
-    let opened = Arc::downgrade(&disk);
-
     #[cfg(feature = "cluster")]
     if builder.cluster.is_wanted() {
-        let engine = ClusterEngine::open_on(disk, builder.config, &builder.cluster)?;
-        let engine = Engine::from(engine).with_warning(warning).on_disk(opened);
-        return Ok(Store::with_election_timeout(engine, builder.cluster.election.1));
+        let host: Arc<dyn Host> = Arc::new(System);
+        return run_blocking(start_member(&host, &start_threads, disk, builder));
     }
 
+    let warning = disk.warning();
+    let opened = Arc::downgrade(&disk);
     let engine = without_cluster(StandaloneEngine::open_on(disk, builder.config)?);
     Ok(Store::new(engine.with_warning(warning).on_disk(opened)))
+}
+
+#[cfg(feature = "cluster")]
+pub(super) async fn start_member(
+    host: &Arc<dyn Host>,
+    run: &RunMember<'_>,
+    disk: Arc<dyn Disk>,
+    builder: Builder,
+) -> Result<Store, Error> {
+    let warning = disk.warning();
+    let opened = Arc::downgrade(&disk);
+    let engine = ClusterEngine::open_on(host, run, disk, builder.config, &builder.cluster).await?;
+    let engine = Engine::from(engine).with_warning(warning).on_disk(opened);
+    Ok(Store::with_election_timeout(engine, builder.cluster.election.1))
 }
 
 /// Opens a member of a test cluster, without waiting until it has caught up. The member asks `resolver` for

@@ -11,7 +11,7 @@ use crate::base::model::ids::{ClusterId, LogIndex, MemberId, Term};
 use crate::consensus::net::PeerTls;
 use crate::consensus::net::RejectedConnections;
 use crate::consensus::raft::Role;
-use crate::engine::{ClusterEngine, ClusterStatus, Engine, PeerStatus, Traffic};
+use crate::engine::{ClusterEngine, ClusterStatus, Engine, PeerStatus, Traffic, run_blocking};
 use crate::error::Error;
 use crate::lineage::{StopKind, StopReason};
 
@@ -312,7 +312,7 @@ impl Cluster {
     ///
     /// [`Error::TimedOut`] after `timeout`.
     pub fn wait_for_leader(&self, timeout: Duration) -> Result<MemberId, Error> {
-        self.engine.wait_for(timeout, |status| status.leader.is_some())?;
+        run_blocking(self.engine.wait_for(timeout, |status| status.leader.is_some()))?;
         self.leader().ok_or(Error::NoLeader)
     }
 

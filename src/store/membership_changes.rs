@@ -9,7 +9,7 @@ use crate::base::model::ids::MemberId;
 use crate::base::options::{LEARNER, VOTERS};
 use crate::consensus::raft::{Change, LeaderError, LeaderResponse, Request, Role};
 use crate::consensus::voters::Intent;
-use crate::engine::ClusterStatus;
+use crate::engine::{ClusterStatus, run_blocking};
 use crate::error::Error;
 use crate::lineage::StopKind;
 
@@ -33,21 +33,13 @@ impl Cluster {
         name: impl Into<String>,
         addresses: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<MemberId, Error> {
-        if let Some(reason) = self.engine_status().why_no_more_members() {
-            return Err(Error::InvalidSetting {
-                setting: "member",
-                reason: format!("cannot be added: {reason}"),
-            });
-        }
         let contact = MemberAddresses {
             name: name.into(),
             peer_addresses: addresses.into_iter().map(Into::into).collect(),
             client_addresses: Vec::new(),
         };
-        match self.change(Change::Add(contact))? {
-            LeaderResponse::Change { added: Some(member), .. } => Ok(member),
-            _ => Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::NoLeader) }),
-        }
+        let added = run_blocking(self.change(Change::Add(contact)))?;
+        added.ok_or_else(|| Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::NoLeader) })
     }
 
     /// Turns a learner into a voter. The learner must have caught up with the leader's log.
@@ -56,7 +48,7 @@ impl Cluster {
     ///
     /// [`Error::Denied`] if it has not caught up, and the errors of [`Cluster::remove`].
     pub fn promote(&self, member: MemberId) -> Result<(), Error> {
-        self.change(Change::Promote(member)).map(drop)
+        run_blocking(self.change(Change::Promote(member))).map(drop)
     }
 
     /// Turns a voter into a learner, which receives all data but does not vote. It stays one, also after a
@@ -67,11 +59,7 @@ impl Cluster {
     /// [`Error::InvalidSetting`] with [`Builder::voters`](super::Builder::voters), because the leader then chooses
     /// who votes. [`Error::Denied`] if no voter would be left, and the errors of [`Cluster::remove`].
     pub fn demote(&self, member: MemberId) -> Result<(), Error> {
-        if self.engine_status().votes.count.is_some() {
-            let reason = format!("would undo the demotion: start the member with {LEARNER} instead");
-            return Err(Error::invalid_option(VOTERS, reason));
-        }
-        self.change(Change::Demote(member)).map(drop)
+        run_blocking(self.change(Change::Demote(member))).map(drop)
     }
 
     /// Removes a member permanently. Its id is never reused.
@@ -84,15 +72,7 @@ impl Cluster {
     /// - [`Error::Unavailable`] if the leader did not confirm the change. Check [`members`](Cluster::members)
     ///   for the result.
     pub fn remove(&self, member: MemberId) -> Result<(), Error> {
-        let end = self.engine.request_deadline();
-        match self.change(Change::Remove(member)) {
-            // A member that removes itself may learn of its removal without applying the change.
-            Err(unknown @ Error::Unavailable { .. }) if member == self.member_id() => {
-                let is_removed = |status: &ClusterStatus| status.has_stopped_as(StopKind::Removed);
-                self.engine.wait_for(self.engine.until(end), is_removed).map_err(|_| unknown)
-            }
-            result => result.map(drop),
-        }
+        run_blocking(self.change(Change::Remove(member))).map(drop)
     }
 
     /// Removes this member from the cluster permanently. Call this before you close the store if its data
@@ -123,7 +103,11 @@ impl Cluster {
     /// [`Error::Denied`] if this is the last voter, and the errors of [`Cluster::remove`]. The member then
     /// takes part as before.
     pub fn leave(&self) -> Result<(), Error> {
-        self.engine.hand_over(Intent::Leave);
+        run_blocking(self.hand_over_and_leave())
+    }
+
+    pub(super) async fn hand_over_and_leave(&self) -> Result<(), Error> {
+        self.engine.hand_over(Intent::Leave).await;
         if self.is_removed() {
             return Ok(());
         }
@@ -132,12 +116,13 @@ impl Cluster {
             // Transfer leadership first. A leader could remove itself, but writes would then stall until an
             // election.
             let end = self.engine.deadline(FAIL_FAST_TIMEOUT);
-            if self.engine.ask_leader(Request::Transfer(None), end).is_ok() {
-                let _ = self.engine.wait_for(self.engine.until(end), |status| status.role != Role::Leader);
+            if self.engine.ask_leader(Request::Transfer(None), end).await.is_ok() {
+                let _ =
+                    self.engine.wait_for(self.engine.until(end), |status| status.role != Role::Leader).await;
             }
         }
 
-        let removed = self.remove(self.member_id());
+        let removed = self.change(Change::Remove(self.member_id())).await.map(drop);
         if removed.is_ok() || self.is_removed() {
             return Ok(());
         }
@@ -160,7 +145,7 @@ impl Cluster {
         let status = self.engine_status();
         let mut contact = status.membership.contacts.get(&member).cloned().unwrap_or_default();
         contact.peer_addresses = addresses.into_iter().map(Into::into).collect();
-        self.change(Change::Update(member, contact)).map(drop)
+        run_blocking(self.change(Change::Update(member, contact))).map(drop)
     }
 
     /// Transfers leadership to another member, or to the one with the most complete log if `to` is `None`.
@@ -177,21 +162,62 @@ impl Cluster {
         }
 
         let before = self.leader();
-        let wanted = match self.engine.ask_leader(Request::Transfer(to), end) {
+        let wanted = match run_blocking(self.engine.ask_leader(Request::Transfer(to), end)) {
             Ok(LeaderResponse::Transfer { to }) => Some(to),
             // This member may learn of the election before the old leader's answer arrives.
             Ok(LeaderResponse::Change { .. }) | Err(Error::Unavailable { may_have_applied: true, .. }) => to,
             Err(error) => return Err(error),
         };
-        self.engine.wait_for(self.engine.until(end), |status| {
+        run_blocking(self.engine.wait_for(self.engine.until(end), |status| {
             status.leader.is_some() && (status.leader == wanted || to.is_none() && status.leader != before)
-        })
+        }))
     }
 
-    /// Asks the leader for one membership change, and waits until it is complete. Retries while the leader
-    /// refuses for a transient reason, such as another change in progress.
-    fn change(&self, change: Change) -> Result<LeaderResponse, Error> {
+    /// Makes one membership change, and waits until it is complete. Returns the id of an added member.
+    pub(super) async fn change(&self, change: Change) -> Result<Option<MemberId>, Error> {
+        self.check_change(&change)?;
         let end = self.engine.request_deadline();
+        let is_removed = |status: &ClusterStatus| status.has_stopped_as(StopKind::Removed);
+        let (entry, added) = match self.ask_for(&change, end).await {
+            Ok(LeaderResponse::Change { entry, added }) => (entry, added),
+            Ok(LeaderResponse::Transfer { .. }) => return Ok(None),
+            // A member that removes itself may learn of its removal without applying the change.
+            Err(unknown @ Error::Unavailable { .. }) if change == Change::Remove(self.member_id()) => {
+                self.engine.wait_for(self.engine.until(end), is_removed).await.map_err(|_| unknown)?;
+                return Ok(None);
+            }
+            Err(error) => return Err(error),
+        };
+
+        // The status has yet to show the change, and a change of the voters takes a second entry.
+        let is_complete = |status: &ClusterStatus| {
+            let is_settled = status.is_membership_committed && !status.membership.is_joint();
+            is_removed(status) || (is_settled && status.membership_index >= entry.index)
+        };
+        match self.engine.wait_for(self.engine.until(end), is_complete).await {
+            Ok(()) => Ok(added),
+            Err(cause) => Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(cause) }),
+        }
+    }
+
+    /// Refuses the changes that Raft would make, but that would not last or exceed a limit.
+    fn check_change(&self, change: &Change) -> Result<(), Error> {
+        let status = self.engine_status();
+        match (change, status.why_no_more_members()) {
+            (Change::Add(_), Some(why)) => {
+                Err(Error::InvalidSetting { setting: "member", reason: format!("cannot be added: {why}") })
+            }
+            (Change::Demote(_), _) if status.votes.count.is_some() => {
+                let reason = format!("would undo the demotion: start the member with {LEARNER} instead");
+                Err(Error::invalid_option(VOTERS, reason))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Asks the leader for `change`. Retries while it refuses for a transient reason, such as another change in
+    /// progress.
+    async fn ask_for(&self, change: &Change, end: Instant) -> Result<LeaderResponse, Error> {
         // Stop retrying after four fifths of the timeout, so that the answer to the last attempt can still
         // arrive. Otherwise the caller would see an unknown outcome instead of a clear refusal.
         let retry_time = self.engine.request_timeout() / 5 * 4;
@@ -206,34 +232,17 @@ impl Cluster {
 
         loop {
             let request = Request::Change { changes: vec![change.clone()], expected: None };
-            let denied = match self.engine.ask_leader(request, end) {
+            let denied = match self.engine.ask_leader(request, end).await {
                 Err(Error::Denied { reason }) => reason,
-                Ok(granted) => return self.wait_until_complete(granted, end),
-                Err(error) => return Err(error),
+                result => return result,
             };
             let is_transient = matches!(
                 denied,
                 LeaderError::NotNow | LeaderError::NotCaughtUp | LeaderError::WouldLoseQuorum
             );
-            if !is_transient || !self.engine.pause_before_retry(retry_until) {
+            if !is_transient || !self.engine.pause_before_retry(retry_until).await {
                 return Err(Error::Denied { reason: denied });
             }
-        }
-    }
-
-    /// Waits until the status shows the change that this member has applied. A change of the voters is complete only
-    /// after a second entry.
-    fn wait_until_complete(&self, granted: LeaderResponse, end: Instant) -> Result<LeaderResponse, Error> {
-        let LeaderResponse::Change { entry, .. } = granted else { return Ok(granted) };
-        let is_complete = |status: &ClusterStatus| {
-            status.membership_index >= entry.index
-                && status.is_membership_committed
-                && !status.membership.is_joint()
-                || status.has_stopped_as(StopKind::Removed)
-        };
-        match self.engine.wait_for(self.engine.until(end), is_complete) {
-            Ok(()) => Ok(granted),
-            Err(cause) => Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(cause) }),
         }
     }
 }

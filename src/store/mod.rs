@@ -51,6 +51,8 @@ mod weak;
 
 pub mod backup;
 mod recover;
+#[cfg(feature = "testing")]
+pub(crate) mod stepped;
 pub(crate) mod v3;
 
 #[cfg(feature = "connect")]

@@ -389,7 +389,7 @@ impl Cluster {
 /// Waits until `condition` holds for the status of a member.
 fn wait_for(store: &Store, condition: impl Fn(&ClusterStatus) -> bool) -> Result<(), Error> {
     match store.engine().cluster() {
-        Some(engine) => engine.wait_for(START_TIMEOUT, condition),
+        Some(engine) => crate::engine::run_blocking(engine.wait_for(START_TIMEOUT, condition)),
         None => Ok(()),
     }
 }

@@ -1,5 +1,5 @@
 //! Tests of the consensus core and the replicated state, without threads, clocks and sockets: scripts, random
-//! inputs, exhaustive search, the simulator of whole clusters, and the model of an operator's actions.
+//! inputs, exhaustive search, the simulator of whole clusters, and that of an operator's actions on whole members.
 //!
 //! A test belongs here if a script or a seed decides everything that happens.
 
@@ -13,6 +13,7 @@ mod log_time;
 #[path = "../support/model/mod.rs"]
 #[allow(dead_code, reason = "tests/api plays the model against the tree")]
 mod model;
+#[cfg(feature = "testing")]
 mod operators;
 mod outages;
 mod partial_graphs;

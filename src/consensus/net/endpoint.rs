@@ -96,12 +96,6 @@ impl Endpoint {
         self.shared.config.tls.as_ref()
     }
 
-    /// Scheme of peer URLs: `https` if members use TLS.
-    #[must_use]
-    pub fn url_scheme(&self) -> &'static str {
-        if self.tls().is_some() { "https" } else { "http" }
-    }
-
     /// Sets the peers with their addresses, such as `127.0.0.1:7001` or `host:7001`, in order of preference.
     /// A peer without an address is not dialled, but may connect by itself.
     ///
@@ -332,6 +326,14 @@ pub fn check(listener: &TcpListener, may_listen_beyond_loopback: bool) -> Result
     let address = listener.local_addr();
     let address =
         address.map_err(|source| NetError::Io { action: "ask for the listener's address", source })?;
+    check_address(address, may_listen_beyond_loopback)
+}
+
+/// Like [`check`], for a listener whose address is known.
+pub(crate) fn check_address(
+    address: SocketAddr,
+    may_listen_beyond_loopback: bool,
+) -> Result<SocketAddr, NetError> {
     if may_listen_beyond_loopback || address.ip().to_canonical().is_loopback() {
         return Ok(address);
     }

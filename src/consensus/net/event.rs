@@ -1,13 +1,12 @@
 //! The events that an endpoint delivers to the code that started it.
 
 use std::fmt;
-use std::io::ErrorKind;
-use std::net::TcpStream;
 
 use crossbeam_channel::Sender;
 
 use super::credential::Credential;
 use super::frame::Span;
+use super::handshake::VERSION_MAX;
 use super::memory_budget::MemoryPermit;
 use super::queue::Priority;
 use crate::base::model::ids::{BootId, MemberId};
@@ -15,7 +14,7 @@ use crate::base::model::ids::{BootId, MemberId};
 /// Number of a session, which is one connection to a peer after its handshake. Later sessions of an endpoint
 /// have greater numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SessionId(pub(super) u64);
+pub struct SessionId(pub u64);
 
 /// Something that happened on the network, as reported by an [`Endpoint`](super::Endpoint).
 ///
@@ -74,10 +73,16 @@ pub enum Event {
 pub struct Frames {
     pub(super) bytes: Vec<u8>,
     pub(super) spans: Vec<Span>,
-    pub(super) _permit: MemoryPermit,
+    pub(super) _permit: Option<MemoryPermit>,
 }
 
 impl Frames {
+    /// Wraps one message of a simulated network.
+    #[must_use]
+    pub fn simulated(priority: Priority, bytes: Vec<u8>) -> Self {
+        Self { spans: vec![Span { kind: priority.kind(), start: 0, end: bytes.len() }], bytes, _permit: None }
+    }
+
     /// The messages with their priorities.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (Priority, &[u8])> {
         self.spans.iter().map(|span| {
@@ -112,12 +117,20 @@ pub struct JoinRequest {
     pub(super) version: u16,
     pub(super) credential: Credential,
     pub(super) response: Sender<Vec<u8>>,
-    /// A second handle to the connection, used to check whether the requester is still waiting. The
-    /// connection's own thread does not touch the socket until there is a response.
-    pub(super) socket: TcpStream,
+    pub(super) is_abandoned: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl JoinRequest {
+    /// Wraps a request of a simulated network, from a server of this version that knows the secret.
+    pub fn simulated(
+        bytes: Vec<u8>,
+        response: Sender<Vec<u8>>,
+        is_abandoned: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Self {
+        let is_abandoned = Box::new(is_abandoned);
+        Self { bytes, version: VERSION_MAX, credential: Credential::Secret, response, is_abandoned }
+    }
+
     /// Content of the request.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
@@ -138,11 +151,7 @@ impl JoinRequest {
     /// Returns whether the requester has stopped waiting for the response.
     #[must_use]
     pub fn is_abandoned(&self) -> bool {
-        // A waiting requester sends nothing after its request. So any result other than `WouldBlock` means
-        // that it has given up.
-        let peeked = self.socket.set_nonblocking(true).and_then(|()| self.socket.peek(&mut [0]));
-        let is_silent = peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-        self.socket.set_nonblocking(false).is_err() || !is_silent
+        (self.is_abandoned)()
     }
 
     /// Sends the response. This never blocks, and does not tell whether the response arrives.

@@ -191,8 +191,9 @@ pub(super) fn serve(
 
     let (response, responses) = crossbeam_channel::bounded(1);
     let socket = connection.socket().try_clone()?;
+    let is_abandoned = Box::new(move || has_hung_up(&socket));
     let version = handshake.version;
-    if !shared.emit(Event::Join(JoinRequest { bytes, version, credential, response, socket })) {
+    if !shared.emit(Event::Join(JoinRequest { bytes, version, credential, response, is_abandoned })) {
         return Ok(());
     }
     shared.notify_owner();
@@ -209,6 +210,16 @@ pub(super) fn serve(
     let mut bytes = Vec::new();
     Encoder::new(handshake.outgoing).encode(Kind::JoinAnswer, &response, &mut bytes);
     stream.write(&bytes)
+}
+
+/// Whether the requester has stopped waiting for the response. `socket` is a second handle to the connection, whose own
+/// thread does not touch it until there is a response.
+fn has_hung_up(socket: &TcpStream) -> bool {
+    // A waiting requester sends nothing after its request. So any result other than `WouldBlock` means that it has
+    // given up.
+    let peeked = socket.set_nonblocking(true).and_then(|()| socket.peek(&mut [0]));
+    let is_silent = peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
+    socket.set_nonblocking(false).is_err() || !is_silent
 }
 
 /// Reads exactly one frame, and returns its payload.

@@ -102,6 +102,7 @@ pub use config::{LocalIdentity, NetConfig};
 pub(crate) use connection::PeerCertificate;
 pub use connection::PeerTls;
 pub(crate) use credential::Credential;
+pub(crate) use endpoint::check_address;
 pub use endpoint::{Endpoint, check};
 pub use error::{NetError, Refusal, RefusedConnection, SendError};
 pub use event::{Event, Frames, JoinRequest, SessionId};

@@ -151,7 +151,7 @@ fn invalid_data(error: FrameError) -> io::Error {
 fn with_permit(shared: &EndpointState, bytes: Vec<u8>, spans: Vec<Span>) -> Option<Frames> {
     let bytes_held = bytes.capacity() + spans.capacity() * size_of::<Span>();
     let permit = shared.budget.acquire(bytes_held)?;
-    Some(Frames { bytes, spans, _permit: permit })
+    Some(Frames { bytes, spans, _permit: Some(permit) })
 }
 
 /// Collects the parts of a large message until its last part arrives.

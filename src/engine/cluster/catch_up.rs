@@ -38,17 +38,18 @@ impl ClusterEngine {
     /// This is usually not an error, but the data may then be stale. It fails with [`Error::NoDataYet`] if a
     /// newly joined member has received nothing at all, because an empty store is not even a stale copy. It
     /// fails with [`open_error`] if the member's data conflicts with a peer's.
-    pub(crate) fn catch_up(&self) -> Result<(), Error> {
+    pub(crate) async fn catch_up(&self) -> Result<(), Error> {
         // Wait until the member has checked that its data belongs to the same cluster and history as its
         // peers' data. This needs no timeout, because each request to a peer has its own.
-        let _ = self.wait_for(Duration::MAX, |status| !status.is_checking_peers);
-        self.wait_for_data()?;
+        let _ = self.wait_for(Duration::MAX, |status| !status.is_checking_peers).await;
+        self.wait_for_data().await?;
 
         // If the cluster needs this member as a voter, wait for the promotion. In a rolling deploy, the next
         // old server is stopped as soon as this one is open, which could otherwise cost the cluster its
         // majority.
-        let _ =
-            self.wait_for(self.vote_timeout(), |status| !status.is_caught_up || !status.votes.awaits_vote);
+        let _ = self
+            .wait_for(self.vote_timeout(), |status| !status.is_caught_up || !status.votes.awaits_vote)
+            .await;
 
         let Some(reason) = self.status.get().stopped else { return Ok(()) };
         match reason.kind() {
@@ -65,12 +66,12 @@ impl ClusterEngine {
     }
 
     /// Waits for this member to catch up, for as long as it keeps receiving data from a leader.
-    fn wait_for_data(&self) -> Result<(), Error> {
+    async fn wait_for_data(&self) -> Result<(), Error> {
         let is_over = |status: &ClusterStatus| {
             status.is_caught_up || status.stopped.is_some() || status.failure.is_some()
         };
         let mut before = self.status.progress();
-        while self.cluster_existed && self.wait_for(self.request_timeout, is_over).is_err() {
+        while self.cluster_existed && self.wait_for(self.request_timeout, is_over).await.is_err() {
             let progress = self.status.progress();
             if progress == before {
                 return self.check_has_data();

@@ -29,6 +29,9 @@
 //! | [`local`] | the replica, requests and connections, which the driver lends to `join` and `discovery` |
 //! | [`status`] | what the driver publishes for other threads to read |
 //! | [`standing`] | what this member has learned from comparing its data with other servers |
+//! | [`asker`] | sends questions to other servers |
+//! | [`system`], [`host`] | the real sockets and threads, and the traits behind which a simulation replaces them |
+//! | [`wait`](mod@wait) | waiting, in a way that a simulation can step |
 //! | [`config`] | the options of a member |
 //! | [`join_place`] | decides how a new server fits into the membership |
 //! | [`join_protocol`] | the messages that `join` and `discovery` exchange with other servers |
@@ -41,8 +44,7 @@
 //! | `spinney-disk` | syncs of the log, one at a time |
 //! | `spinney-pulse` | keepalives, while the driver is busy ([`driver::pulse`]) |
 //! | `spinney-jobs` | two threads that create log segments and snapshots |
-//! | `spinney-probe` | one request for the profile of the server at one address ([`discovery`]) |
-//! | `spinney-join` | a request to be added to the cluster ([`join::request`]) |
+//! | `spinney-ask` | the questions to one address, for [`discovery`] or [`join::request`] |
 //! | `spinney-watch` | delivery of events to slow watchers, and the callbacks of subscriptions |
 //! | `spinney-callback` | callbacks of submitted writes |
 //!
@@ -67,10 +69,12 @@
 //! - A successful write is applied on this member, and its watchers have the event, before the caller gets
 //!   the result.
 
+mod asker;
 pub(super) mod catch_up;
 mod config;
 mod discovery;
 mod driver;
+pub(crate) mod host;
 pub(super) mod join;
 mod join_place;
 pub(crate) mod join_protocol;
@@ -78,20 +82,24 @@ mod local;
 mod open;
 mod standing;
 mod status;
+mod system;
+mod wait;
 
+use std::convert::Infallible;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use crossbeam_channel::Receiver;
 use parking_lot::Mutex;
 
 use super::admission::WriteReservations;
 use super::clock::{Clock, TIMEOUT_MAX};
 use super::result::latch::NextLatch;
 use super::result::pending::{self, Outcome, Pending, Queued, WriteAnswer};
-use super::result::responder::Responder;
+use super::result::responder::{Responder, ResultIfDropped};
 use super::shared::{CallerWork, Deadline, Shared};
 use super::{BackupSummary, LogStats};
 use crate::base::model::codec;
@@ -102,7 +110,7 @@ use crate::base::options::StoreOption;
 use crate::base::problem::HealthProblem;
 #[cfg(feature = "tls")]
 use crate::consensus::net::PeerTls;
-use crate::consensus::net::{Endpoint, RejectedConnections, wire};
+use crate::consensus::net::{RejectedConnections, wire};
 use crate::consensus::raft::{LeaderError, LeaderResponse, Request};
 use crate::consensus::voters::Intent;
 use crate::consensus::wal::Identity;
@@ -111,10 +119,17 @@ use crate::state::tree::{Command, VERSION_WITH_SIGNATURES};
 use crate::state::watch::{Watch, WatchRequest};
 pub(crate) use config::ClusterConfig;
 use driver::events::{DriverEvent, HandleRequest};
+#[cfg(feature = "testing")]
+pub use driver::stepped::SteppedMember;
 use driver::threads::EventQueue;
+pub(crate) use driver::threads::{RunMember, start_threads};
+use host::Network;
 use local::pending_requests::{PendingRequest, RequestError};
 pub use status::replication_stats::{Flow, Follower, Latency, Traffic};
 pub(crate) use status::{ClusterStatus, PeerStatus, SharedStatus};
+pub(crate) use system::System;
+pub(crate) use wait::run_blocking;
+use wait::{receive, sleep, wait};
 
 /// Pause before a membership change is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -132,7 +147,11 @@ pub(crate) struct ClusterEngine {
     /// event loop replaces it whenever it starts a batch.
     next_latch: Arc<NextLatch>,
     status: Arc<SharedStatus>,
-    endpoint: Arc<Endpoint>,
+    endpoint: Arc<dyn Network>,
+    /// Where this member listens for its peers.
+    address: SocketAddr,
+    /// Closes when the driver has ended.
+    ended: Receiver<Infallible>,
     request_timeout: Duration,
     /// How long a voter may be unreachable before a non-voting member is promoted in its place. `None` unless
     /// the option `voters` turns on such automatic replacement.
@@ -143,7 +162,7 @@ pub(crate) struct ClusterEngine {
     cluster_existed: bool,
     /// The option that lists the other members, for error messages.
     peers_option: Option<StoreOption>,
-    /// The threads to join when the store closes, with the tick thread first. Empty after that.
+    /// The threads to join when the store closes. Empty after that.
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -245,13 +264,16 @@ impl ClusterEngine {
     }
 
     /// Sends a request to the leader, and waits for its response until `deadline`.
-    pub(crate) fn ask_leader(&self, request: Request, deadline: Instant) -> Result<LeaderResponse, Error> {
-        let (responder, result) = Responder::new();
-        self.send(HandleRequest::Submit {
+    pub(crate) async fn ask_leader(
+        &self,
+        request: Request,
+        deadline: Instant,
+    ) -> Result<LeaderResponse, Error> {
+        let ask = |responder| HandleRequest::Submit {
             request: PendingRequest::AskLeader { request, responder },
             deadline,
-        })?;
-        result.wait(|| None).expect(ALWAYS_ANSWERED).map_err(|error| match error {
+        };
+        self.call(ask).await?.map_err(|error| match error {
             RequestError::Denied(LeaderError::NoLeader) => Error::NoLeader,
             RequestError::Denied(reason) => Error::Denied { reason },
             RequestError::Unknown => {
@@ -260,6 +282,17 @@ impl ClusterEngine {
             RequestError::Stopped(why) => Error::Stopped { why },
             RequestError::Closed => Error::Closed,
         })
+    }
+
+    /// Sends a request to the driver, and waits for its result.
+    async fn call<R: ResultIfDropped>(
+        &self,
+        request: impl FnOnce(Responder<R>) -> HandleRequest,
+    ) -> Result<R, Error> {
+        let (responder, result) = Responder::new();
+        self.send(request(responder))?;
+        let result = wait(Duration::MAX, |time| result.wait(|| Some(time))).await;
+        Ok(result.expect("a dropped responder sends a result, too"))
     }
 
     fn send(&self, request: HandleRequest) -> Result<(), Error> {
@@ -330,7 +363,7 @@ impl ClusterEngine {
 
     /// Address where this member listens for its peers.
     pub(crate) fn address(&self) -> SocketAddr {
-        self.endpoint.local_addr()
+        self.address
     }
 
     /// Returns the scheme, `http` or `https`, with which peer addresses are shown as URLs.
@@ -345,7 +378,7 @@ impl ClusterEngine {
 
     /// Connections and messages of peers that were rejected.
     pub(crate) fn rejected_connections(&self) -> Vec<RejectedConnections> {
-        self.endpoint.stats().rejected
+        self.endpoint.rejected()
     }
 
     /// Time since this member learned of the current leader, or of having none.
@@ -363,12 +396,13 @@ impl ClusterEngine {
     }
 
     /// Waits until `condition` holds for the published status.
-    pub(crate) fn wait_for(
+    pub(crate) async fn wait_for(
         &self,
         timeout: Duration,
         condition: impl Fn(&ClusterStatus) -> bool,
     ) -> Result<(), Error> {
-        if self.status.wait_for(Clock::deadline(timeout), condition) { Ok(()) } else { Err(Error::TimedOut) }
+        let attempt = |time| self.status.wait_for(time, &condition).then_some(());
+        wait(timeout, attempt).await.ok_or(Error::TimedOut)
     }
 
     /// Returns the instant that lies `timeout` from now on this member's monotonic clock.
@@ -387,23 +421,20 @@ impl ClusterEngine {
     }
 
     /// Pauses before a retry. Returns false if `deadline` has passed.
-    pub(crate) fn pause_before_retry(&self, deadline: Instant) -> bool {
-        self.status.wait_for(Clock::deadline(RETRY_PAUSE.min(self.until(deadline))), |_| false);
+    pub(crate) async fn pause_before_retry(&self, deadline: Instant) -> bool {
+        sleep(RETRY_PAUSE.min(self.until(deadline))).await;
         !self.until(deadline).is_zero()
     }
 
     /// Takes a snapshot and returns when it is on disk.
     pub(crate) fn take_snapshot(&self) -> Result<(), Error> {
-        let (responder, result) = Responder::new();
-        self.send(HandleRequest::TakeSnapshot { responder })?;
-        result.wait(|| None).expect(ALWAYS_ANSWERED).map_err(|why| Error::NotSaved { why })
+        let result = run_blocking(self.call(|responder| HandleRequest::TakeSnapshot { responder }))?;
+        result.map_err(|why| Error::NotSaved { why })
     }
 
     /// Writes a backup of this member's current content to `writer`.
     pub(crate) fn backup(&self, writer: impl Write) -> Result<BackupSummary, Error> {
-        let (responder, result) = Responder::new();
-        self.send(HandleRequest::Capture { responder })?;
-        let captured = result.wait(|| None).expect(ALWAYS_ANSWERED);
+        let captured = run_blocking(self.call(|responder| HandleRequest::Capture { responder }))?;
         let (header, content) = captured.ok_or(Error::Closed)?;
         super::offline::backup::write(header, content, self.now(), writer)
     }
@@ -420,7 +451,7 @@ impl ClusterEngine {
     ///
     /// Waits until this member is demoted or no handover is possible, but no longer than the cluster would
     /// take to replace an unreachable voter anyway.
-    pub(crate) fn hand_over(&self, intent: Intent) {
+    pub(crate) async fn hand_over(&self, intent: Intent) {
         let Some(timeout) = self.replace_after else { return };
         if !self.set_intent(intent) {
             return;
@@ -434,26 +465,30 @@ impl ClusterEngine {
             // This member is not a voter, but the leader may be promoting it right now. We have just told the
             // leader that we no longer want to vote. A linearizable read reaches the leader after that
             // message, so once the read completes, we know about any promotion that has to be undone.
-            let _ = self.wait_for_linearizable_read(self.deadline(STANDBY_CLOSE_TIMEOUT));
+            let deadline = self.deadline(STANDBY_CLOSE_TIMEOUT);
+            let read =
+                |responder| HandleRequest::Submit { request: PendingRequest::Read { responder }, deadline };
+            let _ = self.call(read).await;
         }
 
         let is_over = |status: &ClusterStatus| status.votes.intent >= intent && !status.votes.is_handing_over;
-        let _ = self.wait_for(self.until(deadline), is_over);
+        let _ = self.wait_for(self.until(deadline), is_over).await;
     }
 
     /// Closes the store: hands over vote and leadership if this member has them, answers all requests, ends all
     /// watches and connections, and joins the threads. Further calls do nothing.
     pub(crate) fn close(&self) {
-        self.hand_over(Intent::Abstain);
+        run_blocking(self.close_in_steps());
+    }
+
+    pub(crate) async fn close_in_steps(&self) {
+        self.hand_over(Intent::Abstain).await;
         let _ = self.send(HandleRequest::Close);
+        let threads = std::mem::take(&mut *self.threads.lock());
 
-        let mut threads = std::mem::take(&mut *self.threads.lock()).into_iter();
-        // Join the tick thread first, because it shuts down the member's event loop. After that no more
-        // entries are applied, so the watches can be closed without missing an event.
-        if let Some(tick_thread) = threads.next() {
-            let _ = tick_thread.join();
-        }
-
+        // Once the driver has ended, no more entries are applied, so the watches can be closed without missing an
+        // event.
+        receive(&self.ended, Duration::MAX).await;
         self.shared.state.close();
         for thread in threads {
             let _ = thread.join();
@@ -461,6 +496,3 @@ impl ClusterEngine {
         self.shared.callbacks.close();
     }
 }
-
-/// The `expect` message for waiting on a result without a timeout, which cannot come back empty.
-const ALWAYS_ANSWERED: &str = "a dropped responder sends a result, too";

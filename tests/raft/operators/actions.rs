@@ -1,12 +1,14 @@
 //! The faults of a run, and the actions of its operator.
 
 use spinney::internals::lineage::{NewHistory, StopKind, backup_of, stop_file};
+use spinney::internals::member;
 use spinney::internals::raft::Change;
+use spinney::internals::wal::WalConfig;
 use spinney::{ClusterId, Error};
 
-use super::start::wal_config;
-use super::truth::Mark;
-use super::world::{Directory, MACHINES, NotRunning, SPARE, World, clock, first_config, joining_config};
+use super::process::Outcome;
+use super::truth::{History, Mark};
+use super::world::{Directory, Exit, MACHINES, Options, SEGMENT_BYTES, SPARE, World};
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Operator {
@@ -19,6 +21,7 @@ pub(super) enum Operator {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Action {
     Crash,
+    Close,
     LosePower,
     SwitchOff,
     Freeze,
@@ -36,7 +39,7 @@ pub(super) enum Action {
 
 use Action::*;
 
-const ORDINARY: &[Action] = &[Crash, LosePower, SwitchOff, Freeze, Partition, Heal, Compact, Remove];
+const ORDINARY: &[Action] = &[Crash, Close, LosePower, SwitchOff, Freeze, Partition, Heal, Compact, Remove];
 
 /// Each seed uses one of these lists. If all seeds mixed all actions, few clusters would live long enough to diverge.
 const TAMPERING: [&[Action]; 4] = [
@@ -82,6 +85,10 @@ impl World {
         for &at in machines {
             match action {
                 Crash => self.kill(at),
+                Close => self.request(at, |store| async move {
+                    member::close(&store.cluster().unwrap()).await;
+                    Outcome::Closed
+                }),
                 LosePower => self.lose_power(at),
                 SwitchOff => {
                     self.lose_power(at);
@@ -90,13 +97,11 @@ impl World {
                 Freeze => self.machines[at].is_frozen = true,
                 Partition => self.machines[at].side = self.truth.now,
                 Heal => self.heal(at),
-                Compact => {
-                    self.with_process(at, |process, truth, _| process.take_snapshot(truth));
-                }
+                Compact => self.fill_log(at),
                 Remove => self.remove(at),
                 Wipe => {
                     self.replace_directory(at, Directory::default());
-                    self.machines[at].config = first_config(at, self.waits_for_peers);
+                    self.machines[at].options = Options::first(at);
                 }
                 GoBack => {
                     let moment = self.old_copies.len().saturating_sub(2 + copies_back);
@@ -112,7 +117,7 @@ impl World {
 
     pub(super) fn heal(&mut self, at: usize) {
         let machine = &mut self.machines[at];
-        machine.is_off = false;
+        machine.is_off = machine.is_parked;
         machine.is_frozen = false;
         machine.side = 0;
     }
@@ -120,12 +125,10 @@ impl World {
     /// Follows the advice in the messages of most stopped members: empties their directories, and lets them join.
     pub(super) fn replace_stopped_members(&mut self) {
         for at in 0..MACHINES {
-            if matches!(self.machines[at].last_message, Some(NotRunning::Stopped(_)))
-                && !self.random.one_in(4)
-            {
-                self.truth.log(format!("m{at} is emptied, and gets the setting `join`"));
+            if matches!(self.machines[at].exit, Some(Exit::Stopped(_))) && !self.random.one_in(4) {
+                self.truth.log(format!("m{at} is emptied, and gets the option `join`"));
                 self.replace_directory(at, Directory::default());
-                self.machines[at].config = joining_config(at);
+                self.machines[at].options = Options::joining(at);
             }
         }
         self.pass(60);
@@ -135,11 +138,21 @@ impl World {
         self.old_copies.push(self.machines.each_ref().map(|machine| machine.directory.copy()));
         let at = self.any_machine();
         if let Some(process) = self.awake(at)
-            && process.facts().has_data
+            && let Some(history) = self.facts(at).history
+            && let Some(backup) = process.replica(|replica| backup_of(replica, self.wall(at)).unwrap())
         {
-            let backup = backup_of(&process.replica, clock(at, self.truth.now).wall).unwrap();
-            self.backups.push((process.directory.history.unwrap(), backup));
+            self.backups.push((history, backup));
         }
+    }
+
+    /// Writes so much that all members take a snapshot.
+    fn fill_log(&mut self, at: usize) {
+        self.request(at, |store| async move {
+            for _ in 0..8 {
+                let _ = store.put("/filler").value(vec![0; 15 << 10]).submit().await;
+            }
+            Outcome::Ignored
+        });
     }
 
     fn lose_power(&mut self, at: usize) {
@@ -154,25 +167,34 @@ impl World {
         self.kill(at);
     }
 
+    pub(super) fn uninstall(&mut self, at: usize) {
+        self.replace_directory(at, Directory::default());
+        self.machines[at].is_installed = false;
+    }
+
+    pub(super) fn begin_change(&mut self, asked: usize, change: Change) {
+        self.request(asked, |store| async move {
+            Outcome::Changed(member::change(&store.cluster().unwrap(), change).await)
+        });
+    }
+
     /// Asks each leader to remove the member on a machine, whether that runs or not.
     fn remove(&mut self, at: usize) {
-        let name = self.machines[at].config.name.clone();
+        self.machines[at].may_be_removed = true;
         for asked in 0..MACHINES {
-            self.with_process(asked, |process, truth, _| {
-                let contacts = &process.replica.raft().membership().contacts;
-                if process.is_leader()
-                    && let Some((&member, _)) = contacts.iter().find(|(_, known)| known.name == name)
-                {
-                    process.change_members(vec![Change::Remove(member)], truth);
-                }
-            });
+            let Some(store) = self.store(asked).filter(|_| self.is_leader(asked)) else { continue };
+            let members = store.cluster().unwrap().members();
+            if let Some(member) = members.iter().find(|member| member.name == self.machines[at].options.name)
+            {
+                self.begin_change(asked, Change::Remove(member.id));
+            }
         }
     }
 
     fn copy_to_spare(&mut self, at: usize) {
-        if self.machines[at].directory.has_writes {
+        if !self.stored_facts(at).writes.is_empty() {
             self.replace_directory(SPARE, self.machines[at].directory.copy());
-            self.machines[SPARE].config = self.machines[at].config.clone();
+            self.machines[SPARE].options = self.machines[at].options.clone();
             self.machines[SPARE].is_installed = true;
         }
     }
@@ -182,29 +204,22 @@ impl World {
             return;
         }
         let (parent, backup) = self.random.pick(&self.backups).clone();
-        let directory = Directory {
-            history: Some(self.truth.begin_history(Some(parent))),
-            is_unused: true,
-            ..Directory::default()
-        };
-        self.new_history(at).restore(&backup, directory.shared_disk()).unwrap();
+        let directory = Directory { is_unused: true, ..Directory::default() };
+        self.new_history(at, parent).restore(&backup, directory.shared_disk()).unwrap();
         self.replace_directory(at, directory);
         self.machines[at].is_installed = true;
     }
 
     fn recover(&mut self, at: usize) {
         self.kill(at);
-        let mut directory = self.machines[at].directory.clone();
-        if !directory.has_writes {
-            return;
-        }
-        match self.new_history(at).recover(directory.shared_disk()) {
+        let stored = self.stored_facts(at);
+        let Some(parent) = stored.history.filter(|_| !stored.writes.is_empty()) else { return };
+        let directory =
+            Directory { final_stop: None, is_unused: true, ..self.machines[at].directory.clone() };
+        match self.new_history(at, parent).recover(directory.shared_disk()) {
             Err(Error::NothingToRecover { .. }) => return,
             result => result.unwrap(),
         }
-        directory.history = Some(self.truth.begin_history(directory.history));
-        directory.final_stop = None;
-        directory.is_unused = true;
         self.replace_directory(at, directory);
     }
 
@@ -219,13 +234,12 @@ impl World {
         }
     }
 
-    fn new_history(&mut self, at: usize) -> NewHistory {
+    fn new_history(&mut self, at: usize, parent: History) -> NewHistory {
         // The step takes a tick, so that the clocks of all machines agree on the order of two steps.
         self.truth.now += 1;
-        NewHistory {
-            cluster: ClusterId::new(self.random.next().into()),
-            now: clock(at, self.truth.now).wall,
-            wal: wal_config(self.random.next()),
-        }
+        let cluster = ClusterId::new(self.random.next().into());
+        self.truth.note_restore(cluster, parent);
+        let wal = WalConfig { segment_bytes: SEGMENT_BYTES, salt_seed: self.random.next() };
+        NewHistory { cluster, now: self.wall(at), wal }
     }
 }

@@ -1,213 +1,240 @@
-//! Judges stops, starts and the settled cluster by the truth. The numbers of the rules are those in `mod.rs`.
+//! Judges each start, step and stop by the truth. The numbers of the rules are those in `mod.rs`.
 
-use spinney::MemberId;
+use spinney::Error;
 use spinney::internals::lineage::StopKind;
-use spinney::internals::replica::Replica;
-use spinney::internals::wal::Disk;
+use spinney::internals::member::SteppedMember;
+use spinney::internals::raft::{Role, is_initial_member};
 
-use super::network::TracedReply;
-use super::process::Process;
-use super::truth::{Facts, Mark, Truth};
-use super::world::{Directory, MACHINES, World, address_of, machine_at};
+use super::truth::{Facts, Mark};
+use super::world::{Exit, World};
 
-/// Number of ticks that a linearizable read may take in a settled cluster.
-const READ_TICKS: u64 = 30;
+/// Number of states of other members that a process remembers, as possible causes of a stop.
+const HEARD_MAX: usize = 32;
 
-/// Maximum number of rounds of reads until the cluster has settled.
-const SETTLE_ROUNDS_MAX: usize = 30;
+/// The words by which an operator recognizes why a start has failed.
+const STOP_TEXTS: [(&str, StopKind); 8] = [
+    ("has been removed from the cluster", StopKind::Removed),
+    ("has lost data that it had acknowledged", StopKind::LostData),
+    ("has an empty data directory, but", StopKind::MustRejoin),
+    ("has found one of its peers in another cluster", StopKind::OtherCluster),
+    (REFUSED_RESTORE, StopKind::OtherCluster),
+    ("a restore or a recovery has replaced", StopKind::Superseded),
+    ("has writes that its cluster has lost", StopKind::Forked),
+    ("runs elsewhere", StopKind::RunsElsewhere),
+];
 
-/// Checks that `member` has a true reason to stop. `cause` is the member whose profile it has acted on.
-pub(super) fn check_stop(
-    truth: &mut Truth,
-    kind: StopKind,
-    member: MemberId,
-    own: &Facts,
-    cause: Option<&Facts>,
-) {
-    truth.log(format!("m{} stops: {kind:?}, told by {:?}", own.machine, cause.map(|cause| cause.machine)));
-    truth.reached.insert(Mark::Stopped(kind));
-    let require =
-        |holds: bool, rule: &str| assert!(holds, "{rule}: {kind:?} at {own:?} because of {cause:?}");
-    require(!truth.healthy.contains(&own.machine), "rule 7");
-    match kind {
-        StopKind::Removed => require(truth.removed.contains(&member), "the member was not removed"),
-        StopKind::MustRejoin => require(!own.has_data, "the member is not empty"),
-        _ => require(truth.has_tampered, "false alarm"),
-    }
-
-    let Some(cause) = cause else { return };
-    if !own.has_data {
-        return;
-    }
-    require(cause.has_data, "rule 1");
-    let history = own.history.unwrap();
-    let theirs = cause.history.unwrap();
-    if matches!(kind, StopKind::Superseded | StopKind::OtherCluster | StopKind::Forked) {
-        require(!own.has_leader, "rule 3");
-    }
-    if history.supersedes(theirs) {
-        require(kind == StopKind::OtherCluster && own.is_unused, "rule 2");
-        truth.reached.insert(Mark::RefusedRestore);
-        return;
-    }
-    require(theirs.supersedes(history) == (kind == StopKind::Superseded), "rule 2");
-    if history.origin != theirs.origin {
-        require(kind == StopKind::OtherCluster, "rule 3");
-    }
-    if history == theirs && !own.agrees_with(cause) {
-        require(kind == StopKind::Forked, "rule 5");
-        truth.reached.insert(Mark::ReportedLoss);
-    }
-}
-
-/// Returns the names and the contents of the files with data.
-pub(super) fn files_of(directory: &Directory) -> Vec<(String, Vec<u8>)> {
-    let names = directory.disk.names().unwrap();
-    let data_files = names.iter().filter(|name| *name != "stop-reason");
-    data_files.map(|name| (name.clone(), directory.disk.content(name))).collect()
-}
+const REFUSED_RESTORE: &str = "its former cluster still runs";
 
 impl World {
-    /// Checks that `replica`, which is about to start, is not a copy of a member that answers at its stored address.
-    pub(super) fn check_no_original_runs(&self, replica: &Replica, own: &Facts) {
-        let Some(stored) = replica.raft().membership().contacts.get(&replica.raft().id()) else { return };
-        for at in stored.peer_addresses.iter().map(|address| machine_at(address)) {
-            let Some(process) = self.awake(at) else { continue };
-            let other = process.facts();
-            let is_original =
-                process.replica.identity() == replica.identity() && other.has_data && other.agrees_with(own);
-            let is_displaced =
-                is_original && own.has_data && other.has_leader && self.reaches(own.machine, at);
-            assert!(!is_displaced, "a copy on m{} displaces {}", own.machine, process.describe());
-        }
+    /// Notes that the process on a machine is about to learn of a member in this state.
+    pub(super) fn hear(&mut self, at: usize, facts: Facts) {
+        let Some(process) = &mut self.machines[at].process else { return };
+        process.heard.retain(|known| *known != facts);
+        process.heard.insert(0, facts);
+        process.heard.truncate(HEARD_MAX);
     }
 
-    /// Checks that the member that is about to start was not restored from a cluster that has just answered it.
-    pub(super) fn check_no_former_cluster_serves(&self, own: &Facts, answers: &[TracedReply]) {
-        for peer in answers.iter().filter_map(|(reply, peer)| reply.profile().and(peer.as_ref())) {
-            let is_starting = self.awake(peer.machine).is_some_and(|it| it.standing.phases.is_starting());
-            let serves = peer.has_data && peer.has_leader && !is_starting;
-            assert!(
-                !(own.is_unused && own.supersedes(peer) && serves),
-                "rule 2: {own:?} starts beside {peer:?}"
+    /// Updates the facts about a member after one of its steps.
+    pub(super) fn observe(&mut self, at: usize) {
+        let before = self.facts(at);
+        let process = self.machines[at].process.as_mut().unwrap();
+        let Some(is_starting) = process.member(SteppedMember::is_starting) else { return };
+        let (mut facts, members) = process
+            .replica(|replica| {
+                let has_leader = replica.raft().leader().is_some() && !is_starting;
+                let members: Vec<_> = replica.raft().applied_membership().members().collect();
+                (Facts { has_leader, ..self.truth.with_data_of(replica, &before) }, members)
+            })
+            .unwrap();
+        self.truth.removed.extend(process.members.iter().filter(|member| !members.contains(member)));
+        process.members = members;
+
+        let stop = process.member(SteppedMember::stop_reason).flatten();
+        facts.is_unused &= is_starting || stop.is_some();
+        assert!(facts.writes.starts_with(&before.writes), "rule 4: {before:?} has become {facts:?}");
+        let mut sockets = process.sockets.0.lock();
+        assert!(self.truth.has_tampered || sockets.bad_message.is_none(), "{:?}", sockets.bad_message);
+        sockets.facts = facts.clone();
+        drop(sockets);
+
+        let is_new = !std::mem::replace(&mut process.has_started, true);
+        let is_new_stop = std::mem::replace(&mut process.stop, stop.as_ref().map(|it| it.kind())).is_none();
+        self.machines[at].directory.is_unused = facts.is_unused;
+        if is_new {
+            self.check_start(&before);
+        }
+        if is_new || facts.identity != before.identity {
+            self.check_identity(&before, &facts);
+        }
+        if facts.has_leader && (!before.has_leader || facts.index != before.index) {
+            self.check_leader(&facts, !before.has_leader);
+        }
+        if let (Some(reason), true) = (stop, is_new_stop) {
+            self.check_stop(
+                reason.kind(),
+                &reason.to_string(),
+                &Facts { has_leader: before.has_leader, ..facts },
             );
         }
     }
 
-    /// Ends all faults, and waits until the members have sorted themselves out.
-    pub(super) fn settle(&mut self) {
-        self.truth.log("all faults end".to_owned());
-        (0..MACHINES).for_each(|at| self.heal(at));
-
-        let mut problem = String::new();
-        for _ in 0..SETTLE_ROUNDS_MAX {
-            let began = self.truth.now;
-            let acknowledged = self.truth.acknowledged.clone();
-            let before: Vec<_> = self.running().map(Process::facts).collect();
-            for at in 0..MACHINES {
-                self.with_process(at, |process, truth, _| process.read(truth));
-            }
-            self.pass(READ_TICKS);
-
-            let readers: Vec<_> =
-                self.running().filter(|process| process.answered_read >= Some(began)).collect();
-            match self.check_settled(&readers, &before, &acknowledged) {
-                Ok(()) => return,
-                Err(found) => problem = found,
-            }
+    /// Judges that a member with the directory `own` has begun to listen.
+    fn check_start(&mut self, own: &Facts) {
+        let machine = &mut self.machines[own.machine];
+        machine.exit = None;
+        if own.history.is_none() {
+            machine.directory.final_stop = None;
+            return;
         }
-        panic!("{problem}\n{}", self.describe());
+        assert_eq!(machine.directory.final_stop, None, "m{} has forgotten why it stopped", own.machine);
+
+        let process = machine.process.as_ref().unwrap();
+        // A directory whose first start has crashed after its first entry counts as used.
+        let is_unused =
+            own.is_unused && process.replica(|it| it.term_history().iter().count() <= 1) == Some(true);
+        for peer in process.heard.iter().filter(|peer| peer.history.is_some() && peer.has_leader) {
+            let is_original = peer.identity == own.identity && peer.agrees_with(own);
+            assert!(!is_original, "a copy displaces its original: {own:?} and {peer:?}");
+            assert!(!(is_unused && own.supersedes(peer)), "rule 2: {own:?} starts beside {peer:?}");
+        }
     }
 
-    /// `readers` have answered a linearizable read. `before` and `acknowledged` are from the start of those reads.
-    fn check_settled(
-        &self,
-        readers: &[&Process],
-        before: &[Facts],
-        acknowledged: &[u64],
-    ) -> Result<(), String> {
-        for reader in readers {
-            let read = reader.facts();
-            if !self.truth.has_tampered {
-                assert!(
-                    acknowledged.iter().all(|write| read.writes.contains(write)),
-                    "{read:?} has lost a write"
-                );
-            }
-            for earlier in before {
-                let Some(other) = self.awake(earlier.machine) else { continue };
-                let is_covered = earlier.agrees_with(&read) && read.writes.starts_with(&earlier.writes);
-                if is_covered || !(looks_for(reader, other) || looks_for(other, reader)) {
-                    continue;
-                }
-                let is_settled = if earlier.has_leader {
-                    reader.reports_second_cluster() && other.reports_second_cluster()
-                } else {
-                    earlier.supersedes(&read) || readers.iter().any(|own| own.facts().agrees_with(earlier))
-                };
-                if !is_settled {
-                    return Err(format!(
-                        "rule 5: m{} runs beside m{}, which serves other data",
-                        earlier.machine, read.machine
-                    ));
-                }
-            }
+    fn check_identity(&mut self, before: &Facts, own: &Facts) {
+        let member = own.identity.unwrap().member;
+        let machine = &mut self.machines[own.machine];
+        let name = machine.options.name.clone();
+        let promised = machine.promised_id.take();
+        self.truth.log(format!("starts: {}", self.describe(own.machine)));
+        if own.identity != before.identity && !is_initial_member(member) {
+            self.truth.reached.insert(if before.history.is_some() { Mark::Rejoined } else { Mark::Joined });
         }
-        let serves = |at: &usize| readers.iter().any(|reader| reader.facts().machine == *at);
-        for at in self.truth.healthy.iter().filter(|at| !serves(at)) {
-            // A member that has met a later start of its leader, from a copy, refuses that leader. The others serve.
-            let refuses_leader = self.awake(*at).is_some_and(|member| {
-                readers.iter().any(|it| it.is_leader() && member.knows_later_boot_of(it))
-            });
-            if !refuses_leader || !self.truth.healthy.iter().any(serves) {
-                return Err(format!("rule 7: m{at} does not serve"));
-            }
-        }
-        if readers.is_empty() && !self.truth.has_tampered {
-            return Err("no member serves".to_owned());
+        if self.truth.has_tampered {
+            return;
         }
 
-        for (at, machine) in self.machines.iter().enumerate() {
-            let has_reason = match &machine.process {
-                Some(process) => {
-                    process.standing.waiting.is_some()
-                        || !process.replica.raft().bootstrap_waiting_for().is_empty()
-                }
-                None => machine.last_message.is_some() || !machine.is_installed,
+        let earlier = self.truth.names.entry(member).or_insert(name.clone());
+        assert_eq!(*earlier, name, "rule 8: two servers have the id {member}");
+        if let Some(promised) = promised {
+            assert_eq!(member, promised, "rule 8: `add` has returned another id for {name}");
+            self.truth.reached.insert(Mark::TookReservedId);
+        }
+    }
+
+    /// Checks that a member agrees with the leader that it is connected to.
+    fn check_leader(&mut self, own: &Facts, is_new: bool) {
+        let state = |at: usize| {
+            let process = self.machines[at].process.as_ref()?;
+            process.replica(|it| (it.raft().leader(), it.raft().hard_state().term))
+        };
+        let Some((Some(leader), term)) = state(own.machine) else { return };
+        let connected = self
+            .endpoint(own.machine, |it| it.connections.get(&leader).map(|end| (end.machine, end.session)));
+        if let Some(Some((at, session))) = connected
+            && self.endpoint(at, |it| it.connections.values().any(|end| end.session == session)) == Some(true)
+            && state(at) == Some((Some(leader), term))
+        {
+            let theirs = self.facts(at);
+            assert!(own.agrees_with(&theirs), "rules 3 and 4: {own:?} follows {theirs:?}");
+        }
+        if is_new && self.is_leader(own.machine) {
+            self.truth.log(format!("leads: {}", self.describe(own.machine)));
+        }
+    }
+
+    pub(super) fn handle_failed_open(&mut self, at: usize, error: &Error) {
+        let text = error.to_string();
+        let known = STOP_TEXTS.iter().find(|(words, _)| text.contains(words)).map(|(_, kind)| *kind);
+        let kind = if matches!(error, Error::Forgotten { .. }) { Some(StopKind::MustRejoin) } else { known };
+        let Some(kind) = kind else { return self.exit(at, Exit::Failed(text)) };
+
+        let own = self.facts(at);
+        let machine = &self.machines[at];
+        if machine.directory.final_stop == Some(kind) && !machine.process.as_ref().unwrap().has_started {
+            self.truth.reached.insert(Mark::StayedOut);
+        } else if machine.process.as_ref().unwrap().stop.is_none() {
+            self.check_stop(kind, &text, &own);
+            assert_eq!(self.stored_facts(at).writes, own.writes, "a refused start has changed the data");
+        }
+        self.exit(at, Exit::Stopped(kind));
+    }
+
+    /// Checks that the member `own` has a true reason to stop.
+    fn check_stop(&mut self, kind: StopKind, text: &str, own: &Facts) {
+        let machine = &mut self.machines[own.machine];
+        if machine.exit != Some(Exit::Stopped(kind)) {
+            self.truth.log(format!("m{} stops: {text}", own.machine));
+        }
+        self.truth.reached.insert(Mark::Stopped(kind));
+        let is_final = match kind {
+            StopKind::Removed => !self.chooses_voters,
+            StopKind::LostData | StopKind::Superseded | StopKind::Forked => true,
+            _ => text.contains(REFUSED_RESTORE),
+        };
+        if is_final {
+            machine.directory.final_stop = Some(kind);
+        }
+
+        let heard = &machine.process.as_ref().unwrap().heard;
+        let require =
+            |holds: bool, rule: &str| assert!(holds, "{rule}: {kind:?} at {own:?} after {heard:?}");
+        require(!self.truth.healthy.contains(&own.machine), "rule 7");
+        match kind {
+            StopKind::Removed => {
+                let is_removed = self.truth.removed.contains(&own.identity.unwrap().member);
+                return require(is_removed || self.truth.has_tampered, "the member was not removed");
+            }
+            StopKind::MustRejoin => return require(own.history.is_none(), "the member is not empty"),
+            _ => require(self.truth.has_tampered, "false alarm"),
+        }
+        let Some(history) = own.history else { return };
+        if matches!(kind, StopKind::LostData | StopKind::RunsElsewhere) {
+            return;
+        }
+
+        require(!own.has_leader, "rule 3");
+        let is_cause = |peer: &Facts| match (peer.history, kind) {
+            (None, _) => false,
+            (Some(theirs), _) if text.contains(REFUSED_RESTORE) => {
+                own.is_unused && history.supersedes(theirs)
+            }
+            (Some(theirs), StopKind::Superseded) => theirs.supersedes(history),
+            (Some(theirs), StopKind::Forked) => theirs == history,
+            (Some(theirs), _) => theirs.origin != history.origin,
+        };
+        require(heard.iter().any(is_cause), "rules 1 and 2");
+        if text.contains(REFUSED_RESTORE) {
+            self.truth.reached.insert(Mark::RefusedRestore);
+        }
+        if kind == StopKind::Forked && heard.iter().any(|peer| is_cause(peer) && !own.agrees_with(peer)) {
+            self.truth.reached.insert(Mark::ReportedLoss);
+        }
+    }
+
+    pub(super) fn is_leader(&self, at: usize) -> bool {
+        self.awake(at).and_then(|process| process.replica(|it| it.raft().role())) == Some(Role::Leader)
+    }
+
+    pub(super) fn describe(&self, at: usize) -> String {
+        let machine = &self.machines[at];
+        let Some(process) = &machine.process else { return format!("m{at} is down: {:?}", machine.exit) };
+        let member = process.replica(|replica| {
+            let raft = replica.raft();
+            let membership = raft.membership();
+            let entry = |(id, known): (_, &spinney::internals::entry::MemberAddresses)| {
+                format!("{}={id}{}", known.name, if membership.is_voter(id) { "" } else { " (learner)" })
             };
-            if !has_reason && readers.iter().all(|reader| reader.facts().machine != at) {
-                return Err(format!("rule 6: m{at} does not serve, and does not say why"));
-            }
-        }
-        Ok(())
+            let members: Vec<_> = membership.contacts.iter().map(|(id, known)| entry((*id, known))).collect();
+            format!(
+                "m{at} as {} among {}, {:?} in term {}, applied {} of {}, history {:?}",
+                raft.id(),
+                members.join(" "),
+                raft.role(),
+                raft.hard_state().term,
+                replica.applied().index,
+                raft.last().index,
+                self.facts(at).history.map(|history| history.number),
+            )
+        });
+        member.unwrap_or_else(|| format!("m{at} is opening, after {:?}", machine.exit))
     }
-
-    fn running(&self) -> impl Iterator<Item = &Process> {
-        (0..MACHINES).filter_map(|at| self.awake(at)).filter(|process| process.standing.stopped.is_none())
-    }
-
-    fn describe(&self) -> String {
-        self.running().map(Process::describe).collect::<Vec<_>>().join("\n")
-    }
-}
-
-/// Whether `member` has a reason to contact the machine of `other`, and to care about the data there.
-fn looks_for(member: &Process, other: &Process) -> bool {
-    let (Some(own), Some(theirs)) = (member.directory.history, other.directory.history) else { return false };
-    // Addresses are reused, so an unrelated cluster matters only if clients would take the two for one.
-    let has_same_id = member.replica.identity().cluster == other.replica.identity().cluster;
-    if own.origin != theirs.origin && !has_same_id && member.standing.config.peers.is_none() {
-        return false;
-    }
-
-    let raft = member.replica.raft();
-    let address = address_of(other.facts().machine);
-    let is_stored = raft
-        .membership()
-        .contacts
-        .iter()
-        .any(|(id, known)| *id != raft.id() && known.peer_addresses.contains(&address));
-    let targets = member.standing.config.targets(raft.id(), raft.membership());
-    let asks = raft.leader().is_none() || member.is_leader() && own.number != own.origin;
-    is_stored || asks && targets.iter().any(|target| target.address == address)
 }

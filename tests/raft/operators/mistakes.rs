@@ -2,7 +2,7 @@
 //! machine. The other members are only restarted, one at a time.
 
 use super::actions::Action::{self, *};
-use super::world::{Directory, INITIAL_MEMBERS, SPARE, World, first_config};
+use super::world::{Directory, INITIAL_MEMBERS, Options, SPARE, World};
 
 const MISTAKES_PER_RUN: usize = 8;
 
@@ -48,7 +48,7 @@ pub(super) fn run(seed: u64) -> World {
     world.truth.has_tampered = true;
 
     // A diverged copy differs from this cluster only if both have continued.
-    world.with_process(victim, |process, truth, _| process.write(truth));
+    world.write(victim);
     world.pass(20);
     // Keys are named after ticks, so skip the ticks that a diverged copy has used.
     world.truth.now += CREATED_AT;
@@ -88,7 +88,7 @@ impl World {
         match mistake {
             Mistake::Victim(action) => self.carry_out(action, &[victim]),
             Mistake::Drill if !self.backups.is_empty() => {
-                self.machines[SPARE].config = self.machines[member].config.clone();
+                self.machines[SPARE].options = self.machines[member].options.clone();
                 self.carry_out(Restore, &[SPARE]);
             }
             Mistake::RecoverCopy => {
@@ -101,12 +101,12 @@ impl World {
                 self.carry_out(Heal, &[SPARE]);
                 self.carry_out(CopyToSpare, &[member]);
                 self.pass(60);
-                self.uninstall_spare();
+                self.uninstall(SPARE);
             }
             Mistake::ReuseAddress if self.machines[SPARE].is_installed => {
-                self.machines[victim].config = self.machines[SPARE].config.clone();
+                self.machines[victim].options = self.machines[SPARE].options.clone();
                 self.replace_directory(victim, self.machines[SPARE].directory.copy());
-                self.uninstall_spare();
+                self.uninstall(SPARE);
                 return;
             }
             Mistake::DivergedCopy => {
@@ -114,22 +114,16 @@ impl World {
                 self.replace_directory(victim, diverged);
             }
             Mistake::Stranger => {
-                let mut stranger = settled_cluster(self.seed, 0).shrink_to(victim);
-                stranger.history = Some(self.truth.begin_history(None));
+                let stranger = settled_cluster(self.seed, 0).shrink_to(victim);
                 self.replace_directory(victim, stranger);
             }
             Mistake::Drill | Mistake::ReuseAddress => {}
         }
-        self.machines[victim].config = first_config(victim, self.waits_for_peers);
+        self.machines[victim].options = Options::first(victim);
     }
 
     fn members_except(&self, except: usize) -> Vec<usize> {
         (0..SPARE).filter(|&at| at != except && self.machines[at].is_installed).collect()
-    }
-
-    fn uninstall_spare(&mut self) {
-        self.replace_directory(SPARE, Directory::default());
-        self.machines[SPARE].is_installed = false;
     }
 
     /// Boots all disks anew, removes all other members, and returns the directory of the one that is `kept`.
@@ -137,8 +131,9 @@ impl World {
         self.carry_out(Crash, &self.members_except(SPARE));
         self.settle();
         for at in self.members_except(kept) {
+            self.machines[at].is_installed = false;
             self.carry_out(Remove, &[at]);
-            self.pass(10);
+            self.pass(30);
             self.carry_out(SwitchOff, &[at]);
             self.pass(50);
         }

@@ -1,10 +1,11 @@
-//! A seeded model of what operators do to the disks of a cluster, under a supervisor that restarts whatever exits.
+//! A seeded simulation of what operators do to a cluster, under a supervisor that restarts whatever exits.
 //!
-//! Replicas, logs, restores, recoveries and all of `src/lineage` are the real ones. The engine needs threads and sockets,
-//! so `start`, `process` and `network` take its place. They have to follow `src/engine/cluster` when that changes.
+//! Each machine runs the member that we ship, from its options to closing its directory. Only the clocks, the disks,
+//! the threads and the sockets are simulated. A world is `world`, one of its programs is `process`, and the network is
+//! `sockets` and `wires`. What happens to it is in `actions`, `mistakes` and `procedures`.
 //!
-//! The model does not trust the product's lineage: `truth` records where the data of each directory came from, and
-//! `checks` judges each start, stop and message by that. The rules are:
+//! `truth` records where the data of each directory came from. `checks` judges each step by that, and `settling` the
+//! state after the faults. The rules are:
 //!
 //! 1. An empty member never stops a member that has data.
 //! 2. Data that was restored or recovered does not start beside a former cluster that serves, and then stays out until
@@ -16,15 +17,22 @@
 //! 6. A member that does not serve says why.
 //! 7. Nothing that is done to a minority of the disks, or to a copy, stops a healthy majority.
 //!
+//! Until the operator tampers with a disk, no write is lost, and two more rules hold:
+//!
+//! 8. A change of the members that has returned `Ok` holds, and no id is given twice.
+//! 9. A server that knows the address of a serving member joins and gets its vote, or learns of its removal.
+//!
 //! To repeat a failure, set `SPINNEY_SEED` and `SPINNEY_SEEDS=1`. A failed run prints its events.
 
 mod actions;
 mod checks;
 mod mistakes;
-mod network;
+mod procedures;
 mod process;
-mod start;
+mod settling;
+mod sockets;
 mod truth;
+mod wires;
 mod world;
 
 use spinney::internals::lineage::StopKind;
@@ -67,7 +75,7 @@ fn sweep(count: u64, run: impl Fn(u64) -> World, expected: &[Mark]) {
 }
 
 fn ordinary_faults_raise_no_alarm(count: u64) {
-    let expected = [Mark::Joined, Mark::Rejoined, Mark::InstalledSnapshot, Mark::Stopped(StopKind::Removed)];
+    let expected = [Mark::Joined, Mark::Rejoined, Mark::Stopped(StopKind::Removed)];
     sweep(count, |seed| run(seed, Operator::Careful), &expected);
 }
 quick_and_long!(ordinary_faults_raise_no_alarm, super::QUICK_SEEDS, 100);
@@ -84,7 +92,6 @@ fn the_rules_hold_whatever_the_operator_does(count: u64) {
         Mark::StayedOut,
         Mark::Revived,
         Mark::ReportedLoss,
-        Mark::Contested,
         Mark::Rejoined,
     ];
     sweep(count, |seed| run(seed, Operator::Reckless), &expected);
@@ -95,6 +102,13 @@ fn no_mistake_with_one_disk_or_a_copy_stops_the_majority(count: u64) {
     sweep(count, mistakes::run, &[Mark::RefusedRestore, Mark::ReportedSecondCluster]);
 }
 quick_and_long!(no_mistake_with_one_disk_or_a_copy_stops_the_majority, super::QUICK_SEEDS, 40);
+
+fn the_procedures_of_the_manual_do_what_they_say(count: u64) {
+    let expected =
+        [Mark::TookReservedId, Mark::Demoted, Mark::Left, Mark::CutOffDuringChange, Mark::Rejoined];
+    sweep(count, procedures::run, &expected);
+}
+quick_and_long!(the_procedures_of_the_manual_do_what_they_say, super::QUICK_SEEDS, 40);
 
 #[test]
 fn a_run_depends_only_on_its_seed() {

@@ -1,19 +1,20 @@
-//! What the model knows about the data, without asking the product's lineage.
+//! What the simulation knows about the data, without asking the rules of the product.
 
-use std::collections::{BTreeSet, HashSet};
-use std::rc::Rc;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
-use spinney::MemberId;
-use spinney::internals::lineage::StopKind;
+use spinney::internals::lineage::{HistoryId, StopKind};
 use spinney::internals::replica::Replica;
+use spinney::internals::wal::Identity;
+use spinney::{ClusterId, Index, MemberId};
 
 /// A history, which begins when a cluster is created, restored or recovered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct History {
-    /// Histories are numbered in the order in which they began.
+    /// The random stamp with which the data was first created.
+    pub(super) origin: HistoryId,
+    /// Restores and recoveries are numbered in their order, from 1.
     pub(super) number: usize,
-    /// Number of the history in which the data was first created.
-    pub(super) origin: usize,
 }
 
 impl History {
@@ -22,14 +23,17 @@ impl History {
     }
 }
 
-/// The true state of a member at one moment. It travels beside each message, where the product cannot see it.
-#[derive(Clone, Debug)]
+/// The true state of a member at one moment.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Facts {
     pub(super) machine: usize,
+    pub(super) identity: Option<Identity>,
+    /// `None` if the member has no data.
     pub(super) history: Option<History>,
-    pub(super) has_data: bool,
+    pub(super) index: Index,
     /// The numbers of the applied writes, in order.
-    pub(super) writes: Rc<[u64]>,
+    pub(super) writes: Arc<[u64]>,
+    /// Whether it has a leader, and has begun to serve clients.
     pub(super) has_leader: bool,
     /// Whether its directory was restored or recovered, and has not served since.
     pub(super) is_unused: bool,
@@ -42,20 +46,12 @@ impl Facts {
 
     /// Whether one of the two could reach the state of the other by applying further entries.
     pub(super) fn agrees_with(&self, other: &Self) -> bool {
-        if !self.has_data || !other.has_data {
+        if self.history.is_none() || other.history.is_none() {
             return true;
         }
         self.history == other.history
             && (self.writes.starts_with(&other.writes) || other.writes.starts_with(&self.writes))
     }
-}
-
-/// Returns the numbers of the writes that `replica` has applied. Each write creates a key with its number.
-pub(super) fn writes_of(replica: &Replica) -> Rc<[u64]> {
-    let tree = replica.state().tree();
-    let mut nodes: Vec<_> = tree.root().children().collect();
-    nodes.sort_by_key(|node| node.created());
-    nodes.iter().map(|node| node.name().parse().unwrap()).collect()
 }
 
 /// A situation that some seed has to reach.
@@ -71,10 +67,14 @@ pub(super) enum Mark {
     ReportedSecondCluster,
     /// A member that had given way was brought back.
     Revived,
-    Contested,
     Joined,
     Rejoined,
-    InstalledSnapshot,
+    /// A member has started with the id that was added for it.
+    TookReservedId,
+    Demoted,
+    Left,
+    /// A leader was cut off before it could commit a change of the members.
+    CutOffDuringChange,
 }
 
 /// The record of a run.
@@ -82,24 +82,45 @@ pub(super) enum Mark {
 pub(super) struct Truth {
     /// Ticks since the start.
     pub(super) now: u64,
-    pub(super) histories: Vec<History>,
+    /// The clusters that a restore or a recovery has created.
+    restored: BTreeMap<ClusterId, History>,
     /// Whether the operator has broken Raft's assumptions about disks. Until then, each alarm is a false one.
     pub(super) has_tampered: bool,
     /// The machines of a majority whose disks the operator leaves alone, if the run has one.
     pub(super) healthy: Vec<usize>,
-    /// Members whose removal was requested.
+    /// The name with which each id has run.
+    pub(super) names: BTreeMap<MemberId, String>,
+    /// Members that have left some applied membership.
     pub(super) removed: BTreeSet<MemberId>,
+    /// Members whose demotion was requested last, and whether that call has succeeded.
+    pub(super) demoted: BTreeMap<MemberId, bool>,
     pub(super) acknowledged: Vec<u64>,
     pub(super) reached: HashSet<Mark>,
     pub(super) events: Vec<String>,
 }
 
 impl Truth {
-    pub(super) fn begin_history(&mut self, parent: Option<History>) -> History {
-        let number = self.histories.len();
-        let history = History { number, origin: parent.map_or(number, |parent| parent.origin) };
-        self.histories.push(history);
-        history
+    pub(super) fn note_restore(&mut self, cluster: ClusterId, parent: History) {
+        self.restored.insert(cluster, History { number: self.restored.len() + 1, ..parent });
+    }
+
+    /// Brings the part of `facts` that describes the data up to date.
+    pub(super) fn with_data_of(&self, replica: &Replica, facts: &Facts) -> Facts {
+        let identity = replica.identity();
+        let tree = replica.state().tree();
+        let mut facts = Facts { identity: Some(identity), ..facts.clone() };
+        if tree.index() == facts.index {
+            return facts;
+        }
+
+        let created = tree.lineage().origin().map(|origin| History { origin, number: 0 });
+        facts.history = self.restored.get(&identity.cluster).copied().or(created);
+        facts.index = tree.index();
+        // Each write creates a key with its number.
+        let mut nodes: Vec<_> = tree.root().children().collect();
+        nodes.sort_by_key(|node| node.created());
+        facts.writes = nodes.iter().filter_map(|node| node.name().parse().ok()).collect();
+        facts
     }
 
     pub(super) fn log(&mut self, event: String) {

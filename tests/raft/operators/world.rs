@@ -1,74 +1,75 @@
 //! The machines of a run, with their supervisor and their clients. All machines tick together.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
 
-use spinney::internals::entry::{MemberAddresses, Membership};
-use spinney::internals::lineage::{JoinConfig, StopKind, WaitReason};
-use spinney::internals::replica::ClockReading;
-use spinney::internals::wal::{Disk, Identity, SimulatedDisk};
-use spinney::{ClusterId, MemberId, Timestamp};
+use spinney::internals::entry::EntryId;
+use spinney::internals::lineage::StopKind;
+use spinney::internals::member::{SteppedMember, Surroundings, simulate};
+use spinney::internals::replica::{ReplicaConfig, StartMode, UnopenedReplica};
+use spinney::internals::wal::{Disk, Recovery, SimulatedDisk};
+use spinney::{Builder, MemberId, Store, Timestamp};
 
-use super::network::Link;
-use super::process::Process;
-use super::truth::{History, Truth};
+use super::process::{Outcome, Process};
+use super::truth::{Facts, History, Truth};
 use crate::simulation::random::Random;
 
-/// The first machines are the initial members. One more joins them, and the last one receives copies of directories.
+/// The first machines are the initial members. The others join them, but the last one can also receive copies of
+/// directories.
 pub(super) const INITIAL_MEMBERS: usize = 3;
 pub(super) const SPARE: usize = 4;
 pub(super) const MACHINES: usize = 5;
 
-/// The id that the initial members derive from their options, however often they are wiped.
-const CONFIGURED_CLUSTER: ClusterId = ClusterId::new(7);
+pub(super) const TICK: Duration = Duration::from_millis(10);
+pub(super) const SEGMENT_BYTES: u32 = 64 << 10;
+const FIRST_PORT: usize = 7000;
 
+#[allow(clippy::disallowed_methods, reason = "simulated instants need an origin")]
+static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// No socket is ever opened at this address.
 pub(super) fn address_of(machine: usize) -> String {
-    format!("m{machine}")
+    format!("127.0.0.1:{}", FIRST_PORT + machine)
 }
 
 pub(super) fn machine_at(address: &str) -> usize {
-    address[1..].parse().unwrap()
+    address.rsplit(':').next().unwrap().parse::<usize>().unwrap() - FIRST_PORT
 }
 
-pub(super) fn contact(name: &str, machine: usize) -> MemberAddresses {
-    MemberAddresses {
-        name: name.to_owned(),
-        peer_addresses: vec![address_of(machine)],
-        client_addresses: Vec::new(),
+/// The options in which machines differ.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Options {
+    pub(super) name: String,
+    /// The machines at which the member joins. Empty for an initial member.
+    pub(super) join: Vec<usize>,
+}
+
+impl Options {
+    /// Returns the options with which `machine` was first set up.
+    pub(super) fn first(machine: usize) -> Self {
+        if machine < INITIAL_MEMBERS { Self::joining_at(machine, Vec::new()) } else { Self::joining(machine) }
     }
-}
 
-/// Returns the clocks of `machine` at a tick. The machines differ by less than a tick.
-pub(super) fn clock(machine: usize, tick: u64) -> ClockReading {
-    let ms = 10 * tick + machine as u64;
-    ClockReading { wall: Timestamp::new(1_800_000_000_000 + ms), running: Duration::from_millis(ms) }
-}
-
-/// Returns the options of a member that joins at any other machine.
-pub(super) fn joining_config(machine: usize) -> JoinConfig {
-    let join = (0..MACHINES).filter(|other| *other != machine).map(address_of).collect();
-    JoinConfig { name: format!("n{machine}"), join, ..JoinConfig::default() }
-}
-
-/// Returns the options with which `machine` was first set up.
-pub(super) fn first_config(machine: usize, waits_for_peers: bool) -> JoinConfig {
-    if machine >= INITIAL_MEMBERS {
-        return joining_config(machine);
+    /// Returns the options of a member that joins at any other machine.
+    pub(super) fn joining(machine: usize) -> Self {
+        Self::joining_at(machine, (0..MACHINES).filter(|other| *other != machine).collect())
     }
-    let id_of = |machine| MemberId::new(machine as u64 + 1);
-    let peers = (0..INITIAL_MEMBERS).map(|peer| (id_of(peer), contact(&format!("n{peer}"), peer)));
-    let identity = Identity { cluster: CONFIGURED_CLUSTER, member: id_of(machine) };
-    let peers = Some((identity, Membership::initial(peers)));
-    JoinConfig { name: format!("n{machine}"), peers, waits_for_peers, ..JoinConfig::default() }
+
+    pub(super) fn joining_at(machine: usize, join: Vec<usize>) -> Self {
+        Self { name: format!("n{machine}"), join }
+    }
+
+    /// Returns the machines that the options name.
+    pub(super) fn machines(&self) -> Vec<usize> {
+        let is_other = |machine: &usize| self.name != format!("n{machine}");
+        if self.join.is_empty() { (0..INITIAL_MEMBERS).filter(is_other).collect() } else { self.join.clone() }
+    }
 }
 
 /// A data directory, and the truth about it.
 #[derive(Clone, Default)]
 pub(super) struct Directory {
     pub(super) disk: SimulatedDisk,
-    pub(super) history: Option<History>,
-    pub(super) has_writes: bool,
     /// Whether it was restored or recovered, and has not served since.
     pub(super) is_unused: bool,
     /// A reason for which no member may run with this directory again.
@@ -86,29 +87,33 @@ impl Directory {
     }
 }
 
-/// Why a machine has no running member.
+/// What the last process of a machine has told the operator.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum NotRunning {
+pub(super) enum Exit {
     Stopped(StopKind),
-    Waiting(WaitReason),
+    Failed(String),
 }
 
 #[derive(Default)]
 pub(super) struct Machine {
-    pub(super) config: JoinConfig,
+    pub(super) options: Options,
     pub(super) directory: Directory,
     pub(super) process: Option<Process>,
-    /// What the last start or exit has told the operator.
-    pub(super) last_message: Option<NotRunning>,
+    /// Stays until the next process listens.
+    pub(super) exit: Option<Exit>,
     pub(super) is_installed: bool,
     pub(super) is_off: bool,
     pub(super) is_frozen: bool,
+    /// Whether it stays off when all faults end.
+    pub(super) is_parked: bool,
+    /// Whether the operator has asked for the removal of its member.
+    pub(super) may_be_removed: bool,
+    /// The id that a call of `add` has returned for it.
+    pub(super) promised_id: Option<MemberId>,
     /// Machines reach each other if they are on the same side of the partition.
     pub(super) side: u64,
     /// Tick at which the supervisor starts the next process.
-    pub(super) restart_at: u64,
-    /// Number of times that this machine has joined a cluster.
-    pub(super) joins: u64,
+    restart_at: u64,
 }
 
 pub(super) struct World {
@@ -116,40 +121,83 @@ pub(super) struct World {
     pub(super) random: Random,
     pub(super) truth: Truth,
     pub(super) machines: [Machine; MACHINES],
-    /// The two directions of each connection, by sender and receiver.
-    pub(super) links: BTreeMap<(usize, usize), Link>,
+    /// Number of connections so far.
+    pub(super) sessions: u64,
     /// Copies of all directories, from several moments.
     pub(super) old_copies: Vec<[Directory; MACHINES]>,
     pub(super) backups: Vec<(History, Vec<u8>)>,
-    /// Whether removed members join again, as with the setting `voters`.
-    pub(super) rejoins: bool,
-    pub(super) waits_for_peers: bool,
+    /// Whether all members have the option `voters`.
+    pub(super) chooses_voters: bool,
+    waits_for_peers: bool,
 }
 
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = Random::stream(seed, "operators");
-        let rejoins = random.one_in(2);
+        let chooses_voters = random.one_in(2);
         let waits_for_peers = random.one_in(2);
         let installed = INITIAL_MEMBERS + usize::from(random.one_in(2));
         let machines = std::array::from_fn(|at| Machine {
-            config: first_config(at, waits_for_peers),
+            options: Options::first(at),
             is_installed: at < installed,
             ..Machine::default()
         });
         let mut truth = Truth::default();
-        truth.log(format!("seed {seed}, rejoins: {rejoins}, waits for peers: {waits_for_peers}"));
+        truth.log(format!("seed {seed}, voters: {chooses_voters}, wait_for_peers: {waits_for_peers}"));
         Self {
             seed,
             random,
             truth,
             machines,
-            links: BTreeMap::new(),
+            sessions: 0,
             old_copies: Vec::new(),
             backups: Vec::new(),
-            rejoins,
+            chooses_voters,
             waits_for_peers,
         }
+    }
+
+    fn builder(&self, at: usize) -> Builder {
+        let Options { name, join } = &self.machines[at].options;
+        // Small files, and a third of the default timeouts, so that a run needs less work.
+        let mut builder = Store::builder()
+            .member(name)
+            .listen(address_of(at))
+            .advertise(address_of(at))
+            .segment_bytes(SEGMENT_BYTES)
+            .log_bytes(SEGMENT_BYTES.into())
+            .key_bytes(256)
+            .value_bytes(16 << 10)
+            .transaction_bytes(16 << 10)
+            .history(2)
+            .heartbeat(4 * TICK)
+            .election_timeout(10 * TICK, 20 * TICK)
+            .request_timeout(200 * TICK);
+        if self.chooses_voters {
+            builder = builder.voters(INITIAL_MEMBERS);
+        }
+        if !join.is_empty() {
+            return join.iter().fold(builder, |builder, other| builder.join(address_of(*other)));
+        }
+        builder = builder.peers((0..INITIAL_MEMBERS).map(|peer| (format!("n{peer}"), address_of(peer))));
+        if self.waits_for_peers { builder.wait_for_peers(Duration::from_secs(60)) } else { builder }
+    }
+
+    /// Returns the wall clock of a machine. The machines differ by less than a tick.
+    pub(super) fn wall(&self, at: usize) -> Timestamp {
+        Timestamp::new(1_800_000_000_000 + 10 * self.truth.now + at as u64)
+    }
+
+    /// Lets the process on a machine do `work`, unless it is frozen, and judges what has changed.
+    pub(super) fn step<T>(&mut self, at: usize, work: impl FnOnce(&mut Process) -> T) -> Option<T> {
+        self.awake(at)?;
+        let monotonic = *ORIGIN + TICK * self.truth.now as u32;
+        // Worlds with the same seed draw the same numbers only if they also began at the same time.
+        let seed = self.random.next() ^ self.truth.now;
+        simulate(Some(Surroundings { monotonic, wall: self.wall(at), seed }));
+        let result = work(self.machines[at].process.as_mut()?);
+        self.observe(at);
+        Some(result)
     }
 
     /// Returns the process on a machine, unless that is frozen.
@@ -158,42 +206,89 @@ impl World {
         if machine.is_frozen { None } else { machine.process.as_ref() }
     }
 
-    /// Lets the process on a machine do `work`, unless it is frozen, and sends its messages.
-    pub(super) fn with_process<T>(
-        &mut self,
-        at: usize,
-        work: impl FnOnce(&mut Process, &mut Truth, &mut Random) -> T,
-    ) -> Option<T> {
-        self.awake(at)?;
-        let machine = &mut self.machines[at];
-        let process = machine.process.as_mut()?;
-        let result = work(process, &mut self.truth, &mut self.random);
-        machine.directory = process.directory.clone();
-        for (to, packet) in process.outbox.drain(..) {
-            if let Some(link) = self.links.get_mut(&(at, to)) {
-                link.push_back(packet);
-            }
-        }
-        Some(result)
+    /// Returns the store on a machine, if that is open and not frozen.
+    pub(super) fn store(&self, at: usize) -> Option<Store> {
+        self.awake(at)?.store.clone()
+    }
+
+    /// Returns the state of the process on a machine, which must exist.
+    pub(super) fn facts(&self, at: usize) -> Facts {
+        self.machines[at].process.as_ref().unwrap().sockets.0.lock().facts.clone()
+    }
+
+    /// Reads the state with which a member would start on a machine.
+    pub(super) fn stored_facts(&self, at: usize) -> Facts {
+        let directory = &self.machines[at].directory;
+        let facts = Facts { machine: at, is_unused: directory.is_unused, ..Facts::default() };
+        let recovery = Recovery::scan(directory.shared_disk()).unwrap();
+        let Some(identity) = recovery.identity().filter(|_| recovery.last() != EntryId::default()) else {
+            return facts;
+        };
+        let config = ReplicaConfig::default();
+        let read =
+            UnopenedReplica::read(directory.shared_disk(), config, identity, StartMode::Join, 0).unwrap();
+        self.truth.with_data_of(read.replica(), &facts)
     }
 
     /// Lets time pass while clients write.
     pub(super) fn pass(&mut self, ticks: u64) {
         for _ in 0..ticks {
             self.truth.now += 1;
-            self.update_connections();
             for at in 0..MACHINES {
                 self.supervise(at);
-                self.deliver_to(at);
-                self.with_process(at, Process::tick);
-                self.ask_if_due(at);
-                self.rejoin_if_due(at);
+                if self.awake(at).is_some() {
+                    self.run_process(at);
+                }
             }
             if self.random.one_in(12) {
                 let at = self.any_machine();
-                self.with_process(at, |process, truth, _| process.write(truth));
+                self.write(at);
             }
         }
+    }
+
+    fn run_process(&mut self, at: usize) {
+        self.dial(at);
+        self.deliver_to(at);
+        self.step(at, Process::tick);
+        if !self.random.one_in(4) {
+            self.step(at, |process| process.member(SteppedMember::finish_sync));
+        }
+        if self.random.one_in(2) {
+            self.step(at, |process| process.member(SteppedMember::finish_job));
+        }
+        self.continue_calls(at);
+
+        for outcome in self.step(at, Process::poll).unwrap_or_default() {
+            let Some(process) = &mut self.machines[at].process else { return };
+            match outcome {
+                Outcome::Opened(Ok(store)) => process.store = Some(store),
+                Outcome::Opened(Err(error)) => self.handle_failed_open(at, &error),
+                Outcome::Closed => self.kill(at),
+                Outcome::Written(number) => self.truth.acknowledged.push(number),
+                Outcome::Read(began) => process.answered_read = process.answered_read.max(Some(began)),
+                Outcome::Changed(result) => process.change = Some(result),
+                Outcome::Ignored => {}
+            }
+        }
+    }
+
+    /// Begins a call on the store of a machine, if that is open.
+    pub(super) fn request<F>(&mut self, at: usize, call: impl FnOnce(Store) -> F)
+    where
+        F: Future<Output = Outcome> + 'static,
+    {
+        if let Some(store) = self.store(at) {
+            self.step(at, |process| process.request(call(store)));
+        }
+    }
+
+    pub(super) fn write(&mut self, at: usize) {
+        let number = self.truth.now * MACHINES as u64 + at as u64;
+        self.request(at, |store| {
+            let write = store.put(format!("/{number}")).submit();
+            async move { write.await.map_or(Outcome::Ignored, |_| Outcome::Written(number)) }
+        });
     }
 
     pub(super) fn any_machine(&mut self) -> usize {
@@ -202,35 +297,40 @@ impl World {
 
     fn supervise(&mut self, at: usize) {
         let machine = &self.machines[at];
-        if !machine.is_installed || machine.is_off || machine.is_frozen {
+        if machine.is_off || machine.is_frozen {
             return;
         }
         if let Some(process) = &machine.process {
             // A member that has stopped still answers its peers until its program exits.
-            if let Some(reason) = &process.standing.stopped
+            if let (Some(kind), Some(_)) = (process.stop, &process.store)
                 && self.random.one_in(5)
             {
-                let kind = reason.kind();
-                self.kill(at);
-                self.machines[at].last_message = Some(NotRunning::Stopped(kind));
+                self.exit(at, Exit::Stopped(kind));
             }
-        } else if machine.restart_at <= self.truth.now {
-            self.machines[at].restart_at = self.truth.now + self.random.between(10, 40);
-            self.machines[at].last_message = None;
-            if let Err(message) = self.start(at) {
-                self.machines[at].last_message = Some(message);
-            }
+        } else if machine.is_installed && machine.restart_at <= self.truth.now {
+            let process =
+                Process::new(self.builder(at), machine.directory.shared_disk(), self.stored_facts(at));
+            self.machines[at].process = Some(process);
         }
+    }
+
+    pub(super) fn exit(&mut self, at: usize, exit: Exit) {
+        let earlier = self.machines[at].exit.take();
+        if earlier.as_ref() != Some(&exit) {
+            self.truth.log(format!("m{at} exits: {exit:?}"));
+        }
+        self.kill(at);
+        self.machines[at].exit = Some(exit);
+        self.machines[at].restart_at = self.truth.now + self.random.between(20, 80);
     }
 
     /// Ends the process on a machine without closing its log.
     pub(super) fn kill(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         machine.process = None;
-        machine.last_message = None;
+        machine.exit = None;
         machine.is_frozen = false;
         machine.directory.disk.restart();
         machine.restart_at = self.truth.now + self.random.between(1, 20);
-        self.disconnect_all(at);
     }
 }

@@ -7,67 +7,52 @@ use std::sync::Arc;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use super::older_versions;
-use crate::base::model::codec;
-use crate::base::os::threads::spawn;
-use crate::consensus::net::{self, NetConfig, NetError, Responder, Secret};
+use crate::consensus::net::{self, NetError, Responder};
+use crate::engine::cluster::asker::{Answer, Asker};
 use crate::engine::cluster::join_place::MEMBERS_MAX;
-use crate::engine::cluster::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
+use crate::engine::cluster::join_protocol::{JoinQuestion, JoinResponse};
 use crate::lineage::{OwnState, Reply, ReplySource, Response, Target};
 use crate::state::tree::VERSION_WITH_LINEAGE;
 
 /// Asks other servers for their profiles, which say what state they are in, and which cluster and history
 /// their data belongs to.
-#[derive(Clone)]
-pub(in crate::engine::cluster) struct Prober {
-    secret: Option<Secret>,
-    config: NetConfig,
-}
+pub(in crate::engine::cluster) struct Prober(Asker);
 
-/// The state shared by the threads that probe a list of addresses. When the last thread ends, this is
+/// The state shared by the tasks that probe a list of addresses. When the last task ends, this is
 /// dropped, which closes the channel of replies.
 struct ProbeRound {
-    prober: Prober,
+    asker: Asker,
     own: OwnState,
     replies: Sender<Reply>,
 }
 
 impl Prober {
-    pub(in crate::engine::cluster) fn new(secret: Option<Secret>, config: &NetConfig) -> Self {
-        // These requests use the join protocol, but unlike a real join they wait for no commit: the other
-        // member answers from memory. So the handshake timeout is enough for the response.
-        Self { secret, config: NetConfig { join_timeout: config.handshake_timeout, ..config.clone() } }
+    pub(in crate::engine::cluster) fn new(asker: Asker) -> Self {
+        Self(asker)
     }
 
     /// Sends this member's profile (a description of its state and data) to all `targets` and asks for
     /// theirs. The returned channel receives one reply per address, and closes after the last one.
-    ///
-    /// Each address gets its own thread, so that a slow one does not delay the others. The threads are not
-    /// joined, because network timeouts limit how long they run.
     pub(in crate::engine::cluster) fn ask(&self, own: OwnState, targets: Vec<Target>) -> Receiver<Reply> {
         let (replies, receiver) = unbounded();
-        let round = Arc::new(ProbeRound { prober: self.clone(), own, replies });
+        let round = Arc::new(ProbeRound { asker: self.0.clone(), own, replies });
         for target in targets {
-            round.spawn(target, ProbeRound::ask_target);
+            round.spawn(target.clone(), Arc::clone(&round).ask_target(target));
         }
         receiver
     }
 }
 
 impl ProbeRound {
-    fn spawn(self: &Arc<Self>, target: Target, work: impl FnOnce(&Arc<Self>, Target) + Send + 'static) {
-        let round = Arc::clone(self);
-        let asked = target.clone();
-        if spawn("spinney-probe", move || work(&round, asked)).is_err() {
+    fn spawn(&self, target: Target, task: impl Future<Output = ()> + Send + 'static) {
+        if self.asker.spawn(task).is_err() {
             self.report(target, Response::NotAsked);
         }
     }
 
-    /// Resolves the target's host name and probes each of its IP addresses, because one name may stand for
-    /// all servers of a service.
-    fn ask_target(self: &Arc<Self>, target: Target) {
-        let config = &self.prober.config;
-        let candidates = match config.resolver.resolve(&target.address, config.connect_timeout, config.clock)
-        {
+    /// Resolves the target's host name and probes each of its IP addresses.
+    async fn ask_target(self: Arc<Self>, target: Target) {
+        let candidates = match self.asker.resolve(&target.address) {
             Ok(candidates) => candidates,
             Err(error) => return self.report(target, response_for(&error)),
         };
@@ -75,44 +60,45 @@ impl ProbeRound {
             return self.report(target, Response::Absent);
         };
         for &candidate in others.iter().take(MEMBERS_MAX) {
-            self.spawn(target.clone(), move |round, target| round.ask_at(target, candidate));
+            self.spawn(target.clone(), Arc::clone(&self).ask_at(target.clone(), candidate));
         }
-        self.ask_at(target, first);
+        self.ask_at(target, first).await;
     }
 
-    fn ask_at(&self, target: Target, candidate: SocketAddr) {
-        let Prober { secret, config } = &self.prober;
+    async fn ask_at(self: Arc<Self>, target: Target, candidate: SocketAddr) {
         let question_for = |responder: Responder| {
-            let question = if responder.version >= VERSION_WITH_LINEAGE {
+            if responder.version >= VERSION_WITH_LINEAGE {
                 JoinQuestion::Introduce(Box::new(self.own.profile.clone()))
             } else {
                 older_versions::question(&self.own, &target, responder)
-            };
-            codec::encode(&JoinMessage::new(question))
+            }
         };
-        let response = match net::ask_at(&target.address, candidate, &question_for, secret.as_ref(), config) {
-            Ok((responder, bytes)) => match codec::decode(&bytes) {
-                Ok(JoinResponse::Profile(mut peer)) => {
-                    let is_other_cluster = peer.data.cluster != self.own.profile.data.cluster;
-                    if self.own.is_bootstrapping && is_other_cluster && peer.runs_with_data() {
-                        peer.has_same_token = self.has_same_token(&target, candidate);
-                    }
-                    Response::Member(peer)
+        let response = match self.ask(&target, candidate, &question_for).await {
+            Ok((_, Some(JoinResponse::Profile(mut peer)))) => {
+                let is_other_cluster = peer.data.cluster != self.own.profile.data.cluster;
+                if self.own.is_bootstrapping && is_other_cluster && peer.runs_with_data() {
+                    let question = |_| JoinQuestion::CheckToken(self.own.token.clone());
+                    let answer = self.ask(&target, candidate, &question).await;
+                    peer.has_same_token = matches!(answer, Ok((_, Some(JoinResponse::HasToken(true)))));
                 }
-                Ok(response) => older_versions::interpret(&self.own, &target, responder, response),
-                Err(_) => Response::Silent,
-            },
+                Response::Member(peer)
+            }
+            Ok((responder, Some(response))) => {
+                older_versions::interpret(&self.own, &target, responder, response)
+            }
+            Ok((_, None)) => Response::Silent,
             Err(error) => response_for(&error),
         };
         self.report(target, response);
     }
 
-    /// Asks a member whether it has our cluster token. Returns false if it does not say.
-    fn has_same_token(&self, target: &Target, candidate: SocketAddr) -> bool {
-        let Prober { secret, config } = &self.prober;
-        let question = |_| codec::encode(&JoinMessage::new(JoinQuestion::CheckToken(self.own.token.clone())));
-        let response = net::ask_at(&target.address, candidate, &question, secret.as_ref(), config);
-        response.is_ok_and(|(_, bytes)| codec::decode(&bytes) == Ok(JoinResponse::HasToken(true)))
+    async fn ask(
+        &self,
+        target: &Target,
+        candidate: SocketAddr,
+        question_for: &(dyn Fn(Responder) -> JoinQuestion + Sync),
+    ) -> Result<Answer, NetError> {
+        self.asker.ask(&target.address, candidate, self.asker.quickly(), question_for).await
     }
 
     fn report(&self, target: Target, response: Response) {

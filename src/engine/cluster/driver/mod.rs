@@ -15,13 +15,16 @@ pub(super) mod forwarded;
 pub(super) mod publish;
 pub(super) mod pulse;
 pub(super) mod sessions;
+#[cfg(feature = "testing")]
+pub(super) mod stepped;
 pub(super) mod sync_primitives;
 pub(super) mod threads;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crossbeam_channel::Receiver;
+use crossbeam_channel::{Receiver, Sender};
 
 use super::config::TICK;
 use super::discovery::Discovery;
@@ -113,6 +116,8 @@ pub(super) struct Driver {
     /// True once the commit index seen at the last tick has been written to the log file, so that it is not
     /// written again.
     pub(super) is_last_commit_recorded: bool,
+    /// Its channel closes when the driver has ended.
+    pub(super) _is_running: Sender<Infallible>,
 }
 
 /// How many requests the event loop has just answered. It uses the counts to decide whether to yield briefly,
@@ -299,7 +304,7 @@ impl Driver {
         if self.local.close_deadline.is_some() {
             self.transfer_leadership();
         } else if let Some(request) =
-            self.local.votes.tick(&self.local.endpoint, self.local.replica.raft(), &self.local.clock)
+            self.local.votes.tick(&*self.local.endpoint, self.local.replica.raft(), &self.local.clock)
         {
             self.local.step(Input::Ask { token: NO_TOKEN, request });
         }
@@ -379,7 +384,7 @@ impl Driver {
                 self.transfer_leadership();
             }
             DriverEvent::Request(HandleRequest::SetIntent(intent)) => {
-                self.local.votes.set_intent(&self.local.endpoint, self.local.replica.raft(), intent);
+                self.local.votes.set_intent(&*self.local.endpoint, self.local.replica.raft(), intent);
             }
             DriverEvent::Request(HandleRequest::Submit { request, deadline }) => {
                 self.local.begin(request, deadline)
@@ -469,7 +474,7 @@ impl Driver {
         }
         if let Some(report) = message_codec::decode_report(bytes) {
             if self.local.gate.is_admitted(from) {
-                self.local.votes.receive(&self.local.endpoint, from, report);
+                self.local.votes.receive(&*self.local.endpoint, from, report);
             }
             return;
         }

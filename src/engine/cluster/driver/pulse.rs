@@ -6,19 +6,16 @@
 //! whenever the ticks stop.
 
 use std::convert::Infallible;
-use std::io;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
 
-use crate::base::os::threads::spawn;
-use crate::consensus::net::Endpoint;
 use crate::consensus::raft::Envelope;
 use crate::engine::clock::Clock;
-use crate::engine::cluster::config::{ClusterConfig, TICK};
+use crate::engine::cluster::config::TICK;
+use crate::engine::cluster::host::Network;
 use crate::engine::cluster::local::message_codec;
 
 /// For how long keepalives are sent at most. A driver that hangs must not keep its leadership.
@@ -30,6 +27,13 @@ pub(crate) struct Pulse {
     _is_open: Sender<Infallible>,
 }
 
+/// The end that the thread owns.
+pub(crate) struct PulseSender {
+    latest: Arc<Mutex<Keepalives>>,
+    closed: Receiver<Infallible>,
+    interval: Duration,
+}
+
 struct Keepalives {
     envelopes: Vec<Envelope>,
     last_tick: Instant,
@@ -39,24 +43,11 @@ struct Keepalives {
 }
 
 impl Pulse {
-    pub(crate) fn start(
-        endpoint: &Arc<Endpoint>,
-        cluster: &ClusterConfig,
-        threads: &mut Vec<JoinHandle<()>>,
-    ) -> io::Result<Self> {
+    pub(crate) fn new(interval: Duration) -> (Self, PulseSender) {
         let none = Keepalives { envelopes: Vec::new(), last_tick: Clock::instant(), budget: BUSY_TIME_MAX };
         let latest = Arc::new(Mutex::new(none));
         let (is_open, closed) = bounded(0);
-        let interval = cluster.heartbeat;
-
-        let endpoint = Arc::clone(endpoint);
-        let keepalives = Arc::clone(&latest);
-        threads.push(spawn("spinney-pulse", move || {
-            while closed.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-                keepalives.lock().send_if_busy(&endpoint, interval);
-            }
-        })?);
-        Ok(Self { latest, _is_open: is_open })
+        (Self { latest: Arc::clone(&latest), _is_open: is_open }, PulseSender { latest, closed, interval })
     }
 
     /// Replaces the messages to send while the driver is busy.
@@ -71,8 +62,16 @@ impl Pulse {
     }
 }
 
+impl PulseSender {
+    pub(super) fn run(&self, network: &dyn Network) {
+        while self.closed.recv_timeout(self.interval) == Err(RecvTimeoutError::Timeout) {
+            self.latest.lock().send_if_busy(network, self.interval);
+        }
+    }
+}
+
 impl Keepalives {
-    fn send_if_busy(&mut self, endpoint: &Endpoint, interval: Duration) {
+    fn send_if_busy(&mut self, endpoint: &dyn Network, interval: Duration) {
         if Clock::since(self.last_tick) < interval || self.budget < interval {
             return;
         }

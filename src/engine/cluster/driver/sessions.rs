@@ -68,7 +68,7 @@ impl LocalMember {
         if self.gate.is_greeting_due(member, self.replica.raft()) {
             let profile = self.profile();
             self.gate.greet(member, profile, |greeting| {
-                message_codec::send_greeting(&self.endpoint, member, &greeting)
+                message_codec::send_greeting(&*self.endpoint, member, &greeting)
             });
         }
     }
@@ -85,7 +85,7 @@ impl LocalMember {
             self.sessions.insert(member, session);
             self.versions.insert(member, version);
             self.space_reporters.remove(&member);
-            self.votes.connected(&self.endpoint, member, version);
+            self.votes.connected(&*self.endpoint, member, version);
             self.step(Input::Connected(member));
         } else {
             self.sessions.remove(&member);

@@ -1,19 +1,21 @@
-//! The background threads of a member: one for timer ticks, three for disk I/O, and one for slow watchers.
+//! The background threads of a member: one for timer ticks, three for disk I/O, one for keepalives, and one for slow
+//! watchers.
 
 use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
 use super::Driver;
 use super::combiner::{Combiner, TurnResult};
-use super::events::{DriverEvent, WakeSignal, Workers};
+use super::events::{DriverEvent, WakeSignal};
+use super::pulse::PulseSender;
 use crate::base::os::threads::spawn;
-use crate::consensus::net::Endpoint;
 use crate::engine::clock::Clock;
 use crate::engine::cluster::config::TICK;
+use crate::engine::cluster::host::Network;
 use crate::engine::cluster::local::message_codec;
 use crate::state::replica::{BackgroundJob, StateMachine, SyncJob};
 
@@ -24,7 +26,7 @@ const JOB_THREADS: usize = 2;
 /// run by whichever thread pushes an event: see [`Combiner`].
 pub(crate) struct EventQueue {
     events: Sender<DriverEvent>,
-    combiner: Combiner<Driver>,
+    pub(super) combiner: Combiner<Driver>,
     tick_thread: WakeSignal,
 }
 
@@ -63,85 +65,104 @@ impl EventQueue {
             self.tick_thread.wake();
         }
     }
-}
 
-/// Starts the thread for syncs and those for background jobs. Each pushes its results to `event_queue`.
-pub(crate) fn start_workers(
-    event_queue: &Arc<EventQueue>,
-    endpoint: &Arc<Endpoint>,
-    threads: &mut Vec<JoinHandle<()>>,
-) -> io::Result<Workers> {
-    let (syncs, receiver) = unbounded();
-    let results = Arc::clone(event_queue);
-    let endpoint = Arc::clone(endpoint);
-    threads.push(spawn("spinney-disk", move || run_syncs(&receiver, &endpoint, &results))?);
-
-    let (jobs, receiver) = unbounded();
-    for _ in 0..JOB_THREADS {
-        let receiver = receiver.clone();
-        let results = Arc::clone(event_queue);
-        threads.push(spawn("spinney-jobs", move || run_jobs(&receiver, &results))?);
+    /// Lets `driver` handle the events from now on.
+    pub(in crate::engine::cluster) fn start(&self, driver: Box<Driver>) {
+        self.combiner.start(driver);
     }
-    Ok(Workers { syncs, jobs })
-}
 
-fn run_syncs(syncs: &Receiver<SyncJob>, endpoint: &Endpoint, results: &EventQueue) {
-    for job in syncs {
-        let result = job.run(|envelope| {
-            message_codec::send(endpoint, &envelope, None);
+    /// Waits for the lock, and runs one turn. It includes a tick if `is_tick` says so by then. Returns false if the
+    /// member has ended.
+    pub(super) fn turn(&self, is_tick: impl Fn() -> bool) -> bool {
+        let is_running = Cell::new(false);
+        self.combiner.wait_and_run(|driver| {
+            let has_more = if is_tick() { driver.turn_and_tick() } else { driver.turn() };
+            is_running.set(!driver.has_ended());
+            has_more
         });
-        // Report the finished sync to the event loop. This fails only if the member has shut down, and then
-        // the result is not needed.
-        results.push(DriverEvent::Synced(result));
+        self.run_pending();
+        is_running.get()
+    }
+
+    /// Closes the driver. No events are handled afterwards.
+    pub(crate) fn close(&self) {
+        if let Some(driver) = self.combiner.stop() {
+            driver.close();
+        }
     }
 }
 
-fn run_jobs(jobs: &Receiver<BackgroundJob>, results: &EventQueue) {
-    for job in jobs {
-        results.push(DriverEvent::JobDone(job.run()));
+/// A member that handles events, but still needs somebody to tick it and to do its disk work.
+pub(crate) struct StartedMember {
+    pub(in crate::engine::cluster) event_queue: Arc<EventQueue>,
+    pub(crate) network: Arc<dyn Network>,
+    pub(crate) state: Arc<StateMachine>,
+    pub(crate) wake: Receiver<()>,
+    pub(crate) syncs: Receiver<SyncJob>,
+    pub(crate) jobs: Receiver<BackgroundJob>,
+    pub(crate) pulse: PulseSender,
+}
+
+/// Keeps a member running, and returns the threads to join when it has closed.
+pub(crate) type RunMember<'a> = dyn Fn(StartedMember) -> io::Result<Vec<JoinHandle<()>>> + 'a;
+
+/// The [`RunMember`] of a real process.
+pub(crate) fn start_threads(member: StartedMember) -> io::Result<Vec<JoinHandle<()>>> {
+    let StartedMember { event_queue, network, state, wake, syncs, jobs, pulse } = member;
+    let mut threads = Vec::new();
+
+    let queue = Arc::clone(&event_queue);
+    let sender = Arc::clone(&network);
+    threads
+        .push(spawn("spinney-disk", move || syncs.iter().for_each(|job| run_sync(job, &*sender, &queue)))?);
+    for _ in 0..JOB_THREADS {
+        let jobs = jobs.clone();
+        let queue = Arc::clone(&event_queue);
+        threads.push(spawn("spinney-jobs", move || jobs.iter().for_each(|job| run_job(job, &queue)))?);
     }
+    threads.push(spawn("spinney-watch", move || state.run_catch_up())?);
+    threads.push(spawn("spinney-pulse", move || pulse.run(&*network))?);
+    threads.push(spawn("spinney-core", move || run_ticks(&event_queue, &wake))?);
+    Ok(threads)
+}
+
+pub(super) fn run_sync(job: SyncJob, network: &dyn Network, results: &EventQueue) {
+    let result = job.run(|envelope| {
+        message_codec::send(network, &envelope, None);
+    });
+    // This fails only if the member has shut down, and then the result is not needed.
+    results.push(DriverEvent::Synced(result));
+}
+
+pub(super) fn run_job(job: BackgroundJob, results: &EventQueue) {
+    results.push(DriverEvent::JobDone(job.run()));
 }
 
 /// The main function of the tick thread. It runs the member's event loop (the driver) at each tick, and
 /// whenever another thread wakes it to handle leftover events. When the member shuts down, this thread closes
 /// the driver.
-pub(crate) fn run_ticks(driver: Box<Driver>, event_queue: &EventQueue, wake: &Receiver<()>) {
-    event_queue.combiner.start(driver);
+fn run_ticks(event_queue: &EventQueue, wake: &Receiver<()>) {
     // Handle the events that other threads queued before the event loop was started.
     event_queue.run_pending();
 
     let next_tick = Cell::new(Clock::deadline(TICK));
-    let has_ended = Cell::new(false);
-    while !has_ended.get() {
+    loop {
         let is_tick = match wake.recv_timeout(Clock::until(next_tick.get())) {
             Ok(()) => Clock::until(next_tick.get()).is_zero(),
             Err(RecvTimeoutError::Timeout) => true,
             Err(RecvTimeoutError::Disconnected) => break,
         };
-        let ran = event_queue.combiner.wait_and_run(|driver| {
+        let is_running = event_queue.turn(|| {
             if is_tick {
                 // Schedule the next tick only now that we hold the lock, so that two ticks are never closer
                 // than `TICK`. Leader leases rely on that.
                 next_tick.set(Clock::deadline(TICK));
             }
-            let has_more = if is_tick { driver.turn_and_tick() } else { driver.turn() };
-            has_ended.set(driver.has_ended());
-            has_more
+            is_tick
         });
-        if ran.is_none() {
+        if !is_running {
             break;
         }
-        event_queue.run_pending();
     }
-
-    if let Some(driver) = event_queue.combiner.stop() {
-        driver.close();
-    }
-}
-
-/// Starts the thread that delivers missed events to watchers which have fallen behind. It runs until the
-/// state machine is closed.
-pub(crate) fn serve_slow_watchers(state: &Arc<StateMachine>) -> io::Result<JoinHandle<()>> {
-    let state = Arc::clone(state);
-    spawn("spinney-watch", move || state.run_catch_up())
+    event_queue.close();
 }

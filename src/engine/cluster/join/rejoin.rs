@@ -10,7 +10,6 @@
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
 
 use crate::base::model::ids::{LogIndex, MemberId};
-use crate::base::os::threads::spawn;
 use crate::consensus::voters::Intent;
 use crate::consensus::wal::Identity;
 use crate::engine::cluster::join::request::{Applicant, JoinFailure};
@@ -20,7 +19,7 @@ use crate::lineage::StopKind;
 /// Joins the cluster again under a new id, after the cluster has removed this member for being absent.
 pub(in crate::engine::cluster) struct Rejoin {
     applicant: Applicant,
-    /// While a background thread is asking to join, the channel on which its result will arrive.
+    /// While a task is asking to join, the channel on which its result will arrive.
     request: Option<Receiver<Result<Identity, JoinFailure>>>,
     /// The member id that the cluster assigned when this removed member joined again. It is kept here until
     /// the local Raft state is ready to switch to it.
@@ -104,9 +103,10 @@ impl Rejoin {
     fn send_request(&mut self, addresses: Vec<String>) {
         let applicant = self.applicant.clone();
         let (sender, result) = bounded(1);
-        // If the thread cannot be spawned, the channel closes. We then try again when members are next
+        // If the task cannot be spawned, the channel closes. We then try again when members are next
         // discovered.
-        let _ = spawn("spinney-join", move || drop(sender.send(applicant.join(&addresses))));
+        let _ =
+            self.applicant.asker.spawn(async move { drop(sender.send(applicant.join(&addresses).await)) });
         self.request = Some(result);
     }
 

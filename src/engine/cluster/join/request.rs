@@ -2,22 +2,21 @@
 
 use std::error::Error as _;
 use std::net::SocketAddr;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, unbounded};
 
-use crate::base::model::codec;
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::ClusterId;
 use crate::base::options::JOIN;
-use crate::base::os::threads::spawn;
-use crate::consensus::net::{self, NetError, Refusal, Secret};
+use crate::consensus::net::{NetError, Refusal};
 use crate::consensus::wal::Identity;
 use crate::engine::clock::Clock;
+use crate::engine::cluster::asker::{Asker, Timeouts};
 use crate::engine::cluster::config::without_scheme;
 use crate::engine::cluster::join_place::MEMBERS_MAX;
-use crate::engine::cluster::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
+use crate::engine::cluster::join_protocol::{JoinQuestion, JoinResponse};
+use crate::engine::cluster::wait::{receive, sleep};
 use crate::error::Error;
 
 /// The pause before a server repeats its request to join, after no member has accepted it.
@@ -30,14 +29,6 @@ const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 /// also joining accept connections without responding, and must not use up the time needed to reach real
 /// members.
 const FIRST_HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Timeouts of one request to join.
-#[derive(Clone, Copy)]
-struct Timeouts {
-    handshake: Duration,
-    /// The minimum time to wait for a member's response, even if that exceeds the overall deadline.
-    response_min: Duration,
-}
 
 /// Reason why this server was not added.
 pub(crate) struct JoinFailure {
@@ -58,10 +49,9 @@ impl From<JoinFailure> for Error {
 
 /// A server that wants to join a cluster, with everything that it needs to contact the members.
 #[derive(Clone)]
-pub(crate) struct Applicant {
+pub(in crate::engine::cluster) struct Applicant {
     pub(crate) addresses: MemberAddresses,
-    pub(crate) secret: Option<Secret>,
-    pub(crate) config: net::NetConfig,
+    pub(crate) asker: Asker,
     /// How long the server keeps trying to join.
     pub(crate) timeout: Duration,
 }
@@ -72,7 +62,7 @@ impl Applicant {
     ///
     /// If a member is unreachable or has no leader, the cluster may still be starting, so all addresses are
     /// retried until the timeout. The timeout starts over while host names are still being resolved.
-    pub(crate) fn join(&self, asked: &[String]) -> Result<Identity, JoinFailure> {
+    pub(crate) async fn join(&self, asked: &[String]) -> Result<Identity, JoinFailure> {
         // All servers may be configured with the same list. Skip our own address unless there is no other,
         // because this server would only wait for itself.
         let is_other = |address: &&String| {
@@ -87,74 +77,61 @@ impl Applicant {
         // If our name belongs to a running member, the member that we ask waits up to half of the timeout for
         // it to stop, and only then refuses. Wait longer than that on the first attempt, so that we receive
         // the refusal instead of timing out.
-        let mut timeouts =
-            Timeouts { handshake: FIRST_HANDSHAKE_TIMEOUT, response_min: self.timeout / 4 * 3 };
+        let mut timeouts = Timeouts { handshake: FIRST_HANDSHAKE_TIMEOUT, response: self.timeout / 4 * 3 };
 
         loop {
             let mut failures = Vec::new();
             for address in &asked {
-                match self.join_at(address, asked.len() == 1, deadline, timeouts) {
+                match self.join_at(address, asked.len() == 1, deadline, timeouts).await {
                     Ok(identity) => return Ok(identity),
                     Err(failure) => {
                         if failure.is_final {
                             refusal = Some(failure.why.clone());
-                            timeouts.response_min = RESPONSE_TIMEOUT_MIN;
+                            timeouts.response = RESPONSE_TIMEOUT_MIN;
                         }
                         failures.push(failure);
                     }
                 }
             }
 
-            if asked.iter().any(|address| self.config.resolver.is_pending(without_scheme(address))) {
+            if asked.iter().any(|address| self.asker.config.resolver.is_pending(without_scheme(address))) {
                 deadline = Clock::deadline(self.timeout);
             }
             if failures.iter().all(|failure| failure.is_final) || Clock::until(deadline) < RETRY_PAUSE {
                 let all = || failures.into_iter().map(|failure| failure.why).collect::<Vec<_>>().join("; ");
                 return Err(JoinFailure { is_final: refusal.is_some(), why: refusal.unwrap_or_else(all) });
             }
-            timeouts =
-                Timeouts { handshake: self.config.handshake_timeout, response_min: RESPONSE_TIMEOUT_MIN };
-            thread::sleep(RETRY_PAUSE);
+            timeouts = Timeouts { response: RESPONSE_TIMEOUT_MIN, ..self.asker.quickly() };
+            sleep(RETRY_PAUSE).await;
         }
     }
 
     /// Asks to join at each IP address that `address` resolves to, until a member responds. `is_only` is true
-    /// if the caller has no other address to try.
-    fn join_at(
+    /// if the caller has no other address to try. The timeouts are at `least` these, even beyond the `deadline`.
+    async fn join_at(
         &self,
         address: &str,
         is_only: bool,
         deadline: Instant,
-        timeouts: Timeouts,
+        least: Timeouts,
     ) -> Result<Identity, JoinFailure> {
-        let request = codec::encode(&JoinMessage::new(JoinQuestion::Join(self.addresses.clone())));
-        let mut candidates = self.resolve(address).map_err(|error| JoinFailure::of(address, &error))?;
+        let mut candidates = self.asker.resolve(address).map_err(|error| JoinFailure::of(address, &error))?;
 
         // A member without a leader does not respond. If there are others to try, give it only half of the
         // remaining time.
         let share = if is_only && candidates.len() == 1 { 1 } else { 2 };
-
-        // The outer error means that no response arrived, and the inner error that the member refused.
-        let join = |candidate| {
-            let join_timeout = (Clock::until(deadline) / share).max(timeouts.response_min);
-            let config = net::NetConfig {
-                join_timeout: join_timeout.clamp(RESPONSE_TIMEOUT_MIN, self.config.join_timeout),
-                handshake_timeout: timeouts.handshake,
-                ..self.config.clone()
-            };
-            let asked = net::ask_at(
-                without_scheme(address),
-                candidate,
-                &|_| request.clone(),
-                self.secret.as_ref(),
-                &config,
-            );
-            asked
-                .map(|(_, response)| identity_in(&response, address))
-                .map_err(|error| JoinFailure::of(address, &error))
+        let timeouts = || {
+            let response = (Clock::until(deadline) / share).max(least.response);
+            Timeouts {
+                response: response.clamp(RESPONSE_TIMEOUT_MIN, self.asker.config.join_timeout),
+                ..least
+            }
         };
+        let question = |_| JoinQuestion::Join(self.addresses.clone());
         if let [candidate] = candidates[..] {
-            return join(candidate)?;
+            let answer = self.asker.ask(address, candidate, timeouts(), &question).await;
+            let (_, response) = answer.map_err(|error| JoinFailure::of(address, &error))?;
+            return identity_in(response, address);
         }
 
         // The name has several addresses, which may include this server and others that are still starting.
@@ -162,11 +139,12 @@ impl Applicant {
         candidates.retain(|candidate| !self.addresses.peer_addresses.contains(&candidate.to_string()));
         let mut member_failure = None;
         let mut probe_failure = None;
-        for (candidate, response) in self.ask_all(address, candidates) {
-            match response {
-                Ok(_) => match join(candidate) {
-                    Ok(outcome) => return outcome,
-                    Err(failure) => member_failure = Some(failure),
+        let members = self.find_members(address, candidates);
+        while let Some(found) = receive(&members, Duration::MAX).await {
+            match found {
+                Ok(candidate) => match self.asker.ask(address, candidate, timeouts(), &question).await {
+                    Ok((_, response)) => return identity_in(response, address),
+                    Err(error) => member_failure = Some(JoinFailure::of(address, &error)),
                 },
                 Err(error) => {
                     // Keep a permanent failure in preference to any later one.
@@ -181,35 +159,28 @@ impl Applicant {
         Err(member_failure.or(probe_failure).unwrap_or_else(nowhere))
     }
 
-    /// Asks all `candidates`, the IP addresses of `address`, in parallel whether they are members. Returns
-    /// the channel on which their responses arrive. The threads are not joined, because network timeouts
-    /// limit how long they run.
-    fn ask_all(&self, address: &str, candidates: Vec<SocketAddr>) -> Receiver<(SocketAddr, RawResponse)> {
-        let (sender, responses) = unbounded();
+    /// Asks all `candidates`, the IP addresses of `address`, in parallel whether they are members. Returns the channel
+    /// that receives those that are, and the errors of the others.
+    fn find_members(
+        &self,
+        address: &str,
+        candidates: Vec<SocketAddr>,
+    ) -> Receiver<Result<SocketAddr, NetError>> {
+        let (sender, members) = unbounded();
         for candidate in candidates.into_iter().take(MEMBERS_MAX) {
-            let request =
-                codec::encode(&JoinMessage::new(JoinQuestion::FindMembers { cluster: ClusterId::new(0) }));
-            let config =
-                net::NetConfig { join_timeout: self.config.handshake_timeout, ..self.config.clone() };
-            let address = without_scheme(address).to_owned();
-            let secret = self.secret.clone();
+            let asker = self.asker.clone();
+            let address = address.to_owned();
             let sender = sender.clone();
-            // If the thread cannot be spawned, this candidate yields no response, and the caller retries
-            // later.
-            let _ = spawn("spinney-join", move || {
-                let asked = net::ask_at(&address, candidate, &|_| request.clone(), secret.as_ref(), &config);
-                let _ = sender.send((candidate, asked.map(|(_, response)| response)));
+            // If the task cannot be spawned, this candidate yields no response, and the caller retries later.
+            let _ = self.asker.spawn(async move {
+                let question = |_| JoinQuestion::FindMembers { cluster: ClusterId::new(0) };
+                let answer = asker.ask(&address, candidate, asker.quickly(), &question).await;
+                let _ = sender.send(answer.map(|_| candidate));
             });
         }
-        responses
-    }
-
-    fn resolve(&self, address: &str) -> Result<Vec<SocketAddr>, NetError> {
-        self.config.resolver.resolve(without_scheme(address), self.config.connect_timeout, self.config.clock)
+        members
     }
 }
-
-type RawResponse = Result<Vec<u8>, NetError>;
 
 impl JoinFailure {
     fn of(address: &str, error: &NetError) -> Self {
@@ -226,10 +197,10 @@ impl JoinFailure {
 }
 
 /// Returns the identity that the member at `address` has given to this server.
-fn identity_in(response: &[u8], address: &str) -> Result<Identity, JoinFailure> {
-    let why = match codec::decode(response) {
-        Ok(JoinResponse::Welcome { cluster, member }) => return Ok(Identity { cluster, member }),
-        Ok(JoinResponse::Refused(why)) => format!("{address} refuses: {why}"),
+fn identity_in(response: Option<JoinResponse>, address: &str) -> Result<Identity, JoinFailure> {
+    let why = match response {
+        Some(JoinResponse::Welcome { cluster, member }) => return Ok(Identity { cluster, member }),
+        Some(JoinResponse::Refused(why)) => format!("{address} refuses: {why}"),
         _ => format!("{address} sent a response that this version does not understand"),
     };
     Err(JoinFailure { why, is_final: true })
@@ -245,7 +216,7 @@ mod tests {
     fn the_addresses_are_doubted_only_if_no_member_has_refused() {
         let doubts =
             |failure| Error::from(failure).to_string().contains("check the members in option `join`");
-        assert!(!doubts(identity_in(&codec::encode(&JoinResponse::stopped()), "h:1").err().unwrap()));
+        assert!(!doubts(identity_in(Some(JoinResponse::stopped()), "h:1").err().unwrap()));
         assert!(!doubts(JoinFailure::of("h:1", &NetError::Refused(Refusal::SecretDiffers))));
         assert!(doubts(JoinFailure::of("h:1", &NetError::TimedOut)));
         let source = io::Error::from_raw_os_error(libc::ECONNREFUSED);
@@ -256,6 +227,10 @@ mod tests {
     #[cfg(feature = "testing")]
     fn a_member_is_found_behind_many_silent_addresses_of_its_name() {
         use std::net::TcpListener;
+        use std::sync::Arc;
+
+        use crate::consensus::net;
+        use crate::engine::{System, run_blocking};
 
         let directory = tempfile::tempdir().unwrap();
         let store = crate::Store::builder().dir(directory.path()).listen("127.0.0.1:0").open().unwrap();
@@ -267,9 +242,11 @@ mod tests {
         let resolver = net::Resolver::fixed(move |_| all.clone());
         let config = net::NetConfig { resolver, handshake_timeout, ..net::NetConfig::new(Clock::instant) };
         let addresses = MemberAddresses { name: "new".to_owned(), ..MemberAddresses::default() };
-        let applicant = Applicant { addresses, secret: None, config, timeout: handshake_timeout };
-        let timeouts = Timeouts { handshake: handshake_timeout, response_min: RESPONSE_TIMEOUT_MIN };
-        let joined = applicant.join_at("all:1", true, Clock::deadline(handshake_timeout), timeouts);
+        let asker = Asker { host: Arc::new(System), secret: None, config };
+        let applicant = Applicant { addresses, asker, timeout: handshake_timeout };
+        let timeouts = Timeouts { handshake: handshake_timeout, response: RESPONSE_TIMEOUT_MIN };
+        let joined =
+            run_blocking(applicant.join_at("all:1", true, Clock::deadline(handshake_timeout), timeouts));
         assert_eq!(joined.ok().map(|identity| identity.cluster), Some(store.cluster().unwrap().id()));
     }
 }

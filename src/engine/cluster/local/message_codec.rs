@@ -6,9 +6,10 @@
 
 use crate::base::model::codec;
 use crate::base::model::ids::MemberId;
-use crate::consensus::net::{Endpoint, Priority};
+use crate::consensus::net::Priority;
 use crate::consensus::raft::{Envelope, Message};
 use crate::consensus::voters::Report;
+use crate::engine::cluster::host::Network;
 use crate::lineage::Greeting;
 use crate::state::replica::wire::{self, Extras};
 
@@ -19,7 +20,7 @@ const GREETING_PREFIX: [u8; 2] = [0, 2];
 
 /// Sends a Raft message and returns its size in bytes. Pass `extras` only if the peer understands them.
 /// Errors are ignored, because Raft tolerates lost messages.
-pub(crate) fn send(endpoint: &Endpoint, envelope: &Envelope, extras: Option<Extras>) -> usize {
+pub(crate) fn send(endpoint: &dyn Network, envelope: &Envelope, extras: Option<Extras>) -> usize {
     let priority = match &envelope.message {
         Message::SnapshotChunk { .. } => Priority::Bulk,
         message if message.bypasses_queue() => Priority::Urgent,
@@ -40,7 +41,7 @@ pub(crate) fn decode(bytes: &[u8], from: MemberId, to: MemberId) -> Option<(Enve
 
 /// Tells a peer how many voters this member is configured for, and whether it wants to be one. Errors are
 /// ignored, because a fresh report is sent on every new connection.
-pub(crate) fn send_report(endpoint: &Endpoint, to: MemberId, report: &Report) {
+pub(crate) fn send_report(endpoint: &dyn Network, to: MemberId, report: &Report) {
     let _ = endpoint.send(to, Priority::Urgent, encode_report(report));
 }
 
@@ -58,7 +59,7 @@ pub(crate) fn decode_report(bytes: &[u8]) -> Option<Report> {
 
 /// Sends a greeting, the summary of our data that a peer checks before it accepts our Raft messages. No later
 /// message overtakes it, because it has the highest priority. Returns whether it was queued.
-pub(crate) fn send_greeting(endpoint: &Endpoint, to: MemberId, greeting: &Greeting) -> bool {
+pub(crate) fn send_greeting(endpoint: &dyn Network, to: MemberId, greeting: &Greeting) -> bool {
     let mut bytes = GREETING_PREFIX.to_vec();
     codec::encode_into(greeting, &mut bytes);
     endpoint.send(to, Priority::Urgent, bytes).is_ok()

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::config::{ClusterConfig, without_scheme};
+use super::host::Network;
 use super::join_protocol::{Addresses, OUTSIDER};
 use super::standing::Standing;
 use super::status::SharedStatus;
@@ -17,7 +18,7 @@ use super::status::health::Health;
 use super::status::replication_stats::StatsRecorder;
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::{LogIndex, MemberId};
-use crate::consensus::net::{Endpoint, SessionId};
+use crate::consensus::net::SessionId;
 use crate::consensus::raft::{Envelope, InitialMemberReply, Message};
 use crate::engine::clock::Clock;
 use crate::error::{Error, explain};
@@ -41,7 +42,7 @@ pub(crate) struct LocalMember {
     /// log, and that the event loop has yet to carry out.
     pub(crate) outputs: Vec<Output>,
     pub(crate) clock: Clock,
-    pub(crate) endpoint: Arc<Endpoint>,
+    pub(crate) endpoint: Arc<dyn Network>,
     pub(crate) status: Arc<SharedStatus>,
     pub(crate) requests: PendingRequests,
     pub(crate) health: Health,
@@ -75,7 +76,7 @@ impl LocalMember {
         replica: Replica,
         standing: Standing,
         clock: Clock,
-        endpoint: &Arc<Endpoint>,
+        endpoint: &Arc<dyn Network>,
         status: &Arc<SharedStatus>,
         cluster: &ClusterConfig,
     ) -> Self {
@@ -109,7 +110,7 @@ impl LocalMember {
 
     pub(crate) fn step_at(&mut self, now: ClockReading, input: Input) {
         self.replica.step(now, input, &mut self.outputs);
-        self.votes.note_membership(&self.endpoint, self.replica.raft());
+        self.votes.note_membership(&*self.endpoint, self.replica.raft());
     }
 
     /// Returns what this member tells others about itself.
@@ -238,7 +239,7 @@ impl LocalMember {
         // on request, so that it knows whether to join again.
         self.greet_if_due(envelope.to);
         if matches!(envelope.message, Message::Removed { .. }) {
-            self.votes.explain_removal(&self.endpoint, envelope.to);
+            self.votes.explain_removal(&*self.endpoint, envelope.to);
         }
 
         // Attach our current time, and a report on whether our log is full, if the peer's version understands
@@ -259,7 +260,7 @@ impl LocalMember {
             None
         };
 
-        let bytes = message_codec::send(&self.endpoint, envelope, extras);
+        let bytes = message_codec::send(&*self.endpoint, envelope, extras);
         self.stats.sent(envelope.to, &envelope.message, bytes, || clock.read().running);
     }
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use super::message_codec::{VERSION_WITH_VOTERS_REPORT, send_report};
 use crate::base::model::ids::{LogIndex, MemberId};
-use crate::consensus::net::Endpoint;
 use crate::consensus::raft::{Raft, Request};
 use crate::consensus::voters::{Intent, Report, Voters};
 use crate::engine::clock::Clock;
 use crate::engine::cluster::config::{ClusterConfig, TICK};
+use crate::engine::cluster::host::Network;
 use crate::engine::cluster::status::VoteStatus;
 
 /// The leader measures how long each member has been unreachable, in order to replace it. One tick adds at
@@ -78,7 +78,7 @@ impl Votes {
         self.usual_intent = Intent::Abstain;
     }
 
-    pub(crate) fn connected(&mut self, endpoint: &Endpoint, peer: MemberId, version: u16) {
+    pub(crate) fn connected(&mut self, endpoint: &dyn Network, peer: MemberId, version: u16) {
         self.disconnected(peer);
         let Some(voters) = &mut self.voters else { return };
         voters.connected(peer);
@@ -100,7 +100,7 @@ impl Votes {
         }
     }
 
-    pub(crate) fn receive(&mut self, endpoint: &Endpoint, peer: MemberId, report: Report) {
+    pub(crate) fn receive(&mut self, endpoint: &dyn Network, peer: MemberId, report: Report) {
         if report.count != self.status.count {
             self.status.disagreeing.insert(peer, report.count);
         }
@@ -114,13 +114,13 @@ impl Votes {
     /// Sets whether this member wants to vote, and tells the peers. [`Intent::Vote`] restores the configured
     /// intent, so a permanent learner keeps abstaining. [`Intent::Abstain`] does not override an earlier
     /// [`Intent::Leave`].
-    pub(crate) fn set_intent(&mut self, endpoint: &Endpoint, raft: &Raft, intent: Intent) {
+    pub(crate) fn set_intent(&mut self, endpoint: &dyn Network, raft: &Raft, intent: Intent) {
         self.status.intent =
             if intent == Intent::Vote { self.usual_intent } else { intent.max(self.intent()) };
         self.report_intent(endpoint, raft);
     }
 
-    fn report_intent(&mut self, endpoint: &Endpoint, raft: &Raft) {
+    fn report_intent(&mut self, endpoint: &dyn Network, raft: &Raft) {
         // A stopped member keeps its connections open, so it looks available. It reports that it does not
         // want to vote, so that the leader does not try to promote it.
         let intent = if raft.is_stopped() { self.intent().max(Intent::Abstain) } else { self.intent() };
@@ -135,7 +135,7 @@ impl Votes {
     /// Tells the peers about members that were just removed on request and not for being unreachable, because
     /// such members must not join again by themselves. Call this after each Raft step that can change the
     /// membership, before the messages of that step are sent.
-    pub(crate) fn note_membership(&mut self, endpoint: &Endpoint, raft: &Raft) {
+    pub(crate) fn note_membership(&mut self, endpoint: &dyn Network, raft: &Raft) {
         if self.voters.as_mut().is_some_and(|voters| voters.note_membership(raft)) {
             self.report(endpoint, &self.report_recipients);
         }
@@ -143,7 +143,7 @@ impl Votes {
 
     /// Tells `peer`, which is about to learn that it was removed from the cluster, whether someone requested
     /// that. It joins again by itself only if it was removed for being unreachable.
-    pub(crate) fn explain_removal(&self, endpoint: &Endpoint, peer: MemberId) {
+    pub(crate) fn explain_removal(&self, endpoint: &dyn Network, peer: MemberId) {
         self.report(endpoint, self.report_recipients.get(&peer));
     }
 
@@ -153,7 +153,7 @@ impl Votes {
         self.voters.as_ref()?.requested_removal(member)
     }
 
-    fn report<'a>(&self, endpoint: &Endpoint, peers: impl IntoIterator<Item = &'a MemberId>) {
+    fn report<'a>(&self, endpoint: &dyn Network, peers: impl IntoIterator<Item = &'a MemberId>) {
         let Some(report) = self.voters.as_ref().map(Voters::report) else { return };
         for peer in peers {
             send_report(endpoint, *peer, &report);
@@ -162,7 +162,7 @@ impl Votes {
 
     /// Updates how long other members have been absent. If this member is the leader and the membership
     /// should change, returns the request to pass to Raft.
-    pub(crate) fn tick(&mut self, endpoint: &Endpoint, raft: &Raft, clock: &Clock) -> Option<Request> {
+    pub(crate) fn tick(&mut self, endpoint: &dyn Network, raft: &Raft, clock: &Clock) -> Option<Request> {
         self.report_intent(endpoint, raft);
         let voters = self.voters.as_mut()?;
         let now = clock.read().running;

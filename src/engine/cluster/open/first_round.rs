@@ -8,10 +8,10 @@ use crate::base::model::entry::LogPosition;
 use crate::base::model::ids::MemberId;
 use crate::consensus::raft::InitialMemberReply;
 use crate::engine::clock::Clock;
-use crate::engine::cluster::config::ClusterConfig;
+use crate::engine::cluster::asker::Asker;
 use crate::engine::cluster::discovery::{InitialMemberMemory, Prober};
 use crate::engine::cluster::standing::Standing;
-use crate::error::Error;
+use crate::engine::cluster::wait::receive;
 use crate::lineage::{Decision, OwnState, Reply, Target, decide, founder_replies};
 use crate::state::replica::Replica;
 
@@ -31,13 +31,13 @@ impl FirstRound {
     /// Probes the members listed in the config and in the stored membership, and the servers at
     /// `further_addresses`. Returns what this member should do next, and what it learned about the other
     /// initial members.
-    pub(super) fn run(
+    pub(super) async fn run(
         replica: &Replica,
         standing: &mut Standing,
-        cluster: &ClusterConfig,
+        asker: Asker,
         further_addresses: &[String],
-    ) -> Result<(Decision, Self), Error> {
-        let prober = Prober::new(cluster.net_secret()?, &cluster.net());
+    ) -> (Decision, Self) {
+        let prober = Prober::new(asker);
         let own = standing.own_state(replica, |_| false);
         let member = own.profile.member;
 
@@ -50,7 +50,7 @@ impl FirstRound {
             // our directory is a copy of a running member's.
             Target::add_all(&mut targets, &stored.addresses);
         }
-        let mut replies = ask(&prober, &own, targets.clone());
+        let mut replies = ask(&prober, &own, targets.clone()).await;
 
         let mut round = Self::default();
         if own.is_bootstrapping {
@@ -69,14 +69,14 @@ impl FirstRound {
                     Target::add_all(&mut targets, addresses);
                 }
             }
-            replies.extend(ask(&prober, &own, targets.split_off(asked)));
+            replies.extend(ask(&prober, &own, targets.split_off(asked)).await);
         }
 
         for reply in &replies {
             standing.phases.note_reply(&own.profile, reply);
         }
         let own = standing.own_state(replica, |_| false);
-        Ok((decide(&own, &standing.config, &replies), round))
+        (decide(&own, &standing.config, &replies), round)
     }
 
     /// Whether an initial member has replied that the cluster has started.
@@ -90,17 +90,21 @@ impl FirstRound {
 
 /// Asks the servers at `targets` to describe their cluster and data. Usually returns only the replies that arrive
 /// within [`REPLIES_TIMEOUT`].
-fn ask(prober: &Prober, own: &OwnState, targets: Vec<Target>) -> Vec<Reply> {
+async fn ask(prober: &Prober, own: &OwnState, targets: Vec<Target>) -> Vec<Reply> {
     let receiver = prober.ask(own.clone(), targets);
     let deadline = Clock::deadline(REPLIES_TIMEOUT);
-    let mut replies: Vec<_> =
-        std::iter::from_fn(|| receiver.recv_timeout(Clock::until(deadline)).ok()).collect();
+    let mut replies = Vec::new();
+    while let Some(reply) = receive(&receiver, Clock::until(deadline)).await {
+        replies.push(reply);
+    }
 
     // If the start depends on whether some cluster has a leader, wait for the slow answers too.
     let has_conflict =
         replies.iter().filter_map(Reply::profile).any(|peer| peer.conflict_for(&own.profile.data).is_some());
     if own.is_unused_restore || (has_conflict && !own.is_bootstrapping) {
-        replies.extend(receiver);
+        while let Some(reply) = receive(&receiver, Duration::MAX).await {
+            replies.push(reply);
+        }
     }
     replies
 }

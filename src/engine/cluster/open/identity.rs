@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::listen::configured_addresses;
+use super::addresses::configured_addresses;
 use crate::base::model::entry::{EntryId, HardState, MemberAddresses, Membership};
 use crate::base::model::ids::{ClusterId, MemberId, Term};
 use crate::base::options::DIR;

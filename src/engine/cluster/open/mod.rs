@@ -13,21 +13,24 @@
 //! directory that was opened by mistake keeps its data, and a copy of a directory does not displace the
 //! member that is running. The member asks again once it listens: see [`discovery`](super::discovery).
 
+mod addresses;
 mod first_round;
 mod identity;
-mod listen;
 mod start;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use super::ClusterEngine;
+use super::asker::Asker;
 use super::config::ClusterConfig;
+use super::driver::threads::RunMember;
+use super::host::Host;
 use super::join::request::JoinFailure;
 use super::standing::Standing;
 use super::status::ClusterStatus;
+use super::wait::sleep;
 use crate::base::model::entry::MemberAddresses;
 use crate::base::options::DIR;
 use crate::consensus::raft::is_initial_member;
@@ -48,7 +51,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 impl ClusterEngine {
     /// Starts the member whose data is on `disk`. The data may be stale until [`ClusterEngine::catch_up`]
     /// returns.
-    pub(crate) fn open_on(
+    pub(crate) async fn open_on(
+        host: &Arc<dyn Host>,
+        run: &RunMember<'_>,
         disk: Arc<dyn Disk>,
         config: StoreConfig,
         cluster: &ClusterConfig,
@@ -64,9 +69,9 @@ impl ClusterEngine {
         };
 
         let deadline = Clock::deadline(cluster.retries_for().unwrap_or_default());
-        let mut opener = MemberOpener { disk, config, cluster, deadline, cluster_known_at: None };
+        let mut opener = MemberOpener { host, run, disk, config, cluster, deadline, cluster_known_at: None };
         loop {
-            let reason = match opener.attempt()? {
+            let reason = match opener.attempt().await? {
                 OpenAttempt::Started(engine) => return Ok(engine),
                 OpenAttempt::Waiting(reason) => reason,
             };
@@ -74,13 +79,15 @@ impl ClusterEngine {
                 return Err(Error::NotJoined { why: reason.to_string() });
             }
             cluster.report_wait(&reason);
-            thread::sleep(RETRY_PAUSE);
+            sleep(RETRY_PAUSE).await;
         }
     }
 }
 
 /// The state that is kept between attempts to start a member.
 struct MemberOpener<'a> {
+    host: &'a Arc<dyn Host>,
+    run: &'a RunMember<'a>,
     disk: Arc<dyn Disk>,
     config: StoreConfig,
     cluster: &'a ClusterConfig,
@@ -105,7 +112,7 @@ impl MemberOpener<'_> {
         Clock::until(self.deadline).is_zero() || self.cluster.is_open_cancelled.load(Ordering::Relaxed)
     }
 
-    fn attempt(&mut self) -> Result<OpenAttempt, Error> {
+    async fn attempt(&mut self) -> Result<OpenAttempt, Error> {
         let cluster = self.cluster;
         let existing = existing_member(&self.disk, cluster)?;
         if existing.is_some() {
@@ -121,17 +128,17 @@ impl MemberOpener<'_> {
         let (configured, configured_mode) = initial_members(cluster, &MemberAddresses::default());
         match existing {
             Some(identity) if is_initial_member(identity.member) => {
-                self.ask_and_start(identity, configured_mode)
+                self.ask_and_start(identity, configured_mode).await
             }
-            Some(identity) => self.ask_and_start(identity, StartMode::Join),
-            None if !cluster.join.is_empty() => self.join(&cluster.join),
+            Some(identity) => self.ask_and_start(identity, StartMode::Join).await,
+            None if !cluster.join.is_empty() => self.join(&cluster.join).await,
             None if matches!(configured_mode, StartMode::Bootstrap(_)) => {
-                self.ask_and_start(configured, configured_mode)
+                self.ask_and_start(configured, configured_mode).await
             }
             None => {
                 // Bind first, because the initial membership of a cluster of one must contain the actual port.
-                let net = BoundListeners::bind(cluster)?;
-                if let Some(identity) = self.join_if_running(&net)? {
+                let net = BoundListeners::bind(self.host, cluster)?;
+                if let Some(identity) = self.join_if_running(&net).await? {
                     return self.start_joined(identity, net);
                 }
                 let (identity, mode) = initial_members(cluster, &net.addresses);
@@ -157,12 +164,13 @@ impl MemberOpener<'_> {
 
     /// Reads the directory and compares its data with the peers. Then starts the member, joins the cluster as
     /// a new member, waits, or fails.
-    fn ask_and_start(&mut self, identity: Identity, mode: StartMode) -> Result<OpenAttempt, Error> {
+    async fn ask_and_start(&mut self, identity: Identity, mode: StartMode) -> Result<OpenAttempt, Error> {
         let (unopened, mut standing) = self.read(identity, mode)?;
         let is_bootstrapping = unopened.replica().raft().is_bootstrapping();
         let known_at = self.cluster_known_at.as_slice();
+        let asker = Asker::new(self.host, self.cluster)?;
         let (decision, first_round) =
-            FirstRound::run(unopened.replica(), &mut standing, self.cluster, known_at)?;
+            FirstRound::run(unopened.replica(), &mut standing, asker, known_at).await;
 
         match decision {
             Decision::Retire(reason) => {
@@ -176,20 +184,21 @@ impl MemberOpener<'_> {
                 }
                 Err(self.error_for(&reason))
             }
-            Decision::Join(addresses) => self.join(&addresses),
+            Decision::Join(addresses) => self.join(&addresses).await,
             Decision::Wait(reason) if is_bootstrapping => Ok(OpenAttempt::Waiting(reason)),
             Decision::Bootstrap(_) | Decision::Serve | Decision::Wait(_) => {
-                let net = BoundListeners::bind(self.cluster)?;
+                let net = BoundListeners::bind(self.host, self.cluster)?;
                 let engine = start(
                     self.open_log(unopened)?,
                     standing,
                     first_round,
                     net,
+                    self.run,
                     self.config.clone(),
                     self.cluster,
                 )?;
                 if is_bootstrapping && self.cluster.waits_for_peers().is_some() {
-                    return Ok(self.wait_for_founders(engine));
+                    return Ok(self.wait_for_founders(engine).await);
                 }
                 Ok(OpenAttempt::Started(engine))
             }
@@ -197,9 +206,9 @@ impl MemberOpener<'_> {
     }
 
     /// Asks the members at `addresses` to add this one, and starts it with the identity that it gets.
-    fn join(&self, addresses: &[String]) -> Result<OpenAttempt, Error> {
-        let net = BoundListeners::bind(self.cluster)?;
-        let identity = match net.applicant(self.cluster).join(addresses) {
+    async fn join(&self, addresses: &[String]) -> Result<OpenAttempt, Error> {
+        let net = BoundListeners::bind(self.host, self.cluster)?;
+        let identity = match net.applicant(self.cluster).join(addresses).await {
             Ok(identity) => identity,
             Err(JoinFailure { why, is_final: false }) if self.cluster.retries_for().is_some() => {
                 return Ok(OpenAttempt::Waiting(WaitReason::NotAdded(why)));
@@ -211,12 +220,12 @@ impl MemberOpener<'_> {
 
     /// Asks to join at the addresses in [`ClusterConfig::join_if_running`]. Returns `None` if nobody responds.
     /// A refusal is an error, because it shows that a cluster exists.
-    fn join_if_running(&self, net: &BoundListeners) -> Result<Option<Identity>, Error> {
+    async fn join_if_running(&self, net: &BoundListeners) -> Result<Option<Identity>, Error> {
         let addresses = &self.cluster.join_if_running;
         if addresses.iter().all(|address| net.addresses.peer_addresses.contains(address)) {
             return Ok(None);
         }
-        match net.applicant(self.cluster).join(addresses) {
+        match net.applicant(self.cluster).join(addresses).await {
             Ok(identity) => Ok(Some(identity)),
             Err(JoinFailure { is_final: false, .. }) => Ok(None),
             Err(refusal) => Err(refusal.into()),
@@ -244,6 +253,7 @@ impl MemberOpener<'_> {
             standing,
             FirstRound::default(),
             net,
+            self.run,
             self.config.clone(),
             self.cluster,
         )?;
@@ -280,10 +290,10 @@ impl MemberOpener<'_> {
     }
 
     /// Waits until all other initial members have replied. The member runs meanwhile, so that it can reply to them.
-    fn wait_for_founders(&mut self, engine: Arc<ClusterEngine>) -> OpenAttempt {
+    async fn wait_for_founders(&mut self, engine: Arc<ClusterEngine>) -> OpenAttempt {
         let reason = loop {
             let has_all_replies = |status: &ClusterStatus| status.bootstrap_waiting_for.is_empty();
-            engine.status().wait_for(Clock::deadline(RETRY_PAUSE).min(self.deadline), has_all_replies);
+            let _ = engine.wait_for(RETRY_PAUSE.min(Clock::until(self.deadline)), has_all_replies).await;
             let status = engine.status().get();
             if let Some(stop) = &status.stopped
                 && stop.kind() == StopKind::MustRejoin
@@ -299,7 +309,7 @@ impl MemberOpener<'_> {
             }
             self.cluster.report_wait(&reason);
         };
-        engine.close();
+        engine.close_in_steps().await;
         OpenAttempt::Waiting(reason)
     }
 

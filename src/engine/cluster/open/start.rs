@@ -2,31 +2,32 @@
 //! cluster.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crossbeam_channel::unbounded;
+use crossbeam_channel::{bounded, unbounded};
 use parking_lot::Mutex;
 
+use super::addresses::own_addresses;
 use super::first_round::FirstRound;
-use super::listen::{listen, own_addresses};
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::MemberId;
-use crate::base::os::threads::spawn;
-use crate::consensus::net::{self, Endpoint, LocalIdentity, Secret};
+use crate::base::options::LISTEN;
+use crate::consensus::net::{self, LocalIdentity};
 use crate::consensus::raft::InitialMemberReply;
 use crate::consensus::wal::WalConfig;
 use crate::engine::clock::Clock;
 use crate::engine::cluster::ClusterEngine;
-use crate::engine::cluster::config::ClusterConfig;
+use crate::engine::cluster::asker::Asker;
+use crate::engine::cluster::config::{ClusterConfig, without_scheme};
 use crate::engine::cluster::discovery::{Discovery, Prober};
 use crate::engine::cluster::driver::Driver;
-use crate::engine::cluster::driver::events::WakeSignal;
+use crate::engine::cluster::driver::events::{WakeSignal, Workers};
 use crate::engine::cluster::driver::forwarded::ForwardedWrites;
 use crate::engine::cluster::driver::publish::Publisher;
 use crate::engine::cluster::driver::pulse::Pulse;
-use crate::engine::cluster::driver::threads::{EventQueue, run_ticks, serve_slow_watchers, start_workers};
+use crate::engine::cluster::driver::threads::{EventQueue, RunMember, StartedMember};
+use crate::engine::cluster::host::{Host, Listener};
 use crate::engine::cluster::join::request::Applicant;
 use crate::engine::cluster::join::{JoinState, Rejoin, is_demoted};
 use crate::engine::cluster::local::LocalMember;
@@ -40,34 +41,36 @@ use crate::state::replica::{self, Input, Output, Replica, UnopenedReplica};
 
 /// The bound sockets of a member that is about to start, with its addresses and its network config.
 pub(super) struct BoundListeners {
-    /// The sockets on which peers connect. There is at least one.
-    listeners: Vec<TcpListener>,
-    secret: Option<Secret>,
-    config: net::NetConfig,
+    listener: Box<dyn Listener>,
+    asker: Asker,
     pub(super) addresses: MemberAddresses,
 }
 
 impl BoundListeners {
-    pub(super) fn bind(cluster: &ClusterConfig) -> Result<Self, Error> {
-        let secret = cluster.net_secret()?;
-        let config = cluster.net();
-        let listeners = listen(cluster)?;
-        let addresses = own_addresses(cluster, &listeners[0])?;
+    pub(super) fn bind(host: &Arc<dyn Host>, cluster: &ClusterConfig) -> Result<Self, Error> {
+        let asker = Asker::new(host, cluster)?;
+        let wanted = cluster.listen.iter().chain(&cluster.also_listen);
+        let wanted: Vec<_> = wanted.map(|address| without_scheme(address)).collect();
+        let listener = host.listen(&wanted).map_err(|(address, source)| {
+            Error::invalid_option(LISTEN, format!("cannot be {address}: {source}"))
+        })?;
+        let addresses = own_addresses(cluster, listener.addresses()[0])?;
 
         // A listener that other machines can reach may be refused if peers are not authenticated. Check that
         // before joining, because a member that is added and then fails this check would remain in the
         // membership without ever running.
-        for listener in &listeners {
-            net::check(listener, config.may_listen_beyond_loopback(secret.as_ref()))?;
+        for &address in listener.addresses() {
+            net::check_address(address, asker.config.may_listen_beyond_loopback(asker.secret.as_ref()))?;
         }
-        Ok(Self { listeners, secret, config, addresses })
+        Ok(Self { listener, asker, addresses })
     }
 
     pub(super) fn applicant(&self, cluster: &ClusterConfig) -> Applicant {
-        let addresses = self.addresses.clone();
-        let secret = self.secret.clone();
-        let config = self.config.clone();
-        Applicant { addresses, secret, config, timeout: cluster.request_timeout }
+        Applicant {
+            addresses: self.addresses.clone(),
+            asker: self.asker.clone(),
+            timeout: cluster.request_timeout,
+        }
     }
 }
 
@@ -95,6 +98,7 @@ pub(super) fn start(
     mut standing: Standing,
     first_round: FirstRound,
     net: BoundListeners,
+    run: &RunMember<'_>,
     config: StoreConfig,
     cluster: &ClusterConfig,
 ) -> Result<Arc<ClusterEngine>, Error> {
@@ -102,14 +106,14 @@ pub(super) fn start(
     // So keep what this member needs in order to join again while it runs.
     let has_automatic_voters = cluster.voters.is_some();
     let applicant = if has_automatic_voters { Some(net.applicant(cluster)) } else { None };
-    let BoundListeners { mut listeners, secret, config: net_config, addresses } = net;
+    let BoundListeners { listener, asker, addresses } = net;
     let identity = replica.identity();
     let is_demoted = !has_automatic_voters && is_demoted(&*standing.disk)?;
     let cluster = &ClusterConfig { stays_learner: cluster.stays_learner || is_demoted, ..cluster.clone() };
     let is_bootstrapping = replica.raft().is_bootstrapping();
     let cluster_existed =
         !is_bootstrapping || standing.config.waits_for_peers || first_round.has_found_running_cluster();
-    let discovery = Discovery::new(Prober::new(secret.clone(), &net_config), first_round.founders, cluster);
+    let discovery = Discovery::new(Prober::new(asker.clone()), first_round.founders, cluster);
     standing.addresses.clone_from(&addresses.peer_addresses);
     if is_bootstrapping {
         // A starting member normally serves no clients until it has checked that its data does not conflict
@@ -127,27 +131,21 @@ pub(super) fn start(
     let (tick_thread, wake) = WakeSignal::new();
     let event_queue = EventQueue::new(event_sender, tick_thread.clone());
     let notified = Arc::clone(&event_queue);
-    let first = listeners.remove(0);
-    let (mut endpoint, peer_events) =
-        Endpoint::start(first, local, secret, net_config, move || notified.run_pending())?;
-    for listener in listeners {
-        endpoint.also_listen(listener)?;
-    }
+    let address = listener.addresses()[0];
+    let on_events = Box::new(move || notified.run_pending());
+    let (endpoint, peer_events) = listener.start(local, asker.secret, asker.config, on_events)?;
 
-    let endpoint = Arc::new(endpoint);
-    let mut threads = Vec::new();
-    let no_thread = |source| Error::NoThread { source };
-    let workers = start_workers(&event_queue, &endpoint, &mut threads).map_err(no_thread)?;
-    threads.push(serve_slow_watchers(replica.state()).map_err(no_thread)?);
-    let pulse = Pulse::start(&endpoint, cluster, &mut threads).map_err(no_thread)?;
+    let (sync_sender, syncs) = unbounded();
+    let (job_sender, jobs) = unbounded();
+    let (pulse, pulse_sender) = Pulse::new(cluster.heartbeat);
+    let (is_running, ended) = bounded(0);
 
     let mut status = initial_status(&replica, cluster.stays_learner);
     status.is_checking_peers = standing.phases.is_starting();
     let status = Arc::new(SharedStatus::new(status));
     status.set_applied(replica.applied());
 
-    // Assemble the state of the member's event loop (the driver), and hand it to the thread that drives the
-    // timer ticks.
+    // Assemble the state of the member's event loop (the driver).
     let peer_addresses = addresses.peer_addresses.clone();
     let shared = Shared::new(identity, config, clock, replica.state());
     let next_latch = Arc::default();
@@ -164,7 +162,7 @@ pub(super) fn start(
         shared: Arc::clone(&shared),
         events,
         peer_events,
-        workers,
+        workers: Workers { syncs: sync_sender, jobs: job_sender },
         tick_thread,
         forwarded: ForwardedWrites::new(&shared.admission),
         join: JoinState::new(addresses, cluster),
@@ -179,11 +177,25 @@ pub(super) fn start(
         last_commit,
         first_read_at: None,
         is_last_commit_recorded: true,
+        _is_running: is_running,
     });
     driver.start();
-    let queue = Arc::clone(&event_queue);
-    let run = move || run_ticks(driver, &queue, &wake);
-    threads.insert(0, spawn("spinney-core", run).map_err(no_thread)?);
+    event_queue.start(driver);
+
+    let member = StartedMember {
+        event_queue: Arc::clone(&event_queue),
+        network: Arc::clone(&endpoint),
+        state: Arc::clone(&shared.state),
+        wake,
+        syncs,
+        jobs,
+        pulse: pulse_sender,
+    };
+    let threads = run(member).map_err(|source| {
+        event_queue.close();
+        shared.state.close();
+        Error::NoThread { source }
+    })?;
 
     Ok(Arc::new(ClusterEngine {
         shared,
@@ -191,6 +203,8 @@ pub(super) fn start(
         next_latch,
         status,
         endpoint,
+        address,
+        ended,
         request_timeout: cluster.request_timeout,
         replace_after: if has_automatic_voters { Some(cluster.replace_after()) } else { None },
         peer_addresses,

@@ -474,15 +474,13 @@ impl SharedStatus {
         self.changed.notify_all();
     }
 
-    /// Waits until `condition` holds. Returns false if it does not hold at `deadline`.
-    pub(crate) fn wait_for(&self, deadline: Instant, condition: impl Fn(&ClusterStatus) -> bool) -> bool {
+    /// Waits until `condition` holds. Returns false if it does not hold after `timeout`.
+    pub(super) fn wait_for(&self, timeout: Duration, condition: impl Fn(&ClusterStatus) -> bool) -> bool {
         let mut cluster = self.cluster.lock();
-        while !condition(&cluster) {
-            if self.changed.wait_until(&mut cluster, deadline).timed_out() {
-                return condition(&cluster);
-            }
+        if !timeout.is_zero() {
+            self.changed.wait_while_for(&mut cluster, |cluster| !condition(cluster), timeout);
         }
-        true
+        condition(&cluster)
     }
 
     pub(super) fn set_counters(&self, pending_requests: usize, replica: &Replica) {

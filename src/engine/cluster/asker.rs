@@ -1,0 +1,75 @@
+//! [`Asker`]: sends the questions of the [join protocol](super::join_protocol) to other servers.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::config::{ClusterConfig, without_scheme};
+use super::host::{Host, Question};
+use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
+use crate::base::model::codec;
+use crate::consensus::net::{NetConfig, NetError, Responder, Secret};
+
+/// Who has answered, and the response if this version understands it.
+pub(super) type Answer = (Responder, Option<JoinResponse>);
+
+/// How long a question waits.
+#[derive(Clone, Copy)]
+pub(super) struct Timeouts {
+    pub(super) handshake: Duration,
+    pub(super) response: Duration,
+}
+
+/// Everything that a server needs to contact others, whether it is a member or not.
+#[derive(Clone)]
+pub(super) struct Asker {
+    pub(super) host: Arc<dyn Host>,
+    pub(super) secret: Option<Secret>,
+    pub(super) config: NetConfig,
+}
+
+impl Asker {
+    pub(super) fn new(host: &Arc<dyn Host>, cluster: &ClusterConfig) -> Result<Self, NetError> {
+        Ok(Self { host: Arc::clone(host), secret: cluster.net_secret()?, config: cluster.net() })
+    }
+
+    /// Returns the IP addresses of `address`. One name may stand for all servers of a service.
+    pub(super) fn resolve(&self, address: &str) -> Result<Vec<SocketAddr>, NetError> {
+        self.config.resolver.resolve(without_scheme(address), self.config.connect_timeout, self.config.clock)
+    }
+
+    /// Returns the timeouts of a question that is answered from memory, and so waits for no commit.
+    pub(super) fn quickly(&self) -> Timeouts {
+        Timeouts { handshake: self.config.handshake_timeout, response: self.config.handshake_timeout }
+    }
+
+    /// Asks the server at `candidate`, one of the IP addresses of `address`.
+    pub(super) async fn ask(
+        &self,
+        address: &str,
+        candidate: SocketAddr,
+        timeouts: Timeouts,
+        question_for: &(dyn Fn(Responder) -> JoinQuestion + Sync),
+    ) -> Result<Answer, NetError> {
+        let request_for = |responder| codec::encode(&JoinMessage::new(question_for(responder)));
+        let question = Question {
+            address: without_scheme(address),
+            candidate,
+            request_for: &request_for,
+            secret: self.secret.as_ref(),
+            config: NetConfig {
+                handshake_timeout: timeouts.handshake,
+                join_timeout: timeouts.response,
+                ..self.config.clone()
+            },
+        };
+        let (responder, response) = self.host.ask(question).await?;
+        Ok((responder, codec::decode(&response).ok()))
+    }
+
+    /// Runs `task` beside the caller, so that a slow address delays nothing else.
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
+        self.host.spawn("spinney-ask", Box::pin(task))
+    }
+}

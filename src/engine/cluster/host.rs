@@ -1,0 +1,105 @@
+//! [`Host`]: the sockets and threads that a member gets from its machine. `system` has the real ones, and a simulation
+//! brings its own, as it does for the [`Disk`](crate::consensus::wal::Disk).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use crossbeam_channel::Receiver;
+
+use crate::base::model::ids::MemberId;
+use crate::consensus::net::{
+    Event, LocalIdentity, NetConfig, NetError, PeerTls, Priority, RefusedConnection, RejectedConnections,
+    Responder, Secret, SendError,
+};
+
+/// Steps that may wait in between.
+pub type Task<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// A request to a server that need not be a peer.
+pub struct Question<'a> {
+    /// The server's address, as it was configured or published.
+    pub address: &'a str,
+    /// The one of its IP addresses that is asked.
+    pub candidate: SocketAddr,
+    /// Returns the request, once the handshake has shown who answers.
+    pub request_for: &'a (dyn Fn(Responder) -> Vec<u8> + Sync),
+    /// The cluster's secret.
+    pub secret: Option<&'a Secret>,
+    /// The timeouts, and TLS.
+    pub config: NetConfig,
+}
+
+/// The machine on which a member runs.
+pub trait Host: Send + Sync {
+    /// Listens at `addresses`, of which there is at least one. An error names the one that has failed.
+    fn listen(&self, addresses: &[&str]) -> Result<Box<dyn Listener>, (String, io::Error)>;
+
+    /// Sends a question, and returns who has answered, and what.
+    fn ask<'a>(&'a self, question: Question<'a>) -> Task<'a, Result<(Responder, Vec<u8>), NetError>>;
+
+    /// Runs `task` beside the caller. Nobody joins it, so its own timeouts must end it.
+    fn spawn(&self, name: &str, task: Task<'static, ()>) -> io::Result<()>;
+}
+
+/// Sockets that take connections, but do not answer yet.
+pub trait Listener {
+    /// Returns the addresses of the sockets, beginning with the first one that was asked for.
+    fn addresses(&self) -> &[SocketAddr];
+
+    /// Begins to answer as `local`. After each event that it puts into the channel, the network calls `on_events`.
+    fn start(
+        self: Box<Self>,
+        local: LocalIdentity,
+        secret: Option<Secret>,
+        config: NetConfig,
+        on_events: Box<dyn Fn() + Send + Sync>,
+    ) -> Result<(Arc<dyn Network>, Receiver<Event>), NetError>;
+}
+
+/// A member's connections to its peers. The methods of [`Endpoint`](crate::consensus::net::Endpoint) with the same
+/// names have the details.
+pub trait Network: Send + Sync {
+    /// Queues a message for a peer.
+    fn send(&self, to: MemberId, priority: Priority, message: Vec<u8>) -> Result<(), SendError>;
+
+    /// Sets the peers to dial, and disconnects those that are no longer among them.
+    fn set_members(&self, peers: &BTreeMap<MemberId, Vec<String>>, learners: &BTreeSet<MemberId>);
+
+    /// Closes all connections, and continues under another identity.
+    fn set_identity(&self, local: LocalIdentity);
+
+    /// Dials one of the learners that have been unreachable for a while.
+    fn redial_learner(&self);
+
+    /// Refuses peers with an older protocol from now on.
+    fn require_version(&self, version: u16);
+
+    /// Records that a peer has violated the protocol.
+    fn count_bad_message(&self, from: MemberId, what: &str);
+
+    /// Returns why the latest attempt to connect to `member` was refused.
+    fn refused_connection(&self, member: MemberId) -> Option<RefusedConnection>;
+
+    /// Returns why no snapshot can be sent to `member`.
+    fn bulk_error(&self, member: MemberId) -> Option<String>;
+
+    /// Whether a peer has refused this process, because it has seen a newer one of the same member.
+    fn has_later_boot(&self) -> bool;
+
+    /// Returns the connections and messages that were rejected.
+    fn rejected(&self) -> Vec<RejectedConnections>;
+
+    /// Returns the options of TLS, if the members use it.
+    fn tls(&self) -> Option<&PeerTls>;
+
+    /// Closes all connections.
+    fn stop(&self);
+
+    /// Returns the scheme of peer URLs.
+    fn url_scheme(&self) -> &'static str {
+        if self.tls().is_some() { "https" } else { "http" }
+    }
+}

@@ -1,0 +1,58 @@
+//! Waiting, in a way that a simulation can step.
+//!
+//! Opening, joining, probing and changing the members are sequences of steps with waits between them. They are written
+//! as `async` functions, so that the compiler turns them into states. They need no runtime: in a real process, each
+//! wait blocks its thread, and the future is ready when it is first polled. Only under a simulated clock does a wait
+//! return to the simulation, which polls again later.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError};
+
+use crate::engine::clock::Clock;
+use crate::engine::simulated::surroundings;
+
+/// Runs `steps` to their end, and blocks this thread while they wait.
+pub(crate) fn run_blocking<T>(steps: impl Future<Output = T>) -> T {
+    match pin!(steps).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => panic!("a simulation must poll a call that waits"),
+    }
+}
+
+/// Waits up to `timeout` for a result of `attempt`, which must block for as long as it is told unless it has one.
+pub(super) async fn wait<T>(timeout: Duration, mut attempt: impl FnMut(Duration) -> Option<T>) -> Option<T> {
+    let deadline = Clock::deadline(timeout);
+    if surroundings().is_none() {
+        return attempt(Clock::until(deadline));
+    }
+    poll_fn(|_| match attempt(Duration::ZERO) {
+        None if !Clock::until(deadline).is_zero() => Poll::Pending,
+        result => Poll::Ready(result),
+    })
+    .await
+}
+
+pub(super) async fn sleep(time: Duration) {
+    let sleep = |time| {
+        std::thread::sleep(time);
+        None::<()>
+    };
+    wait(time, sleep).await;
+}
+
+/// Returns the next message, or `None` after `timeout` or once all senders are gone.
+pub(super) async fn receive<T>(receiver: &Receiver<T>, timeout: Duration) -> Option<T> {
+    let attempt = |time| match receiver.try_recv() {
+        Err(TryRecvError::Empty) if time == Duration::ZERO => None,
+        Err(TryRecvError::Empty) => match receiver.recv_timeout(time) {
+            Err(RecvTimeoutError::Timeout) => None,
+            received => Some(received.ok()),
+        },
+        received => Some(received.ok()),
+    };
+    wait(timeout, attempt).await.flatten()
+}

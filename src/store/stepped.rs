@@ -1,0 +1,49 @@
+//! The calls of a member that wait, as futures for a simulation. The public calls run the same futures, and block.
+
+use std::sync::Arc;
+
+use super::builder::start_member;
+use super::{Builder, Cluster, Store};
+use crate::base::model::ids::MemberId;
+use crate::consensus::raft::Change;
+use crate::consensus::wal::Disk;
+use crate::engine::SteppedMember;
+use crate::engine::host::Host;
+use crate::error::Error;
+use crate::lineage::WaitReason;
+
+/// Starts a member like [`Builder::open`], but does not wait until it has caught up. `run` gets the member in place of
+/// threads, once for each attempt that comes so far. `on_wait` is told what the opening waits for.
+pub async fn start(
+    host: Arc<dyn Host>,
+    disk: Arc<dyn Disk>,
+    builder: Builder,
+    run: impl Fn(SteppedMember),
+    on_wait: impl Fn(&WaitReason) + Send + Sync + 'static,
+) -> Result<Store, Error> {
+    let run = |member| {
+        run(SteppedMember::new(member));
+        Ok(Vec::new())
+    };
+    start_member(&host, &run, disk, builder.on_wait(on_wait)).await
+}
+
+/// The rest of [`Builder::open`].
+pub async fn catch_up(cluster: &Cluster) -> Result<(), Error> {
+    cluster.engine.catch_up().await
+}
+
+/// Like [`Cluster::add`] and its siblings. Returns the id of an added member.
+pub async fn change(cluster: &Cluster, change: Change) -> Result<Option<MemberId>, Error> {
+    cluster.change(change).await
+}
+
+/// Like [`Cluster::leave`].
+pub async fn leave(cluster: &Cluster) -> Result<(), Error> {
+    cluster.hand_over_and_leave().await
+}
+
+/// Like [`Store::close`].
+pub async fn close(cluster: &Cluster) {
+    cluster.engine.close_in_steps().await;
+}
