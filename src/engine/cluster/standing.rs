@@ -62,6 +62,12 @@ impl Standing {
         self.has_stopped
     }
 
+    /// Whether this is the first start of a restored or recovered directory, and a peer may still refuse it. The member
+    /// must not begin a term yet, because the directory would then count as used at the next start.
+    pub(super) fn may_be_refused(&self) -> bool {
+        self.is_unused_restore && self.phases.is_starting()
+    }
+
     /// Marks this member as stopped. A reason that should also prevent the next start is synced to disk
     /// before this returns.
     pub(super) fn stop(&mut self, reason: &StopReason) -> Result<(), WalError> {

@@ -7,7 +7,7 @@ use spinney::internals::wal::WalConfig;
 use spinney::{ClusterId, Error};
 
 use super::process::Outcome;
-use super::truth::{History, Mark};
+use super::truth::{History, Mark, Usage};
 use super::world::{Directory, Exit, MACHINES, Options, SEGMENT_BYTES, SPARE, World};
 
 #[derive(Clone, Copy, PartialEq)]
@@ -204,7 +204,7 @@ impl World {
             return;
         }
         let (parent, backup) = self.random.pick(&self.backups).clone();
-        let directory = Directory { is_unused: true, ..Directory::default() };
+        let directory = Directory { usage: Usage::Unused, ..Directory::default() };
         self.new_history(at, parent).restore(&backup, directory.shared_disk()).unwrap();
         self.replace_directory(at, directory);
         self.machines[at].is_installed = true;
@@ -215,7 +215,7 @@ impl World {
         let stored = self.stored_facts(at);
         let Some(parent) = stored.history.filter(|_| !stored.writes.is_empty()) else { return };
         let directory =
-            Directory { final_stop: None, is_unused: true, ..self.machines[at].directory.clone() };
+            Directory { final_stop: None, usage: Usage::Unused, ..self.machines[at].directory.clone() };
         match self.new_history(at, parent).recover(directory.shared_disk()) {
             Err(Error::NothingToRecover { .. }) => return,
             result => result.unwrap(),

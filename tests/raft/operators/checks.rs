@@ -5,7 +5,7 @@ use spinney::internals::lineage::StopKind;
 use spinney::internals::member::SteppedMember;
 use spinney::internals::raft::{Role, is_initial_member};
 
-use super::truth::{Facts, Mark};
+use super::truth::{Facts, Mark, Usage};
 use super::world::{Exit, World};
 
 /// Number of states of other members that a process remembers, as possible causes of a stop.
@@ -50,7 +50,11 @@ impl World {
         process.members = members;
 
         let stop = process.member(SteppedMember::stop_reason).flatten();
-        facts.is_unused &= is_starting || stop.is_some();
+        if facts.usage != Usage::Used && !is_starting && stop.is_none() {
+            let has_applied =
+                process.replica(|it| it.applied().term == it.raft().hard_state().term && facts.has_leader);
+            facts.usage = if has_applied == Some(true) { Usage::Used } else { Usage::Admitted };
+        }
         assert!(facts.writes.starts_with(&before.writes), "rule 4: {before:?} has become {facts:?}");
         let mut sockets = process.sockets.0.lock();
         assert!(self.truth.has_tampered || sockets.bad_message.is_none(), "{:?}", sockets.bad_message);
@@ -59,7 +63,7 @@ impl World {
 
         let is_new = !std::mem::replace(&mut process.has_started, true);
         let is_new_stop = std::mem::replace(&mut process.stop, stop.as_ref().map(|it| it.kind())).is_none();
-        self.machines[at].directory.is_unused = facts.is_unused;
+        self.machines[at].directory.usage = facts.usage;
         if is_new {
             self.check_start(&before);
         }
@@ -89,9 +93,7 @@ impl World {
         assert_eq!(machine.directory.final_stop, None, "m{} has forgotten why it stopped", own.machine);
 
         let process = machine.process.as_ref().unwrap();
-        // A directory whose first start has crashed after its first entry counts as used.
-        let is_unused =
-            own.is_unused && process.replica(|it| it.term_history().iter().count() <= 1) == Some(true);
+        let is_unused = own.usage == Usage::Unused;
         for peer in process.heard.iter().filter(|peer| peer.history.is_some() && peer.has_leader) {
             let is_original = peer.identity == own.identity && peer.agrees_with(own);
             assert!(!is_original, "a copy displaces its original: {own:?} and {peer:?}");
@@ -175,8 +177,7 @@ impl World {
         }
 
         let heard = &machine.process.as_ref().unwrap().heard;
-        let require =
-            |holds: bool, rule: &str| assert!(holds, "{rule}: {kind:?} at {own:?} after {heard:?}");
+        let require = |holds: bool, rule: &str| assert!(holds, "{rule}: {kind:?} at {own:?} after {heard:?}");
         require(!self.truth.healthy.contains(&own.machine), "rule 7");
         match kind {
             StopKind::Removed => {
@@ -195,7 +196,7 @@ impl World {
         let is_cause = |peer: &Facts| match (peer.history, kind) {
             (None, _) => false,
             (Some(theirs), _) if text.contains(REFUSED_RESTORE) => {
-                own.is_unused && history.supersedes(theirs)
+                own.usage != Usage::Used && history.supersedes(theirs)
             }
             (Some(theirs), StopKind::Superseded) => theirs.supersedes(history),
             (Some(theirs), StopKind::Forked) => theirs == history,

@@ -128,11 +128,16 @@ impl Process {
         let is_opening = self.store.is_none();
         self.member(SteppedMember::wait_reason).flatten().is_some()
             || is_opening && self.has_reported_wait.load(Ordering::Relaxed)
+            || self.reports(|text| text.contains("joins it anew") && text.contains("refuses"))
     }
 
     pub(super) fn reports_second_cluster(&self) -> bool {
+        self.reports(|text| text.starts_with("two clusters serve"))
+    }
+
+    fn reports(&self, is_meant: impl Fn(&str) -> bool) -> bool {
         let Some(status) = self.store.as_ref().map(Store::status) else { return false };
-        status.problems.iter().chain(&status.warnings).any(|text| text.starts_with("two clusters serve"))
+        status.problems.iter().chain(&status.warnings).any(|text| is_meant(text))
     }
 }
 

@@ -35,8 +35,19 @@ pub(super) struct Facts {
     pub(super) writes: Arc<[u64]>,
     /// Whether it has a leader, and has begun to serve clients.
     pub(super) has_leader: bool,
-    /// Whether its directory was restored or recovered, and has not served since.
-    pub(super) is_unused: bool,
+    pub(super) usage: Usage,
+}
+
+/// How far a directory has come since it was restored or recovered.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) enum Usage {
+    /// No start has finished comparing it with its peers.
+    Unused,
+    /// A start has done that, but a crash may erase all traces of it.
+    Admitted,
+    /// It has applied a new entry, or was never restored.
+    #[default]
+    Used,
 }
 
 impl Facts {

@@ -84,23 +84,21 @@ impl World {
         let (Some(dialler), Some(acceptor)) = (self.answerer(from, from), self.answerer(from, to)) else {
             return false;
         };
+        let is_outdated = self.knows_later_boot(to, from);
         let refusal = if acceptor.cluster != dialler.cluster {
             Some(Refusal::Cluster)
         } else if acceptor.member != member {
             Some(Refusal::Member)
-        } else if self.knows_later_boot(to, from) {
+        } else if is_outdated || self.knows_later_boot(from, to) {
             Some(Refusal::OldBoot)
         } else {
             None
         };
         if let Some(refusal) = refusal {
             self.endpoint(from, |endpoint| {
-                endpoint.has_later_boot |= refusal == Refusal::OldBoot;
+                endpoint.has_later_boot |= refusal == Refusal::OldBoot && is_outdated;
                 endpoint.refused.insert(member, RefusedConnection { refusal, message: refusal.to_string() });
             });
-            return false;
-        }
-        if self.knows_later_boot(from, to) {
             return false;
         }
 

@@ -11,7 +11,7 @@ use spinney::internals::wal::{Disk, Recovery, SimulatedDisk};
 use spinney::{Builder, MemberId, Store, Timestamp};
 
 use super::process::{Outcome, Process};
-use super::truth::{Facts, History, Truth};
+use super::truth::{Facts, History, Truth, Usage};
 use crate::simulation::random::Random;
 
 /// The first machines are the initial members. The others join them, but the last one can also receive copies of
@@ -70,8 +70,7 @@ impl Options {
 #[derive(Clone, Default)]
 pub(super) struct Directory {
     pub(super) disk: SimulatedDisk,
-    /// Whether it was restored or recovered, and has not served since.
-    pub(super) is_unused: bool,
+    pub(super) usage: Usage,
     /// A reason for which no member may run with this directory again.
     pub(super) final_stop: Option<StopKind>,
 }
@@ -219,7 +218,7 @@ impl World {
     /// Reads the state with which a member would start on a machine.
     pub(super) fn stored_facts(&self, at: usize) -> Facts {
         let directory = &self.machines[at].directory;
-        let facts = Facts { machine: at, is_unused: directory.is_unused, ..Facts::default() };
+        let facts = Facts { machine: at, usage: directory.usage, ..Facts::default() };
         let recovery = Recovery::scan(directory.shared_disk()).unwrap();
         let Some(identity) = recovery.identity().filter(|_| recovery.last() != EntryId::default()) else {
             return facts;

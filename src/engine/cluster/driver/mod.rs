@@ -141,13 +141,18 @@ impl Driver {
     /// caught up with what the cluster committed while it was down.
     pub(super) fn start(&mut self) {
         self.local.set_peers();
-        let raft = self.local.replica.raft();
-        if raft.membership().has_sole_voter(raft.id()) {
-            self.local.step(Input::Campaign);
-        }
+        self.lead_if_alone();
         self.received = self.local.replica.received();
         self.first_read_at = None;
         self.local.step(Input::Read { token: CATCH_UP });
+    }
+
+    /// Lets the only voter lead without waiting for an election timeout.
+    fn lead_if_alone(&mut self) {
+        let raft = self.local.replica.raft();
+        if raft.membership().has_sole_voter(raft.id()) && !self.local.standing.may_be_refused() {
+            self.local.step(Input::Campaign);
+        }
     }
 
     /// Reports that this member has caught up, once its read at startup has completed and the keys that were
@@ -274,7 +279,10 @@ impl Driver {
 
     fn tick(&mut self) {
         self.pulse.tick();
-        self.local.step(Input::Tick);
+        let may_be_refused = self.local.standing.may_be_refused();
+        if !may_be_refused {
+            self.local.step(Input::Tick);
+        }
         if self.local.replica.raft().leader().is_some() || self.local.has_stopped() {
             self.local.requests.resume();
         }
@@ -292,6 +300,9 @@ impl Driver {
         self.local.gate.tick();
         self.local.greet_peers();
         self.discovery.tick(&mut self.local);
+        if may_be_refused && self.local.close_deadline.is_none() {
+            self.lead_if_alone();
+        }
 
         // Advance the membership changes: servers that join, our own rejoining, and the choice of voters.
         self.join.tick(&mut self.local);
