@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use crate::replicas::{FIRST, Replicas, three_voters};
 use spinney::MemberId;
+use spinney::internals::codec;
 use spinney::internals::raft::{Envelope, Message, Role};
 use spinney::internals::replica::{CallerAnswer, Input, ReplicaConfig};
+use spinney::internals::tree::Command;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -153,4 +155,17 @@ fn the_time_of_an_uncommitted_entry_does_not_become_log_time() {
     let replica = &replicas.member(learner).replica;
     assert!(replica.raft().last() == entry && replica.raft().committed() < entry.index);
     assert_eq!(replica.known_log_time(reading), Some(leader_time));
+}
+
+/// The process may be killed before its next flush, and the entry survives that.
+#[test]
+fn the_lag_is_recorded_before_an_entry_is_appended() {
+    let mut replicas = Replicas::alone(ReplicaConfig::default());
+    replicas.suspend(FIRST, 4_000);
+    let reading = replicas.reading(FIRST);
+    let command = codec::encode(&Command::Expire).into();
+    replicas.member(FIRST).replica.step(reading, Input::Propose { token: 1, command }, &mut Vec::new());
+
+    let file = replicas.member(FIRST).disk.content("clock-lag");
+    assert!(u64::from_le_bytes(file[8..16].try_into().unwrap()) >= 4_000);
 }

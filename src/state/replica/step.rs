@@ -116,8 +116,6 @@ impl Replica {
             self.retry_blocked(now, outputs);
         }
 
-        self.record_lag(reading);
-
         // A snapshot mark is synced even if syncs are deferred, because the log cannot shrink until the mark
         // is durable.
         let needs_sync = !self.config.defers_syncs || self.writes.has_mark();
@@ -138,7 +136,9 @@ impl Replica {
 
     /// Records how far log time is behind the wall clock. That becomes durable with the next sync of the log.
     pub(crate) fn record_lag(&mut self, reading: ClockReading) {
-        if let (Some(file), Some(lag)) = (&mut self.lag_file, self.clock.lag(reading)) {
+        if let Some(file) = &mut self.lag_file
+            && let Some(lag) = self.clock.lag(reading)
+        {
             file.update(lag);
         }
     }
@@ -157,6 +157,8 @@ impl Replica {
 
     /// Passes a reading of the clocks to the parts that need it. Returns log time.
     fn read_clocks(&mut self, reading: ClockReading) -> Timestamp {
+        // The lag comes first, because the process may be killed right after an append.
+        self.record_lag(reading);
         self.snapshots.set_time(reading.running);
         self.raft.set_deadline_clock(self.clock.deadline_clock(reading));
         self.clock.now(reading)
