@@ -11,6 +11,10 @@ use super::segment_pool::WaitMode;
 /// one write could fill a small segment, including the half that is in reserve.
 const SEGMENT_PER_RECORD_MIN: usize = 4;
 
+/// A spare is no reserve if the active segment is more than this many times as large. A ratio of two must do, so that
+/// a log that cannot grow goes on in its own files.
+const ACTIVE_PER_SPARE_MAX: u32 = 4;
+
 /// Says whether a write may use the space that the log holds in reserve for when the disk is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteClass {
@@ -138,7 +142,7 @@ impl Wal {
     /// Whether enough spare segments are ready to accept a record with `payload_bytes` of payload.
     ///
     /// A write that frees space only has to fit. An ordinary write must also leave room for such writes, so
-    /// it may use the second half of the active segment only if a spare of that size is ready. After creating a spare has
+    /// it may use the second half of the active segment only if a large enough spare is ready. After creating a spare has
     /// failed, an ordinary write must leave a whole spare unused, and is refused if there is none.
     fn has_spares_for(&self, payload_bytes: usize, reserve: WriteClass) -> bool {
         let used = self.spares_used_by(payload_bytes);
@@ -172,11 +176,10 @@ impl Wal {
             return if needs_spare { full_bytes } else { 0 };
         }
         let for_record = payload_bytes.saturating_mul(SEGMENT_PER_RECORD_MIN).min(full_bytes as usize) as u32;
-        if passes_half || for_record > self.active.bytes {
-            to_fit.max(for_record).max(self.active.bytes.min(full_bytes))
-        } else {
-            0
-        }
+        let to_grow = if for_record > self.active.bytes { for_record } else { 0 };
+        let as_reserve =
+            if passes_half { self.active.bytes.min(full_bytes) / ACTIVE_PER_SPARE_MAX } else { 0 };
+        to_fit.max(to_grow).max(as_reserve)
     }
 
     pub(super) fn check_size(&self, payload_bytes: usize) -> Result<(), WalError> {

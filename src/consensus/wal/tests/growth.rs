@@ -173,9 +173,25 @@ fn a_log_without_a_spare_recycles_a_small_file() {
     wal.release(snapshot.index);
     run_jobs(&mut wal);
     assert_eq!(sizes(&disk), [512, 256]);
-    // That file is too small to be the reserve, so the rest of the active segment is.
-    assert!(matches!(write(&mut wal, 50 * KIB, WriteClass::Ordinary), Err(WalError::NoSpace { .. })));
-    write(&mut wal, 200 * KIB, WriteClass::Freeing).unwrap();
+}
+
+#[test]
+fn a_much_smaller_spare_is_no_reserve_for_a_single_store() {
+    let disk = SimulatedDisk::new();
+    let mut wal = create_growing(&disk);
+    wal.ensure_space(600 * KIB, WriteClass::Ordinary).unwrap();
+    disk.set_capacity(Some(disk.bytes()));
+    wal.append(&append_of(1, 600 * KIB)).unwrap();
+
+    let snapshot = wal.last();
+    wal.append(&mark(snapshot)).unwrap();
+    wal.sync().unwrap();
+    wal.release(snapshot.index);
+    run_jobs(&mut wal);
+    assert_eq!(sizes(&disk), [2048, 256]);
+    write(&mut wal, 300 * KIB, WriteClass::Ordinary).unwrap();
+    assert!(matches!(write(&mut wal, 300 * KIB, WriteClass::Ordinary), Err(WalError::NoSpace { .. })));
+    write(&mut wal, 1000 * KIB, WriteClass::Freeing).unwrap();
 }
 
 /// The segments that the log has passed through are nearly empty, like one in which it ends.
