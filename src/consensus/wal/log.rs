@@ -47,8 +47,8 @@ impl Default for WalConfig {
 pub(super) struct SealedSegment {
     pub(super) sequence: u64,
     pub(super) bytes: u32,
-    /// Index of the log's last entry at the time this segment became full. Any entry with a higher index in
-    /// this segment or an earlier one had already been truncated from the log.
+    /// Any entry with a higher index in this segment or an earlier one has been truncated from the log. At first, this
+    /// is the index of the log's last entry at the time the segment became full.
     pub(super) last: LogIndex,
 }
 
@@ -304,6 +304,14 @@ impl Wal {
         let marked_before = self.hints_from.unwrap_or(self.active.position());
         let upto = upto.min(self.state.covered().index);
         self.release_request = ReleaseRequest { upto, marked_before };
+
+        // Entries that were truncated must not keep their segment, and with it all later ones. The truncation lies
+        // before `marked_before`, so it is durable by the time that the segment goes.
+        let mut last = self.state.last().index;
+        for segment in self.sealed.iter_mut().rev() {
+            last = last.min(segment.last);
+            segment.last = last;
+        }
     }
 
     /// Carries out the last [`Wal::release`] as far as it is safe by now, by queueing the segments that are

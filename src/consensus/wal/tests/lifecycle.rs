@@ -268,6 +268,30 @@ fn the_first_segment_may_overwrite_released_entries() {
     assert!(first_indexes.contains(&from), "the third segment was the first one at some point");
 }
 
+/// A leader that was cut off has appended many small entries, and its successor replaces them with a few large ones.
+#[test]
+fn truncated_entries_keep_no_segment() {
+    let disk = SimulatedDisk::new();
+    let mut wal = create(&disk);
+    for index in 1..=500 {
+        wal.append(&append_of(index, 10)).unwrap();
+    }
+    wal.append(&LogAppend { truncate_from: Some(LogIndex::new(11)), ..LogAppend::default() }).unwrap();
+    for index in 11..=30 {
+        wal.append(&LogAppend { entries: vec![entry(2, index, &[0; 5000])], ..LogAppend::default() })
+            .unwrap();
+    }
+    wal.append(&mark(id(2, 25))).unwrap();
+    wal.sync().unwrap();
+
+    wal.release(LogIndex::new(25));
+    while let Some(job) = wal.next_spare_job() {
+        job.run().unwrap();
+        assert_eq!(entries_of(&scan(&disk).unwrap(), 26), (26..=30).collect::<Vec<_>>());
+    }
+    assert!(wal.first_index() > LogIndex::new(20), "{}", wal.first_index());
+}
+
 #[test]
 fn reopening_a_closed_log_changes_no_byte() {
     let disk = SimulatedDisk::new();
