@@ -138,12 +138,14 @@ impl PendingSyncs {
     /// Whether the sync in progress or the last one has taken more than `limit` ticks. Otherwise a disk that is always
     /// too slow would look quick after each sync. An idle disk may have recovered, so it is forgiven after `limit`.
     pub(super) fn has_stalled_lately(&self, limit: u32) -> bool {
-        // Two syncs in a row may take a little longer: 5 s instead of 3.5 s by default, when writes time out.
+        self.is_stalled(limit) || (self.times.last > limit && self.times.idle < limit)
+    }
+
+    /// Like [`Self::has_stalled_lately`], but for two syncs in a row. They may take a little longer than `limit`: 5 s
+    /// instead of 3.5 s by default, which is when a write times out that has to wait for both.
+    pub(super) fn has_queued_too_long(&self, limit: u32) -> bool {
         let wait_limit = limit.saturating_add(limit / 7 * 3);
-        let has_last_stalled = self.times.last > limit || self.times.last_wait > wait_limit;
-        self.is_stalled(limit)
-            || self.times.wait() > wait_limit
-            || (has_last_stalled && self.times.idle < limit)
+        self.times.wait() > wait_limit || (self.times.last_wait > wait_limit && self.times.idle < limit)
     }
 
     /// Returns the duration of the last sync, or of the one in progress if that is longer.
@@ -188,7 +190,7 @@ mod tests {
             writes.push(None, index(3));
             (0..second).for_each(|_| writes.tick());
             writes.confirm(3);
-            writes.has_stalled_lately(350)
+            writes.has_queued_too_long(350)
         };
         assert!(stalls(300, 300, true));
         assert!(!stalls(300, 300, false));

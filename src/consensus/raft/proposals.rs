@@ -19,7 +19,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::{COUNTER_MAX, Command, DeadlineClock, Message, Output, Proposal, ProposalError, Raft, RoleState};
+use super::{
+    COUNTER_MAX, Command, DeadlineClock, Message, Output, Proposal, ProposalError, Raft, RaftConfig,
+    RoleState,
+};
 use crate::base::model::entry::{Entry, Payload, ProposalId};
 use crate::base::model::ids::{BootId, MemberId, Timestamp};
 
@@ -46,6 +49,8 @@ pub(super) struct Proposals {
     /// The latest reading of the clock that measures deadlines. If it was never set, log time is used
     /// instead.
     clock: Option<DeadlineClock>,
+    /// For how many ticks some proposal has always been with the present leader.
+    busy_ticks: u32,
     /// The latest deadline that a waiting proposal has missed.
     missed_deadline: Option<Timestamp>,
     /// For how many more ticks that counts. A success or another leader ends it at once.
@@ -72,6 +77,7 @@ impl Proposals {
             idle: 0,
             backlog: 0,
             clock: None,
+            busy_ticks: 0,
             missed_deadline: None,
             late_ticks: 0,
         }
@@ -97,6 +103,7 @@ impl Proposals {
         self.sent = 0;
         self.backoff = 0;
         self.idle = 0;
+        self.busy_ticks = 0;
         self.late_ticks = 0;
     }
 
@@ -129,16 +136,20 @@ impl Proposals {
         self.idle = if self.waiting.is_empty() { 0 } else { self.idle.saturating_add(1) };
     }
 
-    /// Notes if a proposal that the leader should have has missed its deadline since the last tick. That counts for
-    /// `ticks`, so that it lasts until the caller's next attempt has failed, too.
-    fn note_missed_deadline(&mut self, ticks: u32) {
+    /// Notes if a proposal that the leader should have has missed its deadline since the last tick. That counts
+    /// until the caller's next attempt can have failed, too.
+    fn note_missed_deadline(&mut self, config: &RaftConfig) {
+        self.busy_ticks = if self.sent == 0 { 0 } else { self.busy_ticks.saturating_add(1) };
         self.late_ticks = self.late_ticks.saturating_sub(1);
         let Some(DeadlineClock { now, .. }) = self.clock else { return };
         let deadlines = self.waiting.range(..self.sent).filter_map(|proposal| proposal.deadline);
         let missed = deadlines.take_while(|deadline| *deadline < now).last();
         if missed > self.missed_deadline {
             self.missed_deadline = missed;
-            self.late_ticks = ticks;
+            // A write that was sent with hardly any time left says nothing about the cluster.
+            if self.busy_ticks > config.stall_ticks / 2 {
+                self.late_ticks = config.commit_ticks;
+            }
         }
     }
 
@@ -353,7 +364,7 @@ impl Raft {
 
     pub(super) fn tick_callers(&mut self) {
         self.proposals.tick();
-        self.proposals.note_missed_deadline(self.config.commit_ticks);
+        self.proposals.note_missed_deadline(&self.config);
         self.reads.tick(self.config.election_ticks_min);
         self.requests.tick();
     }

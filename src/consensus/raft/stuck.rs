@@ -52,6 +52,12 @@ impl Raft {
         self.writes.has_stalled_lately(self.config.stall_ticks)
     }
 
+    /// Whether this member's disk stalls, or is too slow for a write that has to wait for two syncs.
+    #[must_use]
+    pub fn is_disk_unfit(&self) -> bool {
+        self.is_disk_stalled() || self.writes.has_queued_too_long(self.config.stall_ticks)
+    }
+
     /// Whether this member's syncs are slower than a healthy one's, although they may not stall.
     #[must_use]
     pub fn is_disk_slow(&self) -> bool {
@@ -67,7 +73,7 @@ impl Raft {
     /// Whether `member` is fit, as far as this member knows. For a peer that leads, this also means that it can commit.
     pub(super) fn is_fit(&self, member: MemberId) -> bool {
         let is_stalled =
-            if member == self.id { self.is_disk_stalled() } else { self.is_reported_stuck(member) };
+            if member == self.id { self.is_disk_unfit() } else { self.is_reported_stuck(member) };
         !is_stalled && self.space_of(member) != LogSpace::Full
     }
 

@@ -35,7 +35,7 @@ impl Replica {
     }
 
     pub(super) fn stall_report(&self) -> StallReport {
-        StallReport { is_disk_stalled: self.raft.is_disk_stalled(), why_no_commit: self.why_no_commit() }
+        StallReport { is_disk_stalled: self.raft.is_disk_unfit(), why_no_commit: self.why_no_commit() }
     }
 
     /// If this member leads and cannot commit, names the voters that it is waiting for.
