@@ -17,7 +17,7 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use super::stop_reason::{StopKind, StopReason};
-use crate::consensus::wal::{Disk, REFUSED_FILE, STOP_FILE, WalError};
+use crate::consensus::wal::{DEMOTED_FILE, Disk, REFUSED_FILE, STOP_FILE, WalError};
 
 const FIRST_LINE: &str = "spinney stop reason 1";
 
@@ -80,9 +80,9 @@ pub fn read(disk: &dyn Disk) -> Result<Option<StopReason>, WalError> {
     Ok(Some(StopReason::new(StopKind::Unknown, finding, &directory)))
 }
 
-/// Removes the stored reason, if there is one.
+/// Removes the stored reason, if there is one, and the record of a demotion. Both are about a member that is gone.
 pub fn clear(disk: &dyn Disk) -> Result<(), WalError> {
-    for file in [STOP_FILE, REFUSED_FILE] {
+    for file in [STOP_FILE, REFUSED_FILE, DEMOTED_FILE] {
         if exists(disk, file)? {
             disk.remove(file).and_then(|()| disk.sync_directory()).map_err(io_error(disk, "remove", file))?;
         }

@@ -82,6 +82,13 @@ fn a_member_whose_disk_is_too_slow_for_its_writes_says_so_for_a_while() {
         assert!(why(replicas).unwrap().ends_with("is too slow"), "{:?}", why(replicas));
     };
 
+    replicas.member(second).stalls = true;
+    replicas.write_within(second, 1, Duration::from_millis(30));
+    replicas.pass(10);
+    replicas.resume_syncs(second);
+    assert_eq!(why(&replicas), None, "the write had no time");
+    replicas.pass(1);
+
     miss_deadline(&mut replicas);
     replicas.write_together(second, 1);
     replicas.pass(5);

@@ -28,7 +28,7 @@ use crossbeam_channel::{Receiver, Sender};
 
 use super::config::TICK;
 use super::discovery::Discovery;
-use super::join::{JoinState, PendingJoin, Rejoin};
+use super::join::{Demotion, JoinState, PendingJoin, Rejoin};
 use super::local::pending_requests::{
     PendingRequest, RequestError, RequestKind, RequestStage, read_confirmed,
 };
@@ -90,6 +90,7 @@ pub(super) struct Driver {
     pub(super) tick_thread: WakeSignal,
     pub(super) forwarded: ForwardedWrites,
     pub(super) join: JoinState,
+    pub(super) demotion: Demotion,
     /// Joins the cluster again if it removes this member for being absent. `None` unless the membership is
     /// managed automatically (the option `voters`).
     pub(super) rejoin: Option<Rejoin>,
@@ -141,6 +142,7 @@ impl Driver {
     /// caught up with what the cluster committed while it was down.
     pub(super) fn start(&mut self) {
         self.local.set_peers();
+        self.demotion.check(&mut self.local);
         self.lead_if_alone();
         self.received = self.local.replica.received();
         self.first_read_at = None;
@@ -538,6 +540,7 @@ impl Driver {
     /// Carries out the actions that Raft and the state machine have asked for, in order: sending messages,
     /// syncing the log and answering requests. Returns how many requests it answered.
     fn execute_outputs(&mut self) -> AnswerCount {
+        self.demotion.check(&mut self.local);
         self.forwarded.release(self.local.replica.raft());
         let mut answered = AnswerCount::default();
         // The blocked callers of a batch of writes wait on a shared latch, and dropping any `Opener` of that

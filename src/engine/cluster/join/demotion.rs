@@ -6,15 +6,17 @@ use crate::engine::cluster::local::LocalMember;
 
 /// Watches for this member to lose its vote.
 #[derive(Default)]
-pub(super) struct Demotion {
+pub(in crate::engine::cluster) struct Demotion {
     was_voter: bool,
 }
 
 impl Demotion {
     /// Makes this member stay a learner if it has just been demoted. With the option `voters`, the leader chooses.
-    pub(super) fn tick(&mut self, local: &mut LocalMember) {
+    ///
+    /// Call this at the start, and after each batch of events before any caller is answered.
+    pub(in crate::engine::cluster) fn check(&mut self, local: &mut LocalMember) {
         let raft = local.replica.raft();
-        self.was_voter |= raft.applied_membership().is_voter(raft.id());
+        self.was_voter = self.was_voter || raft.applied_membership().is_voter(raft.id());
         if !self.was_voter || !raft.membership().learners.contains(&raft.id()) {
             return;
         }

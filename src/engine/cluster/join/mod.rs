@@ -45,8 +45,7 @@ use crate::consensus::net::JoinRequest;
 use crate::consensus::raft::{Change, LeaderError, LeaderResponse, Request};
 use crate::state::replica::Input;
 use crate::state::tree::{VERSION_WITH_GRACE, VERSION_WITH_V3};
-use demotion::Demotion;
-pub(super) use demotion::is_demoted;
+pub(super) use demotion::{Demotion, is_demoted};
 use newcomers::Newcomers;
 use own_entry::{OwnEntry, REQUEST_TICKS_MAX, propose_first_entry};
 pub(super) use rejoin::Rejoin;
@@ -91,7 +90,6 @@ pub(super) struct JoinState {
     /// The log index of the membership when the waiting requests to join were last retried. They are retried
     /// again as soon as the membership changes.
     retried_at: LogIndex,
-    demotion: Demotion,
     newcomers: Newcomers,
 }
 
@@ -104,7 +102,6 @@ impl JoinState {
             checked: Vec::new(),
             retries: Vec::new(),
             retried_at: LogIndex::default(),
-            demotion: Demotion::default(),
             newcomers: Newcomers::default(),
         }
     }
@@ -120,6 +117,11 @@ impl JoinState {
     /// name to stop.
     fn may_wait_to_replace(&self, waited: Duration) -> bool {
         waited < REPLACE_WAIT_MAX.min(self.request_timeout / 2)
+    }
+
+    /// Whether some server has run as `member`, or has just been given that id.
+    fn is_taken(&self, local: &LocalMember, member: MemberId) -> bool {
+        local.has_met(member) || self.newcomers.awaits(member)
     }
 
     /// Handles a request of a server that is not connected as a peer.
@@ -196,7 +198,7 @@ impl JoinState {
         }
 
         let raft = local.replica.raft();
-        let place = JoinPlace::find(raft.membership(), &addresses, |member| local.has_met(member));
+        let place = JoinPlace::find(raft.membership(), &addresses, |member| self.is_taken(local, member));
         if let Err(why) = authorization::check(local, &addresses, place, &joiner) {
             return refuse(joiner, why);
         }
@@ -241,7 +243,7 @@ impl JoinState {
         // does, report the real conflict instead, such as an address that is in use.
         let PendingJoin { addresses, joiner, .. } = pending;
         let membership = local.replica.raft().membership();
-        let place = JoinPlace::find(membership, &addresses, |member| local.has_met(member));
+        let place = JoinPlace::find(membership, &addresses, |member| self.is_taken(local, member));
         let reason = match place.changes(membership, addresses.clone(), |_| false) {
             Err(reason) if place == JoinPlace::New => reason,
             _ => Refused::NameInUse(addresses.name),
@@ -290,7 +292,6 @@ impl JoinState {
     /// Handles a tick: retries servers that wait to join, and sends requests to the leader.
     pub(super) fn tick(&mut self, local: &mut LocalMember) {
         self.ticks += 1;
-        self.demotion.tick(local);
         self.own.offer_client_urls(&local.status.take_offered_client_urls());
         if self.ticks.is_multiple_of(REDIAL_TICKS) {
             local.endpoint.redial_learner();

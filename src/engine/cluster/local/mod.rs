@@ -191,7 +191,7 @@ impl LocalMember {
         if version.is_some_and(|version| *version < VERSION_WITH_STALL_REPORT) {
             return raft.membership_index();
         }
-        raft.membership_index().max(raft.committed())
+        raft.committed()
     }
 
     pub(crate) fn is_v3_enabled(&self) -> bool {

@@ -29,7 +29,7 @@ use crate::engine::cluster::driver::pulse::Pulse;
 use crate::engine::cluster::driver::threads::{EventQueue, RunMember, StartedMember};
 use crate::engine::cluster::host::{Host, Listener};
 use crate::engine::cluster::join::request::Applicant;
-use crate::engine::cluster::join::{JoinState, Rejoin, is_demoted};
+use crate::engine::cluster::join::{Demotion, JoinState, Rejoin, is_demoted};
 use crate::engine::cluster::local::LocalMember;
 use crate::engine::cluster::standing::Standing;
 use crate::engine::cluster::status::{ClusterStatus, PeerStatus, SharedStatus};
@@ -166,6 +166,7 @@ pub(super) fn start(
         tick_thread,
         forwarded: ForwardedWrites::new(&shared.admission),
         join: JoinState::new(addresses, cluster),
+        demotion: Demotion::default(),
         discovery,
         publisher: Publisher::default(),
         pulse,
