@@ -545,7 +545,7 @@ impl Engine {
     }
 
     /// Returns why writes through this member of a cluster would time out, if a reason is known.
-    #[cfg(feature = "http")]
+    #[cfg(any(feature = "http", feature = "testing"))]
     pub(crate) fn why_stalled(&self) -> Option<String> {
         #[cfg(feature = "cluster")]
         if let EngineKind::Cluster(engine) = &self.kind {

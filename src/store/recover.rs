@@ -89,7 +89,7 @@ impl Store {
 }
 
 impl ClusterRecovery {
-    fn new(directory: engine::RecoverableDirectory) -> Self {
+    pub(super) fn new(directory: engine::RecoverableDirectory) -> Self {
         let engine::BackupSummary { identity, meta, files } = directory.summary();
         let membership = directory.membership();
         let contact = |member| membership.contacts.get(&member).cloned().unwrap_or_default();

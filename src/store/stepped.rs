@@ -1,14 +1,14 @@
-//! The calls of a member that wait, as futures for a simulation. The public calls run the same futures, and block.
+//! The calls of a member, for a simulation. Those that wait are futures, which the public calls run too, but block on.
 
 use std::sync::Arc;
 
 use super::builder::start_member;
-use super::{Builder, Cluster, Store};
+use super::{Builder, Cluster, ClusterRecovery, Store};
 use crate::base::model::ids::MemberId;
 use crate::consensus::raft::Change;
 use crate::consensus::wal::Disk;
-use crate::engine::SteppedMember;
 use crate::engine::host::Host;
+use crate::engine::{RecoverableDirectory, SteppedMember};
 use crate::error::Error;
 use crate::lineage::WaitReason;
 
@@ -41,6 +41,17 @@ pub async fn change(cluster: &Cluster, change: Change) -> Result<Option<MemberId
 /// Like [`Cluster::leave`].
 pub async fn leave(cluster: &Cluster) -> Result<(), Error> {
     cluster.hand_over_and_leave().await
+}
+
+/// What `/health` looks at before it tries a linearizable read.
+#[must_use]
+pub fn why_writes_fail(store: &Store) -> Option<String> {
+    store.engine().why_read_only().or_else(|| store.engine().why_stalled())
+}
+
+/// Like [`Store::recover_cluster`].
+pub fn read_for_recovery(disk: Arc<dyn Disk>) -> Result<ClusterRecovery, Error> {
+    Ok(ClusterRecovery::new(RecoverableDirectory::read_from(disk)?))
 }
 
 /// Like [`Store::close`].

@@ -39,10 +39,11 @@ pub(super) enum Action {
 
 use Action::*;
 
-const ORDINARY: &[Action] = &[Crash, Close, LosePower, SwitchOff, Freeze, Partition, Heal, Compact, Remove];
+pub(super) const ORDINARY: &[Action] =
+    &[Crash, Close, LosePower, SwitchOff, Freeze, Partition, Heal, Compact, Remove];
 
 /// Each seed uses one of these lists. If all seeds mixed all actions, few clusters would live long enough to diverge.
-const TAMPERING: [&[Action]; 4] = [
+pub(super) const TAMPERING: [&[Action]; 4] = [
     &[Wipe, GoBack, CopyToSpare, Restore, Recover],
     &[GoBack, GoBack, GoBack, CopyToSpare],
     &[Wipe, Wipe, GoBack],
@@ -80,7 +81,7 @@ impl World {
     }
 
     pub(super) fn carry_out(&mut self, action: Action, machines: &[usize]) {
-        self.truth.log(format!("{action:?} {machines:?}"));
+        self.truth.note_action(action, format!("{machines:?}"));
         let copies_back = self.random.exponential(2) as usize;
         for &at in machines {
             match action {
@@ -120,6 +121,8 @@ impl World {
         machine.is_off = machine.is_parked;
         machine.is_frozen = false;
         machine.side = 0;
+        machine.sync_ticks = 0;
+        machine.directory.disk.set_capacity(None);
     }
 
     /// Follows the advice in the messages of most stopped members: empties their directories, and lets them join.
@@ -210,7 +213,7 @@ impl World {
         self.machines[at].is_installed = true;
     }
 
-    fn recover(&mut self, at: usize) {
+    pub(super) fn recover(&mut self, at: usize) {
         self.kill(at);
         let stored = self.stored_facts(at);
         let Some(parent) = stored.history.filter(|_| !stored.writes.is_empty()) else { return };

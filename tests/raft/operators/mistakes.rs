@@ -10,7 +10,7 @@ const MISTAKES_PER_RUN: usize = 8;
 const CREATED_AT: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug)]
-enum Mistake {
+pub(super) enum Mistake {
     /// Something happens to the victim or its disk.
     Victim(Action),
     /// A backup is restored on the spare machine, which gets the options of a member.
@@ -27,7 +27,7 @@ enum Mistake {
     Stranger,
 }
 
-const MISTAKES: &[Mistake] = &[
+pub(super) const MISTAKES: &[Mistake] = &[
     Mistake::Victim(Wipe),
     Mistake::Victim(GoBack),
     Mistake::Victim(CopyToSpare),
@@ -83,7 +83,7 @@ fn settled_cluster(seed: u64, created_at: u64) -> World {
 
 impl World {
     fn make_mistake(&mut self, mistake: Mistake, victim: usize) {
-        self.truth.log(format!("{mistake:?}"));
+        self.truth.note_action(mistake, format!("m{victim}"));
         let member = *self.random.pick(&self.truth.healthy);
         match mistake {
             Mistake::Victim(action) => self.carry_out(action, &[victim]),

@@ -2,7 +2,7 @@
 //!
 //! Each machine runs the member that we ship, from its options to closing its directory. Only the clocks, the disks,
 //! the threads and the sockets are simulated. A world is `world`, one of its programs is `process`, and the network is
-//! `sockets` and `wires`. What happens to it is in `actions`, `mistakes` and `procedures`.
+//! `sockets` and `wires`. What happens to it is in `actions`, `mistakes`, `procedures` and `outages`.
 //!
 //! `truth` records where the data of each directory came from. `checks` judges each step by that, and `settling` the
 //! state after the faults. The rules are:
@@ -17,20 +17,26 @@
 //! 6. A member that does not serve says why.
 //! 7. Nothing that is done to a minority of the disks, or to a copy, stops a healthy majority.
 //!
-//! Until the operator tampers with a disk, no write is lost, and two more rules hold:
+//! Until the operator tampers with a disk, no write is lost, and these rules hold as well:
 //!
 //! 8. A change of the members that has returned `Ok` holds, and no id is given twice.
 //! 9. A server that knows the address of a serving member joins and gets its vote, or learns of its removal.
+//! 10. A majority of voters with sound disks and links takes writes, however long the faults of the others last.
+//! 11. A member through which all writes fail is unhealthy. After the faults it is healthy, without a write.
+//! 12. A recovery by the manual keeps each acknowledged write that one of the survivors has.
 //!
-//! To repeat a failure, set `SPINNEY_SEED` and `SPINNEY_SEEDS=1`. A failed run prints its events.
+//! To repeat a failure, set `SPINNEY_SEED` and `SPINNEY_SEEDS=1`. A failed run prints its events. With
+//! `--nocapture`, each test prints what its seeds have covered.
 
 mod actions;
 mod checks;
 mod mistakes;
+mod outages;
 mod procedures;
 mod process;
 mod settling;
 mod sockets;
+mod sweep;
 mod truth;
 mod wires;
 mod world;
@@ -38,16 +44,13 @@ mod world;
 use spinney::internals::lineage::StopKind;
 
 use crate::support::quick_and_long;
-use crate::support::seeds;
 use actions::Operator;
+use sweep::{QUICK_SEEDS, sweep};
 use truth::Mark;
 use world::World;
 
 /// Number of periods of faults in a run. After each, the cluster has to settle.
 const PERIODS: usize = 4;
-
-/// Number of seeds in the quick tests. They are too few to reach all situations.
-const QUICK_SEEDS: u64 = 2;
 
 fn run(seed: u64, operator: Operator) -> World {
     let mut world = World::new(seed);
@@ -62,21 +65,9 @@ fn run(seed: u64, operator: Operator) -> World {
     world
 }
 
-/// Runs `count` seeds, which in a long test have to reach the `expected` situations.
-fn sweep(count: u64, run: impl Fn(u64) -> World, expected: &[Mark]) {
-    let mut missing = expected.to_vec();
-    for seed in seeds(0..count) {
-        let world = run(seed);
-        missing.retain(|mark| !world.truth.reached.contains(mark));
-    }
-    if count > QUICK_SEEDS && seeds(0..count) == (0..count) {
-        assert_eq!(missing, [], "no seed has reached these situations");
-    }
-}
-
 fn ordinary_faults_raise_no_alarm(count: u64) {
     let expected = [Mark::Joined, Mark::Rejoined, Mark::Stopped(StopKind::Removed)];
-    sweep(count, |seed| run(seed, Operator::Careful), &expected);
+    sweep(count, |seed| run(seed, Operator::Careful), actions::ORDINARY, &expected);
 }
 quick_and_long!(ordinary_faults_raise_no_alarm, super::QUICK_SEEDS, 100);
 
@@ -94,21 +85,26 @@ fn the_rules_hold_whatever_the_operator_does(count: u64) {
         Mark::ReportedLoss,
         Mark::Rejoined,
     ];
-    sweep(count, |seed| run(seed, Operator::Reckless), &expected);
+    sweep(count, |seed| run(seed, Operator::Reckless), &actions::TAMPERING.concat(), &expected);
 }
 quick_and_long!(the_rules_hold_whatever_the_operator_does, super::QUICK_SEEDS, 200);
 
 fn no_mistake_with_one_disk_or_a_copy_stops_the_majority(count: u64) {
-    sweep(count, mistakes::run, &[Mark::RefusedRestore, Mark::ReportedSecondCluster]);
+    sweep(count, mistakes::run, mistakes::MISTAKES, &[Mark::RefusedRestore]);
 }
 quick_and_long!(no_mistake_with_one_disk_or_a_copy_stops_the_majority, super::QUICK_SEEDS, 40);
 
 fn the_procedures_of_the_manual_do_what_they_say(count: u64) {
     let expected =
         [Mark::TookReservedId, Mark::Demoted, Mark::Left, Mark::CutOffDuringChange, Mark::Rejoined];
-    sweep(count, procedures::run, &expected);
+    sweep(count, procedures::run, &procedures::PROCEDURES.concat(), &expected);
 }
 quick_and_long!(the_procedures_of_the_manual_do_what_they_say, super::QUICK_SEEDS, 40);
+
+fn a_sound_majority_serves_and_health_tells_the_truth(count: u64) {
+    sweep(count, outages::run, outages::AILMENTS, &[Mark::Unhealthy, Mark::RecoveredByTerm]);
+}
+quick_and_long!(a_sound_majority_serves_and_health_tells_the_truth, super::QUICK_SEEDS, 40);
 
 #[test]
 fn a_run_depends_only_on_its_seed() {

@@ -16,7 +16,7 @@ const PROCEDURES_PER_RUN: usize = 10;
 const CALL_TICKS_MAX: u64 = 500;
 
 #[derive(Clone, Copy, Debug)]
-enum Procedure {
+pub(super) enum Procedure {
     /// The unused machines join, each through one member.
     Grow,
     /// Two of them join, and the leader is cut off while it adds the first.
@@ -39,7 +39,7 @@ enum Procedure {
 use Procedure::*;
 
 /// Each seed uses one of these lists, because some faults need several steps of one kind.
-const PROCEDURES: [&[Procedure]; 4] = [
+pub(super) const PROCEDURES: [&[Procedure]; 4] = [
     &[
         Grow,
         GrowUnderNewLeader,
@@ -80,16 +80,25 @@ impl World {
         let is_unused = |at: &usize| !serving.contains(at) && !self.machines[*at].is_parked;
         let unused: Vec<_> = (0..MACHINES).filter(is_unused).collect();
         let voters = self.awake(at).unwrap().replica(|it| it.raft().membership().voters.len()).unwrap();
-        self.truth.log(format!("{procedure:?}: m{at}, through m{asked}"));
+        let is_possible = match procedure {
+            Grow | AddAndStart => !unused.is_empty(),
+            GrowUnderNewLeader => unused.len() >= 2 && voters >= 3,
+            Replace | RemoveWhileOff | Demote => voters >= 3,
+            Leave => serving.len() > 3,
+            Promote => !self.chooses_voters,
+            SwitchOn | Restart => true,
+        };
+        if !is_possible {
+            return;
+        }
 
+        self.truth.note_action(procedure, format!("m{at}, through m{asked}"));
         match procedure {
             Grow => unused.into_iter().for_each(|new| self.install(new, asked)),
-            GrowUnderNewLeader if unused.len() >= 2 && voters >= 3 => {
-                self.grow_under_new_leader(&unused, serving)
-            }
-            AddAndStart if !unused.is_empty() => self.add_and_start(unused[0], asked),
-            Replace if voters >= 3 => self.install(at, asked),
-            RemoveWhileOff if voters >= 3 => {
+            GrowUnderNewLeader => self.grow_under_new_leader(&unused, serving),
+            AddAndStart => self.add_and_start(unused[0], asked),
+            Replace => self.install(at, asked),
+            RemoveWhileOff => {
                 self.carry_out(Action::SwitchOff, &[at]);
                 self.machines[at].is_parked = true;
                 self.machines[at].may_be_removed = true;
@@ -97,9 +106,9 @@ impl World {
                 self.machines[at].is_parked = self.change(asked, Change::Remove(member)).is_ok();
             }
             SwitchOn => self.machines.iter_mut().for_each(|machine| machine.is_parked = false),
-            Leave if serving.len() > 3 => self.leave(at),
-            Demote if voters >= 3 => self.demote(member, asked),
-            Promote if !self.chooses_voters => {
+            Leave => self.leave(at),
+            Demote => self.demote(member, asked),
+            Promote => {
                 let is_promoted = self.change(asked, Change::Promote(member)).is_ok();
                 if is_promoted {
                     self.truth.demoted.remove(&member);
@@ -112,7 +121,6 @@ impl World {
                 self.pass(60);
                 self.carry_out(Action::Close, &[at]);
             }
-            _ => {}
         }
     }
 

@@ -30,8 +30,7 @@ impl World {
             }
             self.pass(READ_TICKS);
 
-            let has_read = |at: &usize| self.awake(*at).unwrap().answered_read >= Some(began);
-            let readers: Vec<_> = self.running().filter(has_read).collect();
+            let readers: Vec<_> = self.running().filter(|at| self.has_read_since(*at, began)).collect();
             let mut checked =
                 self.check_neighbours(&readers, &before).and_then(|()| self.check_service(&readers));
             if !self.truth.has_tampered {
@@ -42,8 +41,19 @@ impl World {
                 Err(found) => problem = found,
             }
         }
-        let machines: Vec<_> = (0..MACHINES).map(|at| self.describe(at)).collect();
-        panic!("{problem}\n{}", machines.join("\n"));
+        panic!("{problem}\n{}", self.describe_all());
+    }
+
+    pub(super) fn has_read_since(&self, at: usize, tick: u64) -> bool {
+        self.awake(at).is_some_and(|process| process.answered_read >= Some(tick))
+    }
+
+    pub(super) fn describe_all(&self) -> String {
+        let describe = |at| {
+            let problems = self.store(at).map(|store| store.status().problems).unwrap_or_default();
+            format!("{} {problems:?}\n", self.describe(at))
+        };
+        (0..MACHINES).map(describe).collect()
     }
 
     /// Checks rule 5. `readers` have answered a linearizable read, and `before` is from the start of those reads.

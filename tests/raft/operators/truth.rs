@@ -1,6 +1,7 @@
 //! What the simulation knows about the data, without asking the rules of the product.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use spinney::internals::lineage::{HistoryId, StopKind};
@@ -86,6 +87,10 @@ pub(super) enum Mark {
     Left,
     /// A leader was cut off before it could commit a change of the members.
     CutOffDuringChange,
+    /// A member has said that writes through it fail.
+    Unhealthy,
+    /// The survivor to recover from was not the one with the greatest index.
+    RecoveredByTerm,
 }
 
 /// The record of a run.
@@ -107,6 +112,10 @@ pub(super) struct Truth {
     pub(super) demoted: BTreeMap<MemberId, bool>,
     pub(super) acknowledged: Vec<u64>,
     pub(super) reached: HashSet<Mark>,
+    /// How often each fault or action of the operator has happened.
+    pub(super) actions: BTreeMap<String, u64>,
+    /// Number of times that a process has run.
+    pub(super) steps: u64,
     pub(super) events: Vec<String>,
 }
 
@@ -132,6 +141,11 @@ impl Truth {
         nodes.sort_by_key(|node| node.created());
         facts.writes = nodes.iter().filter_map(|node| node.name().parse().ok()).collect();
         facts
+    }
+
+    pub(super) fn note_action(&mut self, action: impl Debug, details: String) {
+        *self.actions.entry(format!("{action:?}")).or_default() += 1;
+        self.log(format!("{action:?} {details}"));
     }
 
     pub(super) fn log(&mut self, event: String) {

@@ -111,6 +111,11 @@ pub(super) struct Machine {
     pub(super) promised_id: Option<MemberId>,
     /// Machines reach each other if they are on the same side of the partition.
     pub(super) side: u64,
+    /// The least time between two syncs, or two background jobs.
+    pub(super) sync_ticks: u64,
+    last_sync_at: u64,
+    /// The number of its newest write.
+    last_write: u64,
     /// Tick at which the supervisor starts the next process.
     restart_at: u64,
 }
@@ -128,6 +133,8 @@ pub(super) struct World {
     /// Whether all members have the option `voters`.
     pub(super) chooses_voters: bool,
     waits_for_peers: bool,
+    pub(super) has_default_timeouts: bool,
+    pub(super) are_clients_idle: bool,
 }
 
 impl World {
@@ -153,12 +160,14 @@ impl World {
             backups: Vec::new(),
             chooses_voters,
             waits_for_peers,
+            has_default_timeouts: false,
+            are_clients_idle: false,
         }
     }
 
     fn builder(&self, at: usize) -> Builder {
         let Options { name, join } = &self.machines[at].options;
-        // Small files, and a third of the default timeouts, so that a run needs less work.
+        // With small files and short timeouts, a run needs less work.
         let mut builder = Store::builder()
             .member(name)
             .listen(address_of(at))
@@ -168,10 +177,13 @@ impl World {
             .key_bytes(256)
             .value_bytes(16 << 10)
             .transaction_bytes(16 << 10)
-            .history(2)
-            .heartbeat(4 * TICK)
-            .election_timeout(10 * TICK, 20 * TICK)
-            .request_timeout(200 * TICK);
+            .history(2);
+        if !self.has_default_timeouts {
+            builder = builder
+                .heartbeat(4 * TICK)
+                .election_timeout(10 * TICK, 20 * TICK)
+                .request_timeout(200 * TICK);
+        }
         if self.chooses_voters {
             builder = builder.voters(INITIAL_MEMBERS);
         }
@@ -195,6 +207,7 @@ impl World {
         let seed = self.random.next() ^ self.truth.now;
         simulate(Some(Surroundings { monotonic, wall: self.wall(at), seed }));
         let result = work(self.machines[at].process.as_mut()?);
+        self.truth.steps += 1;
         self.observe(at);
         Some(result)
     }
@@ -239,7 +252,7 @@ impl World {
                     self.run_process(at);
                 }
             }
-            if self.random.one_in(12) {
+            if self.random.one_in(12) && !self.are_clients_idle {
                 let at = self.any_machine();
                 self.write(at);
             }
@@ -250,12 +263,7 @@ impl World {
         self.dial(at);
         self.deliver_to(at);
         self.step(at, Process::tick);
-        if !self.random.one_in(4) {
-            self.step(at, |process| process.member(SteppedMember::finish_sync));
-        }
-        if self.random.one_in(2) {
-            self.step(at, |process| process.member(SteppedMember::finish_job));
-        }
+        self.run_disk(at);
         self.continue_calls(at);
 
         for outcome in self.step(at, Process::poll).unwrap_or_default() {
@@ -272,6 +280,22 @@ impl World {
         }
     }
 
+    fn run_disk(&mut self, at: usize) {
+        let machine = &mut self.machines[at];
+        if self.truth.now - machine.last_sync_at < machine.sync_ticks {
+            return;
+        }
+        machine.last_sync_at = self.truth.now;
+
+        let is_slow = machine.sync_ticks > 0;
+        if is_slow || !self.random.one_in(4) {
+            self.step(at, |process| process.member(SteppedMember::finish_sync));
+        }
+        if is_slow || self.random.one_in(2) {
+            self.step(at, |process| process.member(SteppedMember::finish_job));
+        }
+    }
+
     /// Begins a call on the store of a machine, if that is open.
     pub(super) fn request<F>(&mut self, at: usize, call: impl FnOnce(Store) -> F)
     where
@@ -284,6 +308,10 @@ impl World {
 
     pub(super) fn write(&mut self, at: usize) {
         let number = self.truth.now * MACHINES as u64 + at as u64;
+        // Each write needs its own key.
+        if std::mem::replace(&mut self.machines[at].last_write, number) == number {
+            return;
+        }
         self.request(at, |store| {
             let write = store.put(format!("/{number}")).submit();
             async move { write.await.map_or(Outcome::Ignored, |_| Outcome::Written(number)) }
