@@ -149,15 +149,20 @@ impl World {
         self.are_clients_idle = false;
     }
 
-    /// Destroys some machines, while the leader is cut off with writes that fail. The operator then follows the manual.
+    /// Destroys some machines, while the leader is cut off with a write that fails. The operator then follows the manual.
     fn recover_from_disaster(&mut self, serving: &[usize]) {
         let leaders: Vec<_> = serving.iter().copied().filter(|at| self.is_leader(*at)).collect();
         self.carry_out(Action::Partition, &leaders);
-        for _ in 0..self.random.below(80) {
-            leaders.iter().for_each(|at| self.write(*at));
-            self.pass(1);
+        for at in leaders {
+            let changes = self.random.below(60);
+            self.request(at, |store| async move {
+                let transaction =
+                    (0..changes).fold(store.txn(), |it, key| it.set(format!("/failed/{key}"), 0));
+                let _ = transaction.submit().await;
+                Outcome::Ignored
+            });
         }
-        let ticks = self.random.below(350);
+        let ticks = self.random.below(200);
         self.keep_writing(serving, ticks);
         self.carry_out(Action::SwitchOff, serving);
         self.truth.has_tampered = true;
