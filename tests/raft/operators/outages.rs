@@ -149,11 +149,11 @@ impl World {
         self.are_clients_idle = false;
     }
 
-    /// Destroys some machines, while the leader is cut off with a write that fails. The operator then follows the manual.
+    /// Destroys some machines, after the leader has died with a write that no follower has. The operator then follows the manual.
     fn recover_from_disaster(&mut self, serving: &[usize]) {
         let leaders: Vec<_> = serving.iter().copied().filter(|at| self.is_leader(*at)).collect();
         self.carry_out(Action::Partition, &leaders);
-        for at in leaders {
+        for &at in &leaders {
             let changes = self.random.below(60);
             self.request(at, |store| async move {
                 let transaction =
@@ -162,6 +162,9 @@ impl World {
                 Outcome::Ignored
             });
         }
+        // A leader that lived on would step down, and remove that write from its log.
+        self.pass(5);
+        self.carry_out(Action::SwitchOff, &leaders);
         let ticks = self.random.below(200);
         self.keep_writing(serving, ticks);
         self.carry_out(Action::SwitchOff, serving);
