@@ -8,7 +8,7 @@ use spinney::{ClusterId, Error};
 
 use super::process::Outcome;
 use super::truth::{History, Mark, Usage};
-use super::world::{Directory, Exit, MACHINES, Options, SEGMENT_BYTES, SPARE, World};
+use super::world::{Directory, Exit, INITIAL_MEMBERS, MACHINES, Options, SEGMENT_BYTES, SPARE, World};
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Operator {
@@ -114,6 +114,15 @@ impl World {
                 Revive => self.revive(at),
             }
         }
+    }
+
+    /// Starts the cluster while one of its initial members is off. With `wait_for_peers`, the others have to wait.
+    pub(super) fn start_without_one(&mut self) {
+        let absent = self.random.below(INITIAL_MEMBERS as u64) as usize;
+        self.carry_out(SwitchOff, &[absent]);
+        self.pass(200);
+        let has_leader = (0..MACHINES).any(|at| self.is_leader(at));
+        assert!(!(self.waits_for_peers && has_leader), "a cluster has begun without m{absent}");
     }
 
     pub(super) fn heal(&mut self, at: usize) {

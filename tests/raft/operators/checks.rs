@@ -122,6 +122,28 @@ impl World {
         }
     }
 
+    /// Checks that `open` has waited for the writes that the member has missed, unless it has timed out.
+    pub(super) fn check_opened(&self, at: usize) {
+        let process = self.machines[at].process.as_ref().unwrap();
+        let Some((began, count)) = process.began else { return };
+        if !self.truth.has_tampered && process.stop.is_none() && self.truth.now - began < self.request_ticks()
+        {
+            let writes = self.facts(at).writes;
+            let has_all = self.truth.acknowledged[..count].iter().all(|write| writes.contains(write));
+            assert!(has_all, "rule 13: m{at} has opened with old data");
+        }
+    }
+
+    pub(super) fn check_open_writes(&self, at: usize) {
+        let Some(process) = self.awake(at) else { return };
+        if let Some(began) = process.open_writes.values().next() {
+            assert!(
+                process.ticks - began <= self.request_ticks() + 5,
+                "rule 13: a write at m{at} does not return"
+            );
+        }
+    }
+
     /// Checks that a member agrees with the leader that it is connected to.
     fn check_leader(&mut self, own: &Facts, is_new: bool) {
         let state = |at: usize| {
@@ -147,7 +169,10 @@ impl World {
         let text = error.to_string();
         let known = STOP_TEXTS.iter().find(|(words, _)| text.contains(words)).map(|(_, kind)| *kind);
         let kind = if matches!(error, Error::Forgotten { .. }) { Some(StopKind::MustRejoin) } else { known };
-        let Some(kind) = kind else { return self.exit(at, Exit::Failed(text)) };
+        let Some(kind) = kind else {
+            self.truth.failed_starts += 1;
+            return self.exit(at, Exit::Failed(text));
+        };
 
         let own = self.facts(at);
         let machine = &self.machines[at];

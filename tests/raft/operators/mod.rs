@@ -24,6 +24,7 @@
 //! 10. A majority of voters with sound disks and links takes writes, however long the faults of the others last.
 //! 11. A member through which all writes fail is unhealthy. After the faults it is healthy, without a write.
 //! 12. A recovery by the manual keeps each acknowledged write that one of the survivors has.
+//! 13. Calls keep their word: `open` returns current data, a write returns in time, and one that is refused stays so.
 //!
 //! To repeat a failure, set `SPINNEY_SEED` and `SPINNEY_SEEDS=1`. A failed run prints its events. With
 //! `--nocapture`, each test prints what its seeds have covered.
@@ -54,6 +55,9 @@ const PERIODS: usize = 4;
 
 fn run(seed: u64, operator: Operator) -> World {
     let mut world = World::new(seed);
+    if world.random.one_in(4) {
+        world.start_without_one();
+    }
     world.settle();
     for _ in 0..PERIODS {
         for _ in 0..world.random.between(1, 6) {

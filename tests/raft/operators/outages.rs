@@ -42,6 +42,7 @@ pub(super) fn run(seed: u64) -> World {
         serving = world.settle();
         world.check_all_are_healthy(&serving);
     }
+    assert_eq!(world.truth.removed, [].into(), "a member was forgotten after a short outage");
     world.recover_from_disaster(&serving);
     world
 }
@@ -78,7 +79,7 @@ impl World {
         assert!(!has_majority, "rule 10: {sound:?} do not serve\n{}", self.describe_all());
     }
 
-    fn voters(&self, serving: &[usize]) -> Vec<usize> {
+    pub(super) fn voters(&self, serving: &[usize]) -> Vec<usize> {
         let votes = |at: &usize| {
             self.awake(*at).unwrap().replica(|it| it.raft().membership().is_voter(it.raft().id()))
         };
@@ -185,6 +186,7 @@ impl World {
         let mut expected: Vec<_> = survivors.iter().flat_map(|at| self.writes_in_log(*at)).collect();
         expected.retain(|write| self.truth.acknowledged.contains(write));
         self.carry_out(Action::Recover, &[newest]);
+        self.machines[newest].options.is_alone = self.random.one_in(2);
         for &at in survivors.iter().filter(|at| **at != newest) {
             self.replace_directory(at, Directory::default());
             self.machines[at].options = Options::joining_at(at, vec![newest]);

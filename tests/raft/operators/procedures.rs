@@ -94,7 +94,7 @@ impl World {
 
         self.truth.note_action(procedure, format!("m{at}, through m{asked}"));
         match procedure {
-            Grow => unused.into_iter().for_each(|new| self.install(new, asked)),
+            Grow => self.grow(&unused, asked),
             GrowUnderNewLeader => self.grow_under_new_leader(&unused, serving),
             AddAndStart => self.add_and_start(unused[0], asked),
             Replace => self.install(at, asked),
@@ -129,6 +129,13 @@ impl World {
         self.replace_directory(at, Directory::default());
         self.machines[at].options = Options::joining_at(at, vec![asked]);
         self.machines[at].is_installed = true;
+    }
+
+    fn grow(&mut self, unused: &[usize], asked: usize) {
+        let failed_before = self.truth.failed_starts;
+        unused.iter().for_each(|new| self.install(*new, asked));
+        self.pass(60);
+        assert_eq!(self.truth.failed_starts, failed_before, "rule 9: a healthy cluster refuses a new member");
     }
 
     fn grow_under_new_leader(&mut self, unused: &[usize], serving: &[usize]) {

@@ -1,6 +1,7 @@
 //! A program that opens a member, makes calls, and exits when the member has stopped.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,6 +24,11 @@ pub(super) enum Outcome {
     Closed,
     /// The write with this number was acknowledged.
     Written(u64),
+    /// It has failed, and may have been applied only if `is_unknown`.
+    NotWritten {
+        number: u64,
+        is_unknown: bool,
+    },
     /// A linearizable read that began at this tick was answered.
     Read(u64),
     Changed(Result<Option<MemberId>, Error>),
@@ -42,6 +48,13 @@ pub(super) struct Process {
 
     /// Whether the member has come as far as listening, and was judged for that.
     pub(super) has_started: bool,
+    /// The tick at which the process began, and the number of writes that had been acknowledged by then. `None` if its
+    /// directory was empty.
+    pub(super) began: Option<(u64, usize)>,
+    /// Number of ticks for which it has run.
+    pub(super) ticks: u64,
+    /// The values of `ticks` at which the open writes began, by their numbers.
+    pub(super) open_writes: BTreeMap<u64, u64>,
     pub(super) stop: Option<StopKind>,
     /// The true states of those that have described themselves to this process.
     pub(super) heard: Vec<Facts>,
@@ -63,6 +76,9 @@ impl Process {
             store: None,
             has_reported_wait: Arc::default(),
             has_started: false,
+            began: None,
+            ticks: 0,
+            open_writes: BTreeMap::new(),
             stop: None,
             heard: Vec::new(),
             members: Vec::new(),
@@ -109,6 +125,7 @@ impl Process {
     }
 
     pub(super) fn tick(&mut self) {
+        self.ticks += 1;
         if self.member(SteppedMember::tick) == Some(false) {
             self.member.take();
         }

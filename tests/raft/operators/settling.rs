@@ -4,7 +4,7 @@ use spinney::internals::lineage::StopKind;
 
 use super::process::Outcome;
 use super::truth::{Facts, Mark};
-use super::world::{Exit, MACHINES, World, machine_at};
+use super::world::{Exit, INITIAL_MEMBERS, MACHINES, World, machine_at};
 
 /// Number of ticks that a linearizable read may take in a settled cluster.
 const READ_TICKS: u64 = 30;
@@ -116,7 +116,17 @@ impl World {
                 "{read:?} has lost a write"
             );
 
+            assert!(
+                !read.writes.iter().any(|write| self.truth.refused.contains(write)),
+                "rule 13: {read:?} has a refused write"
+            );
+            assert!(
+                read.history.is_some(),
+                "rule 3: the cluster of m{at} has no stamp to tell it from strangers"
+            );
+
             let member = read.identity.unwrap().member;
+            assert_eq!(self.store(at).unwrap().status().member, member, "m{at} shows another id");
             let votes = self.awake(at).unwrap().replica(|it| it.raft().membership().voters.contains(&member));
             match (self.truth.demoted.get(&member), votes) {
                 (Some(true), Some(true)) => return Err(format!("rule 8: m{at} was demoted, but votes")),
@@ -125,6 +135,13 @@ impl World {
                 }
                 _ => {}
             }
+        }
+
+        if self.chooses_voters
+            && readers.len() >= INITIAL_MEMBERS
+            && self.voters(readers).len() < INITIAL_MEMBERS
+        {
+            return Err("rule 9: a standby gets no vote".to_owned());
         }
 
         for at in self.others(readers) {

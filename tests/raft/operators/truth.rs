@@ -111,6 +111,10 @@ pub(super) struct Truth {
     /// Members whose demotion was requested last, and whether that call has succeeded.
     pub(super) demoted: BTreeMap<MemberId, bool>,
     pub(super) acknowledged: Vec<u64>,
+    /// The writes whose errors have said that they were not applied.
+    pub(super) refused: BTreeSet<u64>,
+    /// Number of starts that have failed, although their member had no reason to stop.
+    pub(super) failed_starts: u64,
     pub(super) reached: HashSet<Mark>,
     /// How often each fault or action of the operator has happened.
     pub(super) actions: BTreeMap<String, u64>,

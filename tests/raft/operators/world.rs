@@ -42,6 +42,8 @@ pub(super) struct Options {
     pub(super) name: String,
     /// The machines at which the member joins. Empty for an initial member.
     pub(super) join: Vec<usize>,
+    /// Whether the options name no other machine at all.
+    pub(super) is_alone: bool,
 }
 
 impl Options {
@@ -56,7 +58,7 @@ impl Options {
     }
 
     pub(super) fn joining_at(machine: usize, join: Vec<usize>) -> Self {
-        Self { name: format!("n{machine}"), join }
+        Self { name: format!("n{machine}"), join, is_alone: false }
     }
 
     /// Returns the machines that the options name.
@@ -132,7 +134,7 @@ pub(super) struct World {
     pub(super) backups: Vec<(History, Vec<u8>)>,
     /// Whether all members have the option `voters`.
     pub(super) chooses_voters: bool,
-    waits_for_peers: bool,
+    pub(super) waits_for_peers: bool,
     pub(super) has_default_timeouts: bool,
     pub(super) are_clients_idle: bool,
 }
@@ -166,7 +168,7 @@ impl World {
     }
 
     fn builder(&self, at: usize) -> Builder {
-        let Options { name, join } = &self.machines[at].options;
+        let Options { name, join, is_alone } = &self.machines[at].options;
         // With small files and short timeouts, a run needs less work.
         let mut builder = Store::builder()
             .member(name)
@@ -182,16 +184,23 @@ impl World {
             builder = builder
                 .heartbeat(4 * TICK)
                 .election_timeout(10 * TICK, 20 * TICK)
-                .request_timeout(200 * TICK);
+                .request_timeout(self.request_ticks() as u32 * TICK);
         }
         if self.chooses_voters {
             builder = builder.voters(INITIAL_MEMBERS);
+        }
+        if *is_alone {
+            return builder;
         }
         if !join.is_empty() {
             return join.iter().fold(builder, |builder, other| builder.join(address_of(*other)));
         }
         builder = builder.peers((0..INITIAL_MEMBERS).map(|peer| (format!("n{peer}"), address_of(peer))));
         if self.waits_for_peers { builder.wait_for_peers(Duration::from_secs(60)) } else { builder }
+    }
+
+    pub(super) fn request_ticks(&self) -> u64 {
+        if self.has_default_timeouts { 500 } else { 200 }
     }
 
     /// Returns the wall clock of a machine. The machines differ by less than a tick.
@@ -269,15 +278,28 @@ impl World {
         for outcome in self.step(at, Process::poll).unwrap_or_default() {
             let Some(process) = &mut self.machines[at].process else { return };
             match outcome {
-                Outcome::Opened(Ok(store)) => process.store = Some(store),
+                Outcome::Opened(Ok(store)) => {
+                    process.store = Some(store);
+                    self.check_opened(at);
+                }
                 Outcome::Opened(Err(error)) => self.handle_failed_open(at, &error),
                 Outcome::Closed => self.kill(at),
-                Outcome::Written(number) => self.truth.acknowledged.push(number),
+                Outcome::Written(number) => {
+                    process.open_writes.remove(&number);
+                    self.truth.acknowledged.push(number);
+                }
+                Outcome::NotWritten { number, is_unknown } => {
+                    process.open_writes.remove(&number);
+                    if !is_unknown {
+                        self.truth.refused.insert(number);
+                    }
+                }
                 Outcome::Read(began) => process.answered_read = process.answered_read.max(Some(began)),
                 Outcome::Changed(result) => process.change = Some(result),
                 Outcome::Ignored => {}
             }
         }
+        self.check_open_writes(at);
     }
 
     fn run_disk(&mut self, at: usize) {
@@ -312,9 +334,16 @@ impl World {
         if std::mem::replace(&mut self.machines[at].last_write, number) == number {
             return;
         }
-        self.request(at, |store| {
+        let Some(store) = self.store(at) else { return };
+        self.step(at, |process| {
             let write = store.put(format!("/{number}")).submit();
-            async move { write.await.map_or(Outcome::Ignored, |_| Outcome::Written(number)) }
+            process.open_writes.insert(number, process.ticks);
+            process.request(async move {
+                match write.await {
+                    Ok(_) => Outcome::Written(number),
+                    Err(error) => Outcome::NotWritten { number, is_unknown: error.may_have_applied() },
+                }
+            });
         });
     }
 
@@ -335,8 +364,10 @@ impl World {
                 self.exit(at, Exit::Stopped(kind));
             }
         } else if machine.is_installed && machine.restart_at <= self.truth.now {
-            let process =
-                Process::new(self.builder(at), machine.directory.shared_disk(), self.stored_facts(at));
+            let facts = self.stored_facts(at);
+            let began = facts.history.map(|_| (self.truth.now, self.truth.acknowledged.len()));
+            let mut process = Process::new(self.builder(at), machine.directory.shared_disk(), facts);
+            process.began = began;
             self.machines[at].process = Some(process);
         }
     }

@@ -310,6 +310,7 @@ impl PendingRequests {
             queue.tokens.retain(|token| self.by_token.contains_key(token));
             queue.is_parked &= !queue.tokens.is_empty();
         }
+        debug_assert!(self.reads <= self.by_token.len(), "a failed read is still counted");
         self.earliest = self.by_token.values().map(|slot| slot.deadline).min();
     }
 }
