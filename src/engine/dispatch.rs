@@ -445,9 +445,20 @@ impl Engine {
         dispatch!(self, _engine => true, mirror => mirror.member_and_age().0.is_some())
     }
 
-    /// Returns true if this is an open mirror that started with possibly stale data, and has not reached a
-    /// member with a leader since.
+    /// Notes that a caller has waited for a leader in vain.
+    pub(crate) fn note_missing_leader(&self) {
+        #[cfg(feature = "cluster")]
+        if let EngineKind::Cluster(engine) = &self.kind {
+            engine.note_missing_leader();
+        }
+    }
+
+    /// Returns true if this open store has waited for a leader in vain, and has had none since.
     pub(crate) fn has_only_old_content(&self) -> bool {
+        #[cfg(feature = "cluster")]
+        if let EngineKind::Cluster(engine) = &self.kind {
+            return self.process.is_current() && engine.still_misses_leader();
+        }
         dispatch!(self, _engine => false, mirror => self.process.is_current() && mirror.awaits_first_leader())
     }
 

@@ -206,6 +206,8 @@ fn the_transcript_about_the_state_of_settings_is_correct() {
     });
     let (code, _, err) = run(spinney(), &["--no-sync", "--endpoints", &url, "settings", "/none"], "");
     assert_eq!((code, err.as_str()), (1, "no member has settings in /none\n"));
+    let (code, out, _) = run(spinney(), &["--no-sync", "--endpoints", &url, "settings", "/"], "");
+    assert!(code == 0 && out.starts_with("/app: 2 replicas, refused: /app/limits/free: "), "{out}");
     drop(guarded);
 }
 

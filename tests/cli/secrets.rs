@@ -72,8 +72,7 @@ fn a_terminal_shows_no_secret_unless_it_is_asked_for() {
     ] {
         check(&[&server, words].concat(), plain);
     }
-    let hint = "no member has settings in /; replicas report only while they run, and have used /svc/app\n";
-    assert_eq!(run(spinney(), &[&server[..], &["settings", "/"]].concat(), "").2, hint);
+    assert_eq!(run(spinney(), &[&server[..], &["settings", "/"]].concat(), "").1, "/svc/app: no replica\n");
     let get = [&server[..], &["get", "/svc/app/password"]].concat();
     assert!(on_terminal(&spinney(), &get, ("", "")).is_none_or(|(shown, _)| shown == "hunter4\n"));
     let revert = [&server[..], &["revert", "/svc", "--to", &index]].concat();

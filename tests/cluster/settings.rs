@@ -1,5 +1,6 @@
 //! Conditions that all members must understand, settings on several members, and guards.
 
+use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::Duration;
 
@@ -236,4 +237,29 @@ fn an_update_at_a_member_that_is_behind_is_not_lost() {
     cluster.heal();
     wait_until("the update succeeds", || update().is_ok());
     wait_until("the other member has it", || other.get("/workers").unwrap().parse() == Some(4));
+}
+
+#[test]
+fn without_a_majority_only_the_first_start_waits_and_new_fields_have_their_first_values() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct App {
+        workers: u32,
+        retries: u32,
+    }
+
+    let cluster = start_cluster(3, |builder| builder.request_timeout(Duration::from_secs(2)));
+    let store = cluster.store(0);
+    wait_until("the write succeeds", || store.set("/app/workers", 8).is_ok());
+    cluster.kill(1);
+    cluster.kill(2);
+    wait_until("the leader is gone", || store.cluster().unwrap().leader().is_none());
+
+    let start = || store.settings("/app").first_values(App { workers: 4, retries: 3 }).start();
+    let first = start().wait().unwrap();
+    assert_eq!((first.load().workers, first.load().retries), (8, 3));
+    let second = std::pin::pin!(start().into_future()).poll(&mut Context::from_waker(Waker::noop()));
+    assert!(matches!(second, Poll::Ready(Ok(_))), "the second start waits");
+
+    cluster.restart(1, false).unwrap();
+    wait_until("the first value is stored", || store.get("/app/retries").is_ok());
 }

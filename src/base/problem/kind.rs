@@ -75,6 +75,9 @@ pub(crate) enum ProblemKind {
 
     /// The process is short of file descriptors for client connections.
     NoDescriptors,
+    /// This member's mirrors report on more directories of settings than it can track.
+    #[cfg(feature = "http")]
+    TooManySettings,
     /// The cache of a mirror cannot be written.
     #[cfg(feature = "connect")]
     CacheFailed,
@@ -167,6 +170,7 @@ impl ProblemKind {
             LaterBoot => "Stop this process. If no other one runs as this member, replace the member.",
             CertificateExpires | CertificateExpired | CertificateRefused => "Replace the certificate's file.",
             NoDescriptors => "Raise the limit of open files.",
+            TooManySettings => "Follow fewer directories, or spread the mirrors over more members.",
             #[cfg(feature = "connect")]
             CacheFailed => "Give the process a writable directory.",
             FoundAtOpening | NotRegistered | SettingsRefused | JobFailed | JobBlocked | JobOverrun => {

@@ -28,6 +28,17 @@ pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), C
     if found.members.is_empty() {
         let dir = settings.dir.to_string_lossy();
         let outline = cluster.outline(dir.as_bytes(), context.deadline()).unwrap_or_default();
+        let asked = Key::parse(&dir).ok();
+        let mut below = outline.directories.clone();
+        below.retain(|known| asked.as_ref().is_some_and(|asked| known.is_below(asked)));
+        if !below.is_empty() {
+            for dir in below {
+                let found = cluster.settings(dir.as_bytes(), context.deadline());
+                show_directory(&mut out, &dir, &found.map_err(|error| CommandFailure::server(&error))?)?;
+            }
+            return Ok(out.flush()?);
+        }
+
         let known: Vec<_> = outline.directories.iter().map(ToString::to_string).collect();
         let hint = format!("; replicas report only while they run, and have used {}", terminal::list(&known));
         let dir = terminal::name(&dir);
@@ -54,6 +65,20 @@ pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), C
     }
     show_keys(&mut out, &found)?;
     Ok(out.flush()?)
+}
+
+/// Prints one line that says how many replicas follow `dir`, and whether any of them refuses an edit.
+fn show_directory(out: &mut impl io::Write, dir: &Key, found: &Overview) -> io::Result<()> {
+    let replicas = match found.members.iter().map(|row| row.mirrors.max(1)).sum::<u64>() {
+        0 => "no replica".to_owned(),
+        1 => "1 replica".to_owned(),
+        count => format!("{count} replicas"),
+    };
+    write!(out, "{}: {replicas}", terminal::name(dir))?;
+    if let Some(problem) = found.members.iter().find_map(|row| row.problem.as_ref()) {
+        write!(out, ", refused: {}: {}", terminal::name(&problem.key), terminal::lines(&problem.reason))?;
+    }
+    writeln!(out)
 }
 
 /// Prints each setting with the places that its value comes from, followed by the keys that no running

@@ -74,11 +74,24 @@ impl ClusterEngine {
         while self.cluster_existed && self.wait_for(self.request_timeout, is_over).await.is_err() {
             let progress = self.status.progress();
             if progress == before {
+                self.note_missing_leader();
                 return self.check_has_data();
             }
             before = progress;
         }
         Ok(())
+    }
+
+    pub(crate) fn note_missing_leader(&self) {
+        *self.missed_leader_at.lock() = Some(self.status.applied());
+    }
+
+    /// Whether this member runs, and has had no leader since [`ClusterEngine::note_missing_leader`].
+    pub(crate) fn still_misses_leader(&self) -> bool {
+        let has_applied_nothing = *self.missed_leader_at.lock() == Some(self.status.applied());
+        let has_closed = self.ended.try_recv().is_err_and(|error| error.is_disconnected());
+        let status = self.status.lock();
+        has_applied_nothing && status.leader.is_none() && status.why_stopped().is_none() && !has_closed
     }
 
     /// Fails if this member joined an existing cluster and has not applied any entry yet.

@@ -160,6 +160,8 @@ pub(crate) struct ClusterEngine {
     peer_addresses: Vec<String>,
     /// Whether the cluster existed already when this member was opened, as far as this member knows.
     cluster_existed: bool,
+    /// The last applied entry when a caller last waited for a leader in vain.
+    missed_leader_at: Mutex<Option<EntryId>>,
     /// The option that lists the other members, for error messages.
     peers_option: Option<StoreOption>,
     /// The threads to join when the store closes. Empty after that.

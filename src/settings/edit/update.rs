@@ -15,6 +15,7 @@ use crate::settings::Problem;
 use crate::settings::convert::content::Content;
 use crate::settings::convert::ser::{self, WriteError};
 use crate::settings::guard::Guard;
+use crate::settings::live::directory;
 use crate::settings::live::handle::Live;
 use crate::settings::live::shared::SharedSettings;
 use crate::settings::live::value::{AnyValue, ONE_TYPE};
@@ -163,8 +164,13 @@ impl SharedSettings {
         editor: &Editor,
     ) -> Result<Option<Transaction<'a>>, Error> {
         let dir = &self.dir;
-        let node = self.node(view.root());
         let reader = &self.reader;
+        // The first values that are due are written with the edit, or else the edit could not remove one of them.
+        let in_store = self.node(view.root());
+        let due = reader
+            .plan_first_values(&in_store)
+            .filter(|plan| !plan.added.is_empty() && plan.rename.is_none());
+        let node = due.as_ref().map_or(in_store.clone(), |plan| plan.content.to_node(dir));
         let content = |value: &AnyValue| (editor.serialize)(value).map_err(|error| error.refusal(dir));
 
         // Serialize the value before and after the edit, to see what has changed.
@@ -189,7 +195,7 @@ impl SharedSettings {
         #[cfg(not(feature = "settings-file"))]
         let file: Option<(Arc<Content>, String)> = None;
         let file = file.as_ref().map(|(content, path)| (&**content, path.clone()));
-        let stored = view.root().descendant(dir).map_or(Content::Missing(0), Content::of);
+        let stored = if directory::is_missing(&node) { Content::Missing(0) } else { Content::of(&node) };
         let environment = reader.environment.as_ref();
         let environment_defaults = reader.environment_defaults.as_ref();
         let edit =
@@ -201,10 +207,14 @@ impl SharedSettings {
         checked.map_err(|Problem { key, reason, .. }| Error::Refused { key, reason })?;
         let changes = Changes::new(store, dir, view.root(), &planned)?;
         changes.refuse_if_spared()?;
-        if changes.is_empty() {
+        if changes.is_empty() && due.is_none() {
             return Ok(None);
         }
-        Ok(Some(changes.add_to(store.txn(), dir, view, Depends::OnChangedKeys)))
+        let transaction = changes.add_to(store.txn(), dir, view, Depends::OnChangedKeys);
+        match due {
+            Some(plan) => plan.add_record_to(transaction, &in_store).map(Some),
+            None => Ok(Some(transaction)),
+        }
     }
 
     /// Reloads the settings from this process's current copy of the store, and returns that copy's index. If

@@ -46,7 +46,15 @@ impl Guard {
         let check = move |before: Option<&Node>, after: Option<&Node>| {
             let active = active.lock().clone();
             catch_panic(missing.key(), || {
-                rules::check_edit(&reader, before.unwrap_or(&missing), after.unwrap_or(&missing), &active)
+                let before = before.unwrap_or(&missing);
+                let after = after.unwrap_or(&missing);
+                match (reader.with_first_values(before), reader.with_first_values(after)) {
+                    (Ok(before), Ok(after)) => rules::check_edit(&reader, &before, &after, &active),
+                    (Ok(_), Err(rename)) => Err(rename),
+                    (Err(_), completed) => {
+                        rules::check_edit(&reader, before, completed.as_ref().unwrap_or(after), &active)
+                    }
+                }
             })
         };
         Self::add(store, GuardedDirectory { dir: dir.clone(), check: Some(Box::new(check)) })

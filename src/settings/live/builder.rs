@@ -102,9 +102,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// A [`Secret`](crate::Secret) is stored with its real value. Leave it empty if it has no first value, and
     /// must come from an operator or the environment.
     ///
-    /// `start` fails if the values are invalid, or cannot be written. But a process that reaches no leader, or
-    /// that may only read, still starts if it can read its settings without them, and leaves the write to a
-    /// later start. A member needs a leader if the directory is new.
+    /// Until a first value is written, the settings read it from memory. So it also applies in a process that may
+    /// only read, during an outage, and after a revert or a restore. `start` fails if the values are invalid.
     ///
     /// ```
     /// #[derive(serde::Serialize, serde::Deserialize)]
@@ -127,10 +126,10 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// - A field that got no key, for example because its first value was `None`, stays without one until a
     ///   version has a first value for it and cannot be read without it.
     /// - If programs with different types share a directory, pass first values in only one of them.
-    /// - If replicas have used the directory without `_first_values`, it gets only the keys without which the
+    /// - If replicas have used the directory without `_first_values`, a start writes only the keys without which the
     ///   type cannot be read. Any unknown key without a TTL then counts as a possible old name of such a key.
     /// - A directory that was deleted gets nothing, as long as the store remembers its edits or its last good
-    ///   values.
+    ///   values. If it is made again, first values take the place of defaults, but not of required keys.
     pub fn first_values(mut self, values: T) -> Self
     where
         T: Serialize + DeserializeOwned,
@@ -291,8 +290,8 @@ impl UntypedBuilder {
         let dir = self.dir?;
         self.store.engine().check_mirrored(&dir)?;
 
-        let first_values = self.first_values.transpose()?;
         let mut reader = self.reader;
+        reader.first_values = self.first_values.transpose()?;
         if let Some(prefix) = self.environment {
             reader.environment = Environment::read(&dir, &prefix, std::env::vars_os());
         }
@@ -303,7 +302,7 @@ impl UntypedBuilder {
         if let Some(file) = self.file {
             reader.file = Some(FileLayer::read(file)?);
         }
-        Ok(PreparedSettings { store: self.store, dir, reader, has_guard: self.has_guard, first_values })
+        Ok(PreparedSettings { store: self.store, dir, reader, has_guard: self.has_guard })
     }
 }
 
@@ -313,7 +312,6 @@ pub(crate) struct PreparedSettings {
     pub(crate) dir: Key,
     pub(crate) reader: SettingsReader,
     pub(crate) has_guard: bool,
-    pub(crate) first_values: Option<FirstValues>,
 }
 
 impl<T> fmt::Debug for SettingsBuilder<T> {

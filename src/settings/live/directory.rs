@@ -4,6 +4,7 @@
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
+use crate::settings::edit::first_values::record::RECORD_NAME;
 use crate::state::tree::{AdvanceIndex, Command, Put, PutMode, Tree, Value};
 
 /// Builds the directory `dir` by writing `entries` in order. An entry with a value is a file, and one with
@@ -60,12 +61,12 @@ pub(crate) fn is_missing(node: &Node) -> bool {
     node.is_dir() && node.created() == Index::default() && !node.key().is_root()
 }
 
-/// Lists `node` and its descendants, except hidden ones. A file is paired with its value, and a directory
-/// with `None`.
+/// Lists `node` and its descendants. Of the hidden ones, only the record of first values is included. A file is paired
+/// with its value, and a directory with `None`.
 pub(crate) fn entries(node: &Node) -> Vec<(Key, Option<Value>)> {
     let entry = |node: &Node| {
         let value = if node.is_dir() { None } else { Some(Value::new(node.value())) };
         (node.key().clone(), value)
     };
-    std::iter::once(node).chain(node.descendants()).map(entry).collect()
+    std::iter::once(node).chain(node.descendants()).chain(node.child(RECORD_NAME)).map(entry).collect()
 }

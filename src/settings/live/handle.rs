@@ -9,7 +9,7 @@ use super::reader::Origin;
 use super::shared::SharedSettings;
 use super::value::{ONE_TYPE, TypedSlot, TypedValue};
 use crate::base::model::ids::Index;
-use crate::base::model::key::Key;
+use crate::base::model::key::{self, Key};
 use crate::settings::Problem;
 
 /// Settings that follow a directory of the store, from [`Store::settings`](crate::Store::settings). Clones share
@@ -78,8 +78,17 @@ impl<T: Send + Sync + 'static> Live<T> {
     #[must_use]
     pub fn origin(&self, path: &str) -> Origin {
         let Ok(key) = self.shared.dir.join(path) else { return Origin::Default };
-        let node = &self.shared.current.info().node;
-        self.shared.reader.origin(node, &self.shared.reader.with_file(node), &key)
+        let reader = &self.shared.reader;
+        let info = self.shared.current.info();
+        match reader.origin(&info.completed, &reader.with_file(&info.completed), &key) {
+            Origin::Store(_) => {
+                match info.node.descendant(key::below(&key, &self.shared.dir).unwrap_or_default()) {
+                    Some(stored) => Origin::Store(stored.modified()),
+                    None => Origin::FirstValue,
+                }
+            }
+            origin => origin,
+        }
     }
 
     /// Returns the keys in the store, the file and the environment that the type does not use, such as

@@ -17,6 +17,7 @@ use crate::settings::convert::de::{self, Reading};
 use crate::settings::convert::read_error::ReadError;
 use crate::settings::convert::shape::{self, Shape};
 use crate::settings::convert::source::{Layer, Layers, Source, is_variable_for};
+use crate::settings::edit::first_values::FirstValues;
 use crate::settings::layers::environment::Environment;
 #[cfg(feature = "settings-file")]
 use crate::settings::layers::file::{self, FileLayer};
@@ -34,12 +35,16 @@ pub enum Origin {
     Store(Index),
     /// The environment variable with this name, which either overrides the store or supplies a default.
     Environment(String),
+    /// The store has no key yet, so the value from [`SettingsBuilder::first_values`](crate::SettingsBuilder::first_values)
+    /// applies.
+    FirstValue,
 }
 
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => f.write_str("default"),
+            Self::FirstValue => f.write_str("first value"),
             #[cfg(feature = "settings-file")]
             Self::File(path) => write!(f, "file {}", path.display()),
             Self::Store(index) => write!(f, "store, index {index}"),
@@ -64,6 +69,7 @@ pub(crate) struct SettingsReader {
     pub(crate) environment_defaults: Option<Environment>,
     #[cfg(feature = "settings-file")]
     pub(crate) file: Option<FileLayer>,
+    pub(crate) first_values: Option<FirstValues>,
 }
 
 /// A validation function of the program. Its error is the reason for rejecting the value.
@@ -86,10 +92,24 @@ impl SettingsReader {
             environment_defaults: None,
             #[cfg(feature = "settings-file")]
             file: None,
+            first_values: None,
         }
     }
 
-    /// Deserializes and validates the directory `node`, which was read from the store at `index`.
+    /// Deserializes and validates the directory `stored`, which the store had at `index`, with the first values that
+    /// are due.
+    pub(crate) fn read_stored(&self, stored: Node, index: Index) -> Result<CheckedValue, Problem> {
+        let completed = self.with_first_values(&stored).map_err(|Refusal { key, reason }| Problem {
+            key,
+            index,
+            reason,
+        })?;
+        let mut checked = self.read_and_check(completed, index)?;
+        checked.info.node = stored;
+        Ok(checked)
+    }
+
+    /// Deserializes and validates the directory `node`, to which no first values are added.
     pub(crate) fn read_and_check(&self, node: Node, index: Index) -> Result<CheckedValue, Problem> {
         let content = self.with_file(&node);
         self.read_and_check_merged(node, &content, index)
@@ -121,7 +141,10 @@ impl SettingsReader {
         }
 
         let version = ValueVersion { index, file_changes: 0 };
-        Ok(CheckedValue { value, info: ValueInfo { version, node, unknown, plain, secrets } })
+        Ok(CheckedValue {
+            value,
+            info: ValueInfo { version, completed: node.clone(), node, unknown, plain, secrets },
+        })
     }
 
     /// Deserializes the settings without running the program's checks. `node` is the directory in the store,

@@ -20,6 +20,7 @@ use crate::base::problem::{ProblemKind, ProblemSlot};
 use crate::engine::Pending;
 use crate::error::Error;
 use crate::settings::Problem;
+use crate::settings::edit::first_values::record::FieldRecord;
 use crate::settings::guard::Guard;
 #[cfg(feature = "settings-file")]
 use crate::settings::layers::file::{self, Reload};
@@ -141,7 +142,7 @@ impl SharedSettings {
         }
 
         let reader = Arc::new(reader);
-        let active_content = Arc::new(Mutex::new(checked.info.node.clone()));
+        let active_content = Arc::new(Mutex::new(checked.info.completed.clone()));
         let mut guard = None;
         if has_guard {
             guard = Some(Guard::for_settings(store, &dir, Arc::clone(&reader), Arc::clone(&active_content))?);
@@ -202,18 +203,23 @@ impl SharedSettings {
     /// same or a newer version has already been processed. A pending edit of the settings file is tried
     /// first.
     pub(crate) fn apply(self: &Arc<Self>, store: &Store, view: &View) {
+        let node = self.node(view.root());
+        if let Some(first_values) = &self.reader.first_values
+            && view.index() > self.progress.lock().seen.index
+        {
+            first_values.observe(&node);
+        }
         #[cfg(feature = "settings-file")]
         if let Err(problem) = self.accept_file_edit(view) {
             self.progress.lock().file_problem = Some(problem);
         }
 
-        let node = self.node(view.root());
         // Deserializing and validating the settings runs the program's own code, so do it before locking
         // `progress`. Start over if the settings file was reloaded in the meantime.
         let (mut progress, version, result, keys) = loop {
             let file_changes = self.file_changes.load(Ordering::Acquire);
             let version = ValueVersion { index: view.index(), file_changes };
-            let result = self.reader.read_and_check(node.clone(), view.index());
+            let result = self.reader.read_stored(node.clone(), view.index());
             let keys = match &result {
                 Ok(checked) => KeyReport::encode(&self.reader, &checked.info, &node),
                 Err(_) => KeyReport::encode(&self.reader, &self.current.info(), &node),
@@ -239,7 +245,7 @@ impl SharedSettings {
             Ok(mut checked) => {
                 checked.info.version = version;
                 progress.active_until = view.index();
-                *self.active_content.lock() = checked.info.node.clone();
+                *self.active_content.lock() = checked.info.completed.clone();
                 self.current.replace(checked);
                 #[cfg(feature = "tracing")]
                 trace::applied(&self.dir, version.index);
@@ -256,6 +262,24 @@ impl SharedSettings {
         let recorded = self.publish(store, &progress);
         unlock_and_wake(progress);
         self.retry_record(recorded);
+        self.write_missing_field_record(store);
+    }
+
+    /// Stores the first values with their record if the directory has none, for example after a revert or an outage. A
+    /// later start would otherwise take it for one that version 0.4 has used, and give it no optional keys.
+    pub(super) fn write_missing_field_record(&self, store: &Store) {
+        let Some(first_values) = &self.reader.first_values else { return };
+        let view = store.view();
+        let stored = self.node(view.root());
+        let is_active = stored.is_same(&self.current.info().node);
+        if is_active
+            && FieldRecord::read(&stored).is_none()
+            && first_values.past().is_certain
+            && let Some(plan) = self.reader.plan_first_values(&stored)
+            && let Ok(Some(transaction)) = plan.transaction(store, &self.dir, &view)
+        {
+            drop(transaction.submit());
+        }
     }
 
     /// Tells the store and the other replicas which value is active here, and whether an edit was refused. The caller
@@ -320,6 +344,7 @@ impl SharedSettings {
                 return;
             }
             let Some(shared) = shared.upgrade() else { return };
+            shared.write_missing_field_record(&store);
             let recorded = shared.publish(&store, &shared.progress.lock());
             shared.retry_record(recorded);
         });
@@ -371,7 +396,8 @@ impl SharedSettings {
     fn accept_file_edit(&self, view: &View) -> Result<(), Problem> {
         let Some(file) = &self.reader.file else { return Ok(()) };
         let Some(edited) = file.edited() else { return Ok(()) };
-        let node = self.node(view.root());
+        let stored = self.node(view.root());
+        let node = self.reader.with_first_values(&stored).unwrap_or(stored);
         let content = file::fill_in_from_file(&edited, &node);
         self.reader.read_and_check_merged(node, &content, view.index()).map_err(|mut problem| {
             // The edited settings file was rejected. An error from the program's validation function blames
@@ -414,6 +440,9 @@ impl Drop for SharedSettings {
         let progress = self.progress.get_mut();
         let record = self.current.info().record(progress.problem.take(), false).ended();
         drop(record.submit(&store, &self.dir, &self.record_key.key(&store), &progress.keys));
+        if store.get(&self.dir).is_err() {
+            fleet::retired::let_reports_expire(&store);
+        }
     }
 }
 

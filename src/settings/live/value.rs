@@ -42,6 +42,8 @@ pub(crate) struct ValueInfo {
     pub(crate) version: ValueVersion,
     /// The directory in the store that the value was read from.
     pub(crate) node: Node,
+    /// The same with the first values that were due.
+    pub(crate) completed: Node,
     /// The keys in the store, the file and the environment that the type does not use.
     pub(crate) unknown: Vec<Key>,
     /// The keys that are known not to be secret. Only their values may be copied into the status [`Record`]

@@ -168,8 +168,9 @@ impl<'a> KeyWalk<'a> {
     /// Lists the keys that the settings type reads, ignores and treats as secret. `node` is the settings
     /// directory in the store, and `active` is the value that the program runs with.
     fn run(reader: &SettingsReader, active: &ValueInfo, node: &Node) -> KeyReport {
-        let content = reader.with_file(node);
-        let source = Source::new(reader.layers(node, &content));
+        let completed = if node.is_same(&active.node) { &active.completed } else { node };
+        let content = reader.with_file(completed);
+        let source = Source::new(reader.layers(completed, &content));
         let exists = source.has_variables() || !directory::is_missing(&content);
         let source = if exists { Some(source) } else { None };
 
@@ -236,12 +237,18 @@ impl<'a> KeyWalk<'a> {
         {
             let origin = source.map_or("default", |source| match source.layer() {
                 Layer::Environment => "environment",
+                Layer::Store if self.is_first_value(source.node.key()) => "first-value",
                 Layer::Store => "store",
                 Layer::EnvironmentDefault => "environment-default",
                 Layer::File => "file",
             });
             self.report.origins.insert(key.clone(), origin.to_owned());
         }
+    }
+
+    fn is_first_value(&self, key: &Key) -> bool {
+        let path = key::below(key, self.stored.key()).unwrap_or_default();
+        self.active.completed.descendant(path).is_some() && self.stored.descendant(path).is_none()
     }
 
     /// Returns true if the settings key that is being visited holds a secret. `kind` is what the Rust type

@@ -18,6 +18,7 @@ use super::mirror_writes::{self, DIRECTORIES_MAX, MirrorWrites};
 use super::tally::{self, MirrorReport, Tally};
 use crate::base::model::key::Key;
 use crate::base::os::threads::spawn;
+use crate::base::problem::{ProblemKind, ProblemSlot};
 use crate::engine::Moment;
 use crate::engine::mirror::protocol::{Hello, Prefixes, Report, ReportedSettings};
 use crate::error::Error;
@@ -33,9 +34,6 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 /// second. This is the maximum number of summaries per round. Directories take turns, so even a read-only
 /// user who sends reports about many directories causes at most 40 summary writes per second.
 const WRITES_PER_ROUND_MAX: usize = 8;
-
-/// The maximum number of settings directories for which a member accepts status reports from one mirror.
-const DIRECTORIES_PER_MIRROR_MAX: usize = 64;
 
 /// The maximum length of each text in a mirror's report: the directory's key, and the key and message of the
 /// error if the mirror refuses an edit.
@@ -67,18 +65,11 @@ impl<'a> MirrorReporter<'a> {
             return;
         }
 
-        // Update the set of settings directories that this mirror uses. The directory is added back below
-        // unless `state` is `None`, which is how a mirror says that it has stopped using those settings.
+        // A mirror reports no state when it has stopped using the settings.
         let was_known = self.directories.remove(&directory);
-        let is_allowed = self.prefixes.contains(&directory)
-            && directory.len() <= TEXT_BYTES_MAX
-            && self.directories.len() < DIRECTORIES_PER_MIRROR_MAX;
-        match state {
-            Some(_) if is_allowed => {
-                self.directories.insert(directory.clone());
-            }
-            None if was_known => {}
-            _ => return,
+        let is_allowed = self.prefixes.contains(&directory) && directory.len() <= TEXT_BYTES_MAX;
+        if !was_known && (state.is_none() || !is_allowed) {
+            return;
         }
 
         if self.writer.is_none() {
@@ -87,7 +78,10 @@ impl<'a> MirrorReporter<'a> {
         }
         let Some((writer, connection)) = &self.writer else { return };
         let state = state.map(|state| self.shortened(state, &directory));
-        writer.report(directory, *connection, state);
+        let follows = state.is_some();
+        if writer.report(directory.clone(), *connection, state) && follows {
+            self.directories.insert(directory);
+        }
     }
 
     /// Truncates a mirror's status report to the size limits. If the report blames an invalid key whose name
@@ -144,6 +138,7 @@ struct SummaryWriter {
     table: Mutex<TallyTable>,
     /// Wakes the background thread when the time of the next write changes, or when it has to stop.
     changed: Condvar,
+    limit_reached: ProblemSlot,
 }
 
 /// The mirrors' latest status reports for each settings directory. The mirrors' connections add to this
@@ -163,7 +158,14 @@ impl SummaryService {
     fn new(store: &Store) -> Result<Self, Error> {
         let store = store.downgrade().upgrade_in_background().ok_or(Error::Closed)?;
         let origin = store.engine().moment();
-        Ok(Self(Arc::new(SummaryWriter { store, origin, table: Mutex::default(), changed: Condvar::new() })))
+        let limit_reached = store.engine().problem_slot(ProblemKind::TooManySettings);
+        Ok(Self(Arc::new(SummaryWriter {
+            store,
+            origin,
+            table: Mutex::default(),
+            changed: Condvar::new(),
+            limit_reached,
+        })))
     }
 }
 
@@ -202,18 +204,23 @@ impl SummaryWriter {
     }
 
     /// Remembers the status that the mirror on `connection` reports for the settings in `dir`, and starts the
-    /// thread that writes it to the store, if necessary. A `state` of `None` withdraws the mirror's report. A
-    /// report about a new directory is ignored if too many are tracked already, or if the store is closing.
-    fn report(self: &Arc<Self>, dir: Key, connection: u64, state: Option<MirrorReport>) {
-        // A member tracks mirrors' reports for a limited number of settings directories. A mirror may report
-        // on a directory that is missing from the store, and run with its defaults. Accept such a directory
-        // only while less than half of the limit is used, to leave room for those that exist.
-        let limit = if self.store.get(&dir).is_ok() { DIRECTORIES_MAX } else { DIRECTORIES_MAX / 2 };
+    /// thread that writes it to the store, if necessary. A `state` of `None` withdraws the mirror's report.
+    /// Returns false if the report is ignored, because too many directories are tracked or the store is closing.
+    fn report(self: &Arc<Self>, dir: Key, connection: u64, state: Option<MirrorReport>) -> bool {
         let now = self.now();
         let mut table = self.table.lock();
-        let may_add = state.is_some() && !table.is_closed && table.tallies.len() < limit;
-        if !may_add && !table.tallies.contains_key(&dir) {
-            return;
+        if !table.tallies.contains_key(&dir) {
+            if state.is_none() || table.is_closed {
+                return false;
+            }
+            if table.tallies.len() >= DIRECTORIES_MAX {
+                drop(table);
+                self.limit_reached.post(format!(
+                    "the mirrors of this member follow more than {DIRECTORIES_MAX} directories of settings, so a bad edit \
+                     of the others goes unreported; follow fewer, or connect the mirrors to more members"
+                ));
+                return false;
+            }
         }
 
         // The background thread sleeps until it next has to write the mirrors' status to the store. Wake it
@@ -231,6 +238,7 @@ impl SummaryWriter {
             let writer = Arc::clone(self);
             table.thread = spawn("spinney-reports", move || writer.run()).ok();
         }
+        true
     }
 
     /// Tells the background thread to stop. Removes and returns the mirrors' reports for each settings
@@ -261,6 +269,9 @@ impl SummaryWriter {
             }
 
             table.tallies.retain(|_, tally| !tally.is_done());
+            if table.tallies.len() < DIRECTORIES_MAX {
+                MutexGuard::unlocked(&mut table, || self.limit_reached.end());
+            }
             let dirs = tally::next_turns(&table.tallies, now, WRITES_PER_ROUND_MAX);
             MutexGuard::unlocked(&mut table, || self.write(&dirs, now));
             pause_end = self.now() + WRITE_INTERVAL;

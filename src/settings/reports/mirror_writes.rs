@@ -22,8 +22,7 @@ use crate::store::{Store, block_on};
 
 /// The maximum number of settings directories for which a member publishes its mirrors' status. Each status
 /// is stored with a TTL, and the limit ensures that all can be renewed in time. Reports about further
-/// directories are ignored. A directory that does not exist is accepted only while less than half of the
-/// limit is used.
+/// directories are ignored, which the member reports as a problem.
 pub(crate) const DIRECTORIES_MAX: usize = 256;
 
 /// The writes with which a member publishes which settings its mirrors have applied or refused. They are

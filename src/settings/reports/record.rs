@@ -33,6 +33,7 @@ use crate::engine::Pending;
 use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::convert::names;
+use crate::settings::edit::first_values::record::RECORD_NAME;
 use crate::settings::live::directory;
 use crate::settings::secret::REDACTED;
 use crate::state::tree::Value;
@@ -64,6 +65,10 @@ const FORMAT_WITHOUT_VALUES: u8 = 4;
 /// The format number of a status record whose member no longer follows the settings, and which omits their
 /// values because they are too large.
 const FORMAT_ENDED_WITHOUT_VALUES: u8 = 5;
+
+/// A member writes its record after each edit, so large values are left out until it refuses an edit or stops. Small ones
+/// cost little, and help a member that has crashed before a bad edit.
+const ROUTINE_BYTES_MAX: usize = 16 << 10;
 
 /// The TTL for status reports that should disappear unless they are written again: a member's report on its
 /// mirrors' settings, and the report of a member that has stopped responding to edits.
@@ -97,7 +102,7 @@ impl Record {
     ) -> Self {
         let mut values = directory::entries(values);
         for (key, value) in &mut values {
-            if value.is_some() && !plain.contains(key) {
+            if value.is_some() && !plain.contains(key) && key.name() != RECORD_NAME {
                 *value = Some(Value::new(REDACTED.as_bytes()));
             }
         }
@@ -140,6 +145,11 @@ impl Record {
         matches!(self.format, FORMAT | FORMAT_ENDED)
     }
 
+    /// Whether the record contains no value. The member may have run with its defaults.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.values.iter().all(|(key, value)| value.is_none() || *key == KEYS)
+    }
+
     /// Returns the encoded [`KeyReport`], which lists the settings keys that the member reads and ignores, or
     /// an empty slice if the record contains none, as in version 0.2.
     pub(crate) fn keys(&self) -> &[u8] {
@@ -158,7 +168,8 @@ impl Record {
     /// in a separate key.
     pub(crate) fn submit(mut self, store: &Store, dir: &Key, key: &str, keys: &[u8]) -> Pending<Arc<Change>> {
         let limit = store.engine().config().value_bytes;
-        if codec::encoded_len(&self) > limit {
+        let is_routine = self.problem.is_none() && !self.has_ended();
+        if codec::encoded_len(&self) > if is_routine { limit.min(ROUTINE_BYTES_MAX) } else { limit } {
             self.format = if self.has_ended() { FORMAT_ENDED_WITHOUT_VALUES } else { FORMAT_WITHOUT_VALUES };
             self.values.clear();
         }

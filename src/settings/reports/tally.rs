@@ -381,7 +381,7 @@ mod tests {
     }
 
     fn last_edit(index: u64) -> Timeline {
-        Timeline { known_since: index.into(), last_earlier_write: index.into(), edits: Vec::new() }
+        Timeline { known_since: index.into(), last_earlier_write: index.into(), ..Timeline::default() }
     }
 
     fn put(tally: &mut Tally, seconds: u64, edit: u64) -> Summary {

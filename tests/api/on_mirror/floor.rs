@@ -154,3 +154,20 @@ fn without_a_floor_a_mirror_undoes_no_edit_of_another_key() {
     member.store.set("/app/database", "next").unwrap();
     assert!(matches!(start::<Old>(&member), Err(Error::Unreadable { .. })));
 }
+
+#[test]
+fn a_member_restarts_after_a_typo_although_a_mirror_has_read_the_good_values_later() {
+    let member = Member::serve(Store::builder().edits(0).history(20).open().unwrap());
+    member.store.set("/app/timeout", 30).unwrap();
+    let start_on_member = || member.store.settings::<Old>("/app").start().wait().unwrap();
+    let on_member = start_on_member();
+    member.store.set("/other", 0).unwrap();
+    let mirror = start::<Old>(&member).unwrap();
+
+    member.store.set("/app/timeout", "3O").unwrap();
+    mirror.wait_for_reports(1, true);
+    mirror.wait_for_reports(0, true);
+    (0..3).for_each(|_| forget_edits(&member));
+    drop(on_member);
+    assert_eq!(start_on_member().load().timeout, 30);
+}

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use spinney::{Secret, Store};
+use spinney::{Origin, Secret, Store};
 
 use super::first_values::{assert_unreadable, start};
+use crate::support::wait_until;
 use crate::{any_store, any_store_with};
 
 macro_rules! types {
@@ -60,11 +61,13 @@ fn a_new_field_with_a_default_gets_its_first_value_once() {
 }
 
 #[test]
-fn a_typo_does_not_let_a_new_field_start_without_its_first_value() {
+fn a_release_that_starts_after_a_typo_has_the_last_good_values_and_its_first_ones() {
     let store = any_store();
     let _running = start(&store, Plain { workers: 4 }).unwrap();
     store.set("/app/workers", "4O").unwrap();
-    assert_unreadable(start(&store, WITH_TLS), "/app/workers");
+    let started = start(&store, WITH_TLS).unwrap();
+    assert_eq!(*started.load(), WITH_TLS);
+    assert_eq!(started.problem().unwrap().key, "/app/workers");
     assert_eq!(start(&store, Plain { workers: 1 }).unwrap().load().workers, 4);
 }
 
@@ -87,7 +90,7 @@ fn leftover_keys_do_not_stop_a_new_field_and_the_record_keeps_its_format() {
 
     let record = store.get("/app/_first_values").unwrap();
     let expected =
-        "format 1\nset current 0 /\nset current 1 /retries\nset former 0 /tls\nset current 0 /workers\n";
+        "format 1\nset current 0 /\nset current 0 /retries\nset former 0 /tls\nset current 0 /workers\n";
     assert_eq!(record.text(), Some(expected));
     start(&store, WITH_RETRIES).unwrap();
     assert_eq!(store.get("/app/_first_values").unwrap().modified(), record.modified());
@@ -134,17 +137,56 @@ fn a_rename_stops_the_start_until_the_value_is_copied() {
 }
 
 #[test]
-fn a_rollback_does_not_hide_a_later_rename() {
-    types! {
-        struct WithBanner { workers: u32, banner: String }
-        struct WithMotd { workers: u32, motd: String }
-    }
+fn removing_the_newest_field_stops_no_later_release() {
     let store = any_store();
     start(&store, Plain { workers: 4 }).unwrap();
-    start(&store, WithBanner { workers: 4, banner: "hello".into() }).unwrap();
-    store.set("/app/banner", "edited").unwrap();
+    start(&store, WITH_TLS).unwrap();
     start(&store, Plain { workers: 4 }).unwrap();
-    assert_unreadable(start(&store, WithMotd { workers: 4, motd: "hello".into() }), "/app/motd");
+    assert_eq!(*start(&store, WITH_RETRIES).unwrap().load(), WITH_RETRIES);
+}
+
+#[test]
+fn records_of_version_0_5_are_read_and_damaged_ones_replaced() {
+    let listed = "format 1\nset current 0 /\nset current 1 /tls\nset current 0 /workers\n";
+    for (record, tls) in [(listed, false), ("\n", true), ("yes, please", true)] {
+        let store = any_store();
+        store.txn().set("/app/workers", 8).set("/app/_first_values", record).commit().unwrap();
+        assert_eq!(*start(&store, WITH_TLS).unwrap().load(), WithTls { workers: 8, tls });
+        assert!(store.get_latest("/app/_first_values").unwrap().text().unwrap().contains(" /tls\n"));
+    }
+}
+
+#[test]
+fn a_revert_to_before_a_deploy_keeps_the_first_value() {
+    for has_earlier_release in [true, false] {
+        let store = any_store();
+        let good = store.set("/app/workers", 20).unwrap().index();
+        let good = if has_earlier_release {
+            start(&store, Plain { workers: 4 }).unwrap().load().index()
+        } else {
+            good
+        };
+        store.set("/app/workers", 5_000).unwrap();
+        let app = start(&store, WITH_TLS).unwrap();
+
+        store.revert("/app", good).wait().unwrap();
+        wait_until("the revert is active", || app.load().workers == 20);
+        assert!(app.load().tls);
+        assert!(start(&store, WITH_TLS).unwrap().load().tls);
+    }
+}
+
+#[test]
+fn an_update_can_remove_a_first_value_that_is_not_stored() {
+    types! { struct WithBanner { workers: u32, banner: Option<String> } }
+    let store = any_store();
+    let before = start(&store, Plain { workers: 4 }).unwrap().load().index();
+    let app = start(&store, WithBanner { workers: 4, banner: Some("hello".into()) }).unwrap();
+    store.revert("/app", before).wait().unwrap();
+    wait_until("the revert is active", || app.origin("banner") == Origin::FirstValue);
+
+    app.update(|app| app.banner = None).wait().unwrap();
+    assert_eq!(app.load().banner, None);
 }
 
 #[test]
@@ -179,8 +221,7 @@ fn the_advice_about_a_possible_rename_works_beside_a_guard() {
     let store = any_store();
     let _running = store.settings("/app").first_values(WITH_RETRIES).guard().start().wait().unwrap();
     let message = start(&store, WITH_TLS).unwrap_err().to_string();
-    assert!(message.contains("another program") && message.contains("set the new key"), "{message}");
-    assert!(!message.contains("delete"), "{message}");
+    assert!(message.ends_with("copy the value to the new key, or delete the old key"), "{message}");
 
     store.set("/app/tls", "true").unwrap();
     assert_eq!(*start(&store, WITH_TLS).unwrap().load(), WITH_TLS);

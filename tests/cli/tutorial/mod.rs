@@ -3,6 +3,9 @@
 mod deploys;
 pub(crate) mod shell;
 
+use std::io::{Write, read_to_string};
+use std::net::TcpStream;
+
 use shell::Shell;
 
 const PAGE: &str = include_str!("../../../docs/tutorial.md");
@@ -22,6 +25,26 @@ fn follow(steps: &[&str]) {
 #[test]
 fn one_process_applies_an_edit_and_refuses_a_typo() {
     follow(&STEPS[..3]);
+}
+
+#[test]
+fn an_open_request_is_answered_after_sigterm() {
+    let mut shell = Shell::start();
+    shell.follow("docs/tutorial.md", STEPS[0]);
+    shell.expect("spinney ls /services", "/services/web-1");
+    let address = shell.output_of("spinney get /services/web-1");
+    let greet = |mut stream: TcpStream| {
+        stream.write_all(b"you\n").unwrap();
+        assert_eq!(read_to_string(stream).unwrap(), "Welcome, you\n");
+    };
+    // The service accepts connections in order, so the answer to the second one proves that it has the first.
+    let [open, second] = [(); 2].map(|()| TcpStream::connect(address.trim()).unwrap());
+    greet(second);
+
+    shell.run("kill $web1");
+    shell.expect("spinney ls /services | wc -l", "0");
+    greet(open);
+    shell.expect("tail -n 1 web-1.log", "web-1 has stopped");
 }
 
 #[test]

@@ -105,7 +105,7 @@ impl Shell {
         assert!(has_come, "$ {command}\n{output}\nexpected:\n{expected}\n{}", self.logs());
     }
 
-    fn output_of(&mut self, command: &str) -> String {
+    pub(crate) fn output_of(&mut self, command: &str) -> String {
         let command = command.replace("127.0.0.1", &self.host);
         let input = self.process.stdin.as_mut().unwrap();
         writeln!(input, "{{ {command}\n}} < /dev/null > partial 2>&1; mv partial output").unwrap();

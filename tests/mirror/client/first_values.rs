@@ -1,9 +1,9 @@
-//! The first values of settings do not keep a mirror from starting when it cannot write them.
+//! The first values of settings apply on a mirror even if it cannot write them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use spinney::Store;
+use spinney::{Origin, Store};
 
 use super::Member;
 use super::bad_input::{PASSWORD, member_with_users};
@@ -15,12 +15,10 @@ fn assert_starts_without_writing(mirror: &Store, dir: &str) {
     assert_eq!(*port.load(), 80);
 
     let optional = mirror.settings(format!("{dir}/optional")).first_values(Some(1)).start().wait().unwrap();
-    assert_eq!(*optional.load(), None);
+    assert_eq!(*optional.load(), Some(1));
 
-    let error = mirror.settings(format!("{dir}/required")).first_values(1).start().wait().unwrap_err();
-    let message = error.to_string();
-    assert!(message.contains("/required") && message.contains("cannot write first values"), "{message}");
-    assert!(message.contains("#[serde(default)]") && !message.contains("correct "), "{message}");
+    let required = mirror.settings(format!("{dir}/required")).first_values(1).start().wait().unwrap();
+    assert_eq!(*required.load(), 1);
 }
 
 #[test]
@@ -45,6 +43,20 @@ fn a_mirror_writes_first_values_only_if_it_has_the_right() {
     // The directory lacks only its record.
     let all = reader.settings("/public").first_values(BTreeMap::<String, u16>::new()).start().wait().unwrap();
     assert_eq!(all.load()["port"], 80);
+
+    // Its own first run must not make the second one take the absence of a key for a choice.
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Server {
+        port: u16,
+        #[serde(default)]
+        tls: bool,
+    }
+    for _ in 0..2 {
+        let server =
+            reader.settings("/public").first_values(Server { port: 1, tls: true }).start().wait().unwrap();
+        assert_eq!((server.load().port, server.load().tls), (80, true));
+        assert_eq!(server.origin("tls"), Origin::FirstValue);
+    }
 
     let writer = member.connector().user("web", PASSWORD).mirror("/app").connect().unwrap();
     let limits = BTreeMap::from([("free".to_owned(), 100)]);

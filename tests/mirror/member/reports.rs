@@ -26,24 +26,31 @@ fn follow(wire: &mut Wire, directory: &str, state: ReportedSettings) -> MemberSt
 }
 
 #[test]
-fn a_report_outside_the_prefixes_or_about_a_65th_directory_is_ignored() {
+fn a_report_outside_the_prefixes_is_ignored() {
     let member = Member::start();
     let mut wire = Wire::mirror(member.address, &["/b"]);
-    let directories: Vec<_> = (10..74).map(|number| format!("/b/{number}")).collect();
     report(&mut wire, "/a", Some(ReportedSettings::default()));
-    directories.iter().for_each(|directory| report(&mut wire, directory, Some(ReportedSettings::default())));
+    follow(&mut wire, "/b", ReportedSettings::default());
+    assert_eq!(summary(&mut wire, "/a"), None);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_report_about_a_257th_directory_is_a_problem_until_there_is_room() {
+    let member = Member::start();
+    let mut wire = Wire::mirror(member.address, &["/b"]);
+    for number in 100..356 {
+        report(&mut wire, &format!("/b/{number}"), Some(ReportedSettings::default()));
+    }
+    wait_until("the last one has a summary", || summary(&mut wire, "/b/355").is_some());
+    let is_reported = || member.store.status().problems.iter().any(|text| text.contains("more than 256"));
+    assert!(!is_reported());
+
     report(&mut wire, "/b/0", Some(ReportedSettings::default()));
-
-    // One that ends makes room.
-    report(&mut wire, &directories[0], None);
-    follow(&mut wire, "/b/9", ReportedSettings::default());
-    assert!(directories[1..].iter().all(|directory| summary(&mut wire, directory).is_some()));
-    assert_eq!([summary(&mut wire, "/a"), summary(&mut wire, "/b/0")], [None, None]);
-
-    // At the limit, known ones still change.
-    let index = Index::new(7);
-    report(&mut wire, "/b/9", Some(ReportedSettings { index, ..ReportedSettings::default() }));
-    wait_until("the summary changes", || summary(&mut wire, "/b/9").unwrap().state.index == index);
+    wait_until("the limit is reported", is_reported);
+    report(&mut wire, "/b/100", None);
+    wait_until("the problem ends", || !is_reported());
+    follow(&mut wire, "/b/0", ReportedSettings::default());
 }
 
 #[test]

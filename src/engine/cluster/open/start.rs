@@ -210,6 +210,7 @@ pub(super) fn start(
         replace_after: if has_automatic_voters { Some(cluster.replace_after()) } else { None },
         peer_addresses,
         cluster_existed,
+        missed_leader_at: Mutex::default(),
         peers_option: cluster.peers_option(),
         threads: Mutex::new(threads),
     }))

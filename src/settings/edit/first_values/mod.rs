@@ -1,21 +1,25 @@
 //! Implements [`SettingsBuilder::first_values`](crate::settings::SettingsBuilder::first_values).
 //!
-//! **Each field gets its first value exactly once.** A key can be missing because its field is new, or because somebody
-//! has deleted it. The content cannot tell these apart, so the directory keeps a [`record`] of its fields:
+//! **Until a directory's [`record`] lists a field, the first value of that field is a layer below the store.** A key can
+//! be missing because its field is new, or because somebody has deleted it. Only the record can tell these apart:
 //!
 //! - A field that is not in the record gets its first value.
 //! - A field that has had a value never gets it again.
 //! - A field with which replicas have run without a key stays so, until a version cannot be read without one.
 //!
-//! Start reading in [`plan`]. [`renames`] stops a version whose new field may be an old one under another name. The
-//! store is read and written in `live/start/first_values.rs`.
+//! Start reading in [`layer`], which adds to each state of the directory what [`plan`] finds due. [`renames`] stops a
+//! version whose new field may be an old one under another name. A start also [`write`](mod@write)s the values and the
+//! record if it can, so that operators see them.
 
+pub(crate) mod layer;
 pub(crate) mod plan;
 pub(crate) mod record;
 mod renames;
+pub(crate) mod write;
 
 use std::collections::BTreeSet;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -26,6 +30,7 @@ use crate::error::Error;
 use crate::settings::convert::content::Content;
 use crate::settings::convert::{de, ser};
 use crate::settings::live::value::{AnyValue, ONE_TYPE};
+use layer::Past;
 
 /// The path of the whole value. It counts as a field, because settings can also be one map, list or number.
 pub(crate) const WHOLE: &str = "";
@@ -37,6 +42,7 @@ pub(crate) struct FirstValues {
     /// restarts never finds a new one.
     fields: BTreeSet<String>,
     serialize: fn(&AnyValue) -> Option<Content>,
+    past: Mutex<Past>,
 }
 
 impl FirstValues {
@@ -65,17 +71,12 @@ impl FirstValues {
         }
         fields.insert(WHOLE.to_owned());
         let serialize = |value: &AnyValue| ser::content(value.downcast_ref::<T>().expect(ONE_TYPE)).ok();
-        Ok(Self { content, fields, serialize })
+        Ok(Self { content, fields, serialize, past: Mutex::default() })
     }
 
     pub(crate) fn fields(&self) -> &BTreeSet<String> {
         &self.fields
     }
-}
-
-/// Says how to set a key below `dir` if the store runs inside the service, so that a failed start leaves no server.
-pub(crate) fn without_a_server(dir: &Key) -> String {
-    format!("if no server runs, set keys of a single store with `spinney import {dir} FILE --data-dir DIR`")
 }
 
 /// Whether `path` is `outer`, or lies below it.

@@ -16,8 +16,6 @@ pub(crate) struct FirstValuesPlan {
     pub(crate) content: Content,
     /// The paths that get their first value.
     pub(crate) added: Vec<String>,
-    /// Whether any of them is a field that the directory has never had.
-    pub(crate) adds_new_field: bool,
     pub(crate) record: FieldRecord,
     /// The record on which the plan is based.
     pub(crate) record_before: FieldRecord,
@@ -26,11 +24,11 @@ pub(crate) struct FirstValuesPlan {
 }
 
 /// The inputs of a [`FirstValuesPlan`].
-pub(crate) struct FirstValuesPlanner<'a> {
-    pub(crate) first: &'a FirstValues,
-    pub(crate) reader: &'a SettingsReader,
-    pub(crate) stored: &'a Node,
-    pub(crate) record: &'a FieldRecord,
+pub(super) struct FirstValuesPlanner<'a> {
+    pub(super) first: &'a FirstValues,
+    pub(super) reader: &'a SettingsReader,
+    pub(super) stored: &'a Node,
+    pub(super) record: &'a FieldRecord,
 }
 
 /// The paths of the new fields that have no key in the store.
@@ -42,13 +40,12 @@ struct NewFields {
 }
 
 impl FirstValuesPlanner<'_> {
-    pub(crate) fn plan(&self) -> FirstValuesPlan {
+    pub(super) fn plan(&self) -> FirstValuesPlan {
         let mut content =
             if directory::is_missing(self.stored) { Content::Missing(0) } else { Content::of(self.stored) };
         let NewFields { with_value, without_value } = self.new_fields();
         let required = self.add_required(&mut content);
         let mut added = self.add_fitting(&mut content, with_value);
-        let mut adds_new_field = !added.is_empty();
 
         // Even if other layers supply all fields of a struct, the record needs a directory.
         let is_struct = without_value.iter().any(|path| key::parts(path).count() == 1);
@@ -68,7 +65,6 @@ impl FirstValuesPlanner<'_> {
         if rename.is_some() && self.may_be_another_program() {
             content = Content::of(self.stored);
             added.clear();
-            adds_new_field = false;
             rename = None;
         }
 
@@ -78,7 +74,6 @@ impl FirstValuesPlanner<'_> {
             record_before: self.record.clone(),
             content,
             added,
-            adds_new_field,
             rename,
         }
     }
@@ -214,12 +209,7 @@ impl FirstValuesPlanner<'_> {
     fn next_record(&self, content: &Content) -> FieldRecord {
         let mut fields = self.record.fields.clone();
         let used = self.written_back(content).unwrap_or(Content::Missing(0));
-        let newest = self.first.fields.iter().map(|path| self.record.generation(path)).max().unwrap_or(0);
         for (path, field) in &mut fields {
-            // After a rollback, the next release may still rename a field that this version has never known.
-            if field.generation > newest {
-                continue;
-            }
             // A field that the first values no longer contain may still be read, for example through an alias.
             field.is_current =
                 field.is_current && content.contains(path) && self.is_read(content, &used, path);
@@ -228,7 +218,6 @@ impl FirstValuesPlanner<'_> {
             let field = fields.entry(path.clone()).or_default();
             field.is_current = true;
             field.was_set |= content.contains(path);
-            field.generation = self.record.generation(path);
         }
 
         let mut types = self.record.types.clone();

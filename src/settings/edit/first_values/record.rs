@@ -7,12 +7,13 @@
 //!   format 1
 //!   type shop::Settings
 //!   set current 0 /
-//!   unset current 1 /banner
+//!   unset current 0 /banner
 //!   set former 0 /legacy
 //!   set current 0 /pool
-//!   set current 2 /pool/max
+//!   set current 0 /pool/max
 //! ```
-//! An empty value is a record without fields, with which an operator can ask for the first values again.
+//! The number has no meaning any more, but version 0.5 expects it. An empty value is a record without fields, with
+//! which an operator can ask for the first values again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,17 +43,15 @@ pub(crate) struct FieldRecord {
 pub(crate) struct RecordedField {
     /// Whether the field has had a value in the store.
     pub(crate) was_set: bool,
-    /// Whether the field is still in use. Only a version that is at least as new as the field can end that.
+    /// Whether the version that has started last reads the field.
     pub(crate) is_current: bool,
-    /// Orders the fields by age: each version that adds fields gives them the next number.
-    pub(crate) generation: u32,
 }
 
 impl FieldRecord {
-    /// Returns the record of `directory`, or `None` if it has none in a known format.
+    /// Returns the record of `directory`, or `None` if that is missing, damaged, or in a later format.
     pub(crate) fn read(directory: &Node) -> Option<Self> {
         let node = directory.child(RECORD_NAME).filter(|node| !node.is_dir())?;
-        let mut lines = node.text()?.split_terminator('\n');
+        let mut lines = node.text()?.split('\n').filter(|line| !line.trim().is_empty());
         if lines.next().is_some_and(|line| line != FIRST_LINE) {
             return None;
         }
@@ -70,15 +69,23 @@ impl FieldRecord {
 
             let (value, rest) = line.split_once(' ')?;
             let (usage, rest) = rest.split_once(' ')?;
-            let (generation, path) = rest.split_once(' ')?;
-            let field = RecordedField {
-                was_set: value != "unset",
-                is_current: usage != "former",
-                generation: generation.parse().ok()?,
-            };
+            let (_number, path) = rest.split_once(' ').filter(|(_, path)| path.starts_with('/'))?;
+            let field = RecordedField { was_set: value != "unset", is_current: usage != "former" };
             record.fields.insert(path.trim_end_matches('/').replace(LINE_BREAK, "\n"), field);
         }
         Some(record)
+    }
+
+    /// Whether `directory` has the record of a later version, which this one must leave alone.
+    pub(crate) fn is_in_later_format(directory: &Node) -> bool {
+        let first_line = directory.child(RECORD_NAME).and_then(|node| node.text()?.lines().next());
+        let format = first_line.and_then(|line| line.strip_prefix("format ")?.parse::<u32>().ok());
+        format > Some(1)
+    }
+
+    /// Returns a record for a directory about whose fields nothing is known.
+    pub(crate) fn unknown() -> Self {
+        Self { is_reconstructed: true, ..Self::default() }
     }
 
     pub(crate) fn encode(&self) -> String {
@@ -93,7 +100,7 @@ impl FieldRecord {
             let value = if field.was_set { "set" } else { "unset" };
             let usage = if field.is_current { "current" } else { "former" };
             let path = if path.is_empty() { "/" } else { path };
-            text += &format!("{value} {usage} {} {}\n", field.generation, path.replace('\n', LINE_BREAK));
+            text += &format!("{value} {usage} 0 {}\n", path.replace('\n', LINE_BREAK));
         }
         text
     }
@@ -101,14 +108,6 @@ impl FieldRecord {
     /// Whether replicas have used the directory before it had a record, as with version 0.4.
     pub(crate) fn is_inherited(&self) -> bool {
         !self.types.is_empty()
-    }
-
-    /// Returns the generation of the field at `path`, or the next one if the field is new.
-    pub(super) fn generation(&self, path: &str) -> u32 {
-        match self.fields.get(path) {
-            Some(field) => field.generation,
-            None => self.fields.values().map(|field| field.generation.saturating_add(1)).max().unwrap_or(0),
-        }
     }
 
     pub(super) fn is_new(&self, path: &str) -> bool {

@@ -1,7 +1,7 @@
 //! Notices that a field may have been renamed, so that its first value does not silently replace an edited one.
 
+use super::is_within;
 use super::plan::FirstValuesPlanner;
-use super::{is_within, without_a_server};
 use crate::base::node::Node;
 use crate::base::node::leased::is_leased;
 use crate::engine::Refusal;
@@ -33,13 +33,9 @@ impl FirstValuesPlanner<'_> {
 
         let old = self.list_keys(&old_names);
         let new = self.list_keys(new_names);
-        let without_a_server = without_a_server(self.stored.key());
         let reason = format!(
-            "this version adds {new} and does not read {old} in the store, so a field may have been renamed, and no \
-             first value was written; after a rename, keep the old key with `#[serde(rename)]`, or copy its value to \
-             the new key; if another program shares the directory and reads the old key, set the new key yourself, or \
-             remove `first_values` from this program; if the old field was removed, set the new key yourself, or keep \
-             that field until the next release; {without_a_server}"
+            "this version adds {new} and does not read {old}, so a field may have been renamed; copy the value to the \
+             new key, or delete the old key"
         );
         Some(Refusal { key, reason })
     }

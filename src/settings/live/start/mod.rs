@@ -12,7 +12,7 @@
 //! current content for the same reason, the floor is the state that those replicas still run with.
 //!
 //! Start reading in `plan`, which lists the states that this rule allows. `on_member` and `on_mirror` collect
-//! the inputs for the plan, and `search` tries its states one by one. `first_values` fills in new fields.
+//! the inputs for the plan, and `search` tries its states one by one. `first_values` stores new fields.
 
 mod first_values;
 pub(crate) mod on_member;
@@ -46,8 +46,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     ///
     /// In a cluster, this makes a linearizable read, so the values are up to date. If no leader answers
     /// within [`Builder::request_timeout`](crate::Builder::request_timeout), it uses the local data instead,
-    /// which may be stale. A mirror that has already timed out waiting for a leader in `connect` does not
-    /// wait a second time.
+    /// which may be stale. A store that has already waited for a leader in vain does not wait again until it has
+    /// had one.
     ///
     /// If the store contains a bad value, the settings start with the most recent good values, and
     /// [`Live::problem`] returns the reason. They never start with values older than another replica has
@@ -59,7 +59,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// [`Error::Unreadable`] if the store contains a bad value, and there are no earlier values that may be
     /// used. [`Error::NotMirrored`] if the store is a mirror that does not include the directory.
     /// [`Error::Unavailable`] if a mirror loses the connection to its member while it asks for earlier
-    /// values. The errors of [`Store::set`] if [first values](SettingsBuilder::first_values) cannot be written.
+    /// values, or if a member with [first values](SettingsBuilder::first_values) has neither data nor a leader.
     pub fn start(self) -> Waiter<Live<T>> {
         let started = self.inner.start();
         Waiter::new(async move { started.await.map(Live::new) })
@@ -71,8 +71,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// Returns the keys that the type cannot read, up to 32, or else the problem that a
     /// [check](SettingsBuilder::check) finds. If the list is empty, [`start`](SettingsBuilder::start) would
     /// take the current values. serde reports only the first missing field of a struct, so check again after
-    /// a correction. The first values that `start` would add are taken into account, but not written. So this
-    /// does not test the permission to write them.
+    /// a correction. The first values that `start` would add are taken into account, but not written.
     ///
     /// # Errors
     ///
@@ -100,15 +99,22 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 impl UntypedBuilder {
     fn start(self) -> Waiter<Arc<SharedSettings>> {
         Waiter::new(async move {
-            let PreparedSettings { store, dir, reader, has_guard, first_values } =
-                self.prepare_async().await?;
-            let has_leader = catch_up(&store).await?;
+            let PreparedSettings { store, dir, reader, has_guard } = self.prepare_async().await?;
+            let mut has_leader = catch_up(&store).await?;
+            // A member without any data cannot tell whether the directory is new.
+            let is_empty_member =
+                !store.engine().is_mirror() && store.view().root().children().next().is_none();
+            if !has_leader && is_empty_member && reader.first_values.is_some() {
+                store.latest().await?;
+                has_leader = true;
+            }
 
+            let is_first_start = store.engine().settings_records().lock().is_empty();
             let own = OwnRecordKey::reserve(&store, &dir);
             let own_record = own.key(&store);
             let cached = cached_states(&store, &dir);
             let search = StartSearch { store: &store, dir: &dir, reader: &reader, cached, has_leader };
-            let first = match &first_values {
+            let first = match &reader.first_values {
                 Some(first_values) => search.run_with_first_values(&own_record, first_values).await?,
                 None => search.run(&own_record).await?,
             };
@@ -135,6 +141,7 @@ impl UntypedBuilder {
                 // No leader has answered, so the write that tells other members which settings this one uses
                 // cannot commit yet. Retry it in the background, so that the program can start anyway.
                 shared.retry_record(recorded);
+                shared.write_missing_field_record(&store);
             } else if let Some(recorded) = recorded {
                 match recorded.await {
                     Ok(_) => {
@@ -143,6 +150,9 @@ impl UntypedBuilder {
                         // contain the only valid values.
                         members::clean_up_records(&store, &dir, shared.problem().is_none());
                         fleet::clean_up_copies(&store, &dir);
+                        if is_first_start {
+                            fleet::retired::let_reports_expire(&store);
+                        }
                     }
                     Err(error) if matches!(error.root_cause(), Error::Closed) => return Err(error),
                     // This member's status record could not be written, for example because the store is
@@ -156,20 +166,21 @@ impl UntypedBuilder {
 
     fn dry_run(self) -> Waiter<Vec<Problem>> {
         Waiter::new(async move {
-            let PreparedSettings { store, dir, reader, first_values, .. } = self.prepare_async().await?;
+            let PreparedSettings { store, dir, reader, .. } = self.prepare_async().await?;
             let view = store.latest().await?;
-            let mut content = directory::find(view.root(), &dir);
-            if let Some(first_values) = &first_values {
+            if let Some(first_values) = &reader.first_values {
                 let cached = cached_states(&store, &dir);
                 let search =
                     StartSearch { store: &store, dir: &dir, reader: &reader, cached, has_leader: true };
-                if let Some(plan) = search.predict_first_values(first_values, &view).await? {
-                    if let Some(Refusal { key, reason }) = plan.rename {
-                        return Ok(vec![Problem { key, index: view.index(), reason }]);
-                    }
-                    content = plan.content.to_node(&dir);
-                }
+                // A dry run is no replica, so no member's record is its own.
+                search.find_out_past("", first_values, &view).await?;
             }
+            let content = match reader.with_first_values(&directory::find(view.root(), &dir)) {
+                Ok(content) => content,
+                Err(Refusal { key, reason }) => {
+                    return Ok(vec![Problem { key, index: view.index(), reason }]);
+                }
+            };
 
             let Err(problem) = reader.read_and_check(content.clone(), view.index()) else {
                 return Ok(Vec::new());
@@ -200,7 +211,10 @@ async fn catch_up(store: &Store) -> Result<bool, Error> {
     match read.await {
         Ok(()) => Ok(true),
         Err(error @ (Error::Closed | Error::Stopped { .. } | Error::Forked)) => Err(error),
-        Err(_) => Ok(false),
+        Err(_) => {
+            store.engine().note_missing_leader();
+            Ok(false)
+        }
     }
 }
 

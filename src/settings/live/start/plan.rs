@@ -8,7 +8,7 @@ use crate::base::model::settings_fallback::{
     Candidate, FallbackPlan, FallbackQuestion, SettingsProgress, StateSource,
 };
 use crate::settings::Problem;
-use crate::settings::reports::fleet::timeline::Timeline;
+use crate::settings::reports::fleet::timeline::{DirectoryEdit, Timeline};
 use crate::settings::reports::fleet::{Fleet, Presence};
 
 /// The maximum number of edits that a starting replica steps back through in search of readable settings. On
@@ -66,7 +66,7 @@ fn floor(question: &FallbackQuestion, fleet: &Fleet, timeline: &Timeline) -> Opt
     let others =
         fleet.groups_that_are(&[Presence::Running, Presence::Predecessor]).map(|group| &group.standing);
     let kept =
-        others.chain(&question.cached).filter(shares_the_problem).map(|standing| standing.active).max();
+        others.chain(&question.cached).filter(shares_the_problem).map(|standing| standing.active).min();
     if kept.is_some() {
         return kept;
     }
@@ -126,6 +126,17 @@ fn states_down_to(
         }
     }
 
+    // A directory that was made again may belong to somebody else, so the values of the deleted one stay out of reach
+    // unless they are still in use. The same goes for a deleted directory that nobody has used. A mirror checks its
+    // cache itself, because only it knows the content.
+    let is_deleted = timeline.edits.last().is_some_and(|edit| edit.deletes(&question.directory));
+    let is_unused = is_deleted && floor < timeline.created;
+    states.retain(|(index, source)| match source {
+        StateSource::Cache(_) => true,
+        StateSource::Saved(saved) if fleet.empty.contains(saved) => true,
+        _ => *index >= timeline.created && !is_unused || is_running_with(*index, fleet, timeline),
+    });
+
     // Sort the versions of the settings, newest first. If one is available from several sources, a member's
     // status record should be tried last, because it omits values that may be secret. Records were added
     // last, and the stable sort preserves that order.
@@ -145,23 +156,32 @@ fn states_down_to(
 /// before the directory existed only if this returns true. Otherwise, a typo in the very first edit would
 /// make the program start with its defaults.
 fn is_in_use(index: Index, question: &FallbackQuestion, fleet: &Fleet, timeline: &Timeline) -> bool {
-    let running = fleet.groups_that_are(&[Presence::Running]).map(|group| group.standing.active);
     let recorded = fleet.saved.iter().filter(|saved| saved.record.is_some()).map(|saved| saved.index);
     let kept = question.cached.iter().filter(|cached| cached.refusal().is_some()).map(|cached| cached.active);
     let state = timeline.state_number(index);
-    running.chain(recorded).chain(kept).any(|used| timeline.state_number(used) == state)
+    is_running_with(index, fleet, timeline)
+        || recorded.chain(kept).any(|used| timeline.state_number(used) == state)
+}
+
+fn is_running_with(index: Index, fleet: &Fleet, timeline: &Timeline) -> bool {
+    let mut running = fleet.groups_that_are(&[Presence::Running]);
+    running.any(|group| timeline.state_number(group.standing.active) == timeline.state_number(index))
 }
 
 /// Lists the earlier versions of the settings that a mirror may start with when the current ones are invalid
 /// and no process is known to have used the directory. It steps back through the newest edits only as long as
-/// they wrote the unreadable key, so that no unrelated edit is lost. It goes back at most
+/// they wrote the unreadable key, so that no unrelated edit and no deletion is undone. It goes back at most
 /// [`UNDONE_EDITS_MAX`] edits, or just one if the error blames the whole directory.
 fn states_before_the_bad_key(question: &FallbackQuestion, timeline: &Timeline) -> Vec<Candidate> {
     let bad_key = &question.problem.key;
     // An error from the program's validation function names the whole directory as the bad key, so every edit
     // would look like its cause. In that case, go back by only one edit.
     let edits_max = if *bad_key == question.directory { 1 } else { UNDONE_EDITS_MAX };
-    let edits = timeline.edits.iter().rev().take_while(|edit| edit.touches(bad_key)).take(edits_max);
+    let may_undo = |edit: &&DirectoryEdit| {
+        let deletes = edit.changes.iter().any(|change| change.action.is_removal());
+        edit.touches(bad_key) && !deletes && edit.previous >= timeline.created
+    };
+    let edits = timeline.edits.iter().rev().take_while(may_undo).take(edits_max);
     edits
         .map(|edit| Candidate { index: edit.previous, source: StateSource::History, may_be_missing: false })
         .collect()

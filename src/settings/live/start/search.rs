@@ -59,7 +59,7 @@ impl StartSearch<'_> {
         let mut retries = 0;
         loop {
             let (content, index) = self.current_content();
-            let problem = match self.reader.read_and_check(content.clone(), index) {
+            let problem = match self.reader.read_stored(content.clone(), index) {
                 Ok(checked) => return Ok(StartingValue { checked, problem: None, content, index }),
                 Err(problem) => problem,
             };
@@ -89,17 +89,20 @@ impl StartSearch<'_> {
         }
     }
 
-    /// Whether any replica has run with this directory, even one that has stopped. `index` is the store's index.
-    pub(super) async fn was_used(&self, index: Index) -> Result<bool, Error> {
+    /// Whether any replica has run with this directory since it was `created`, even one that has stopped. `index` is the
+    /// store's index.
+    pub(super) async fn was_used(&self, index: Index, created: Index) -> Result<bool, Error> {
         // Every plan contains the floor, whatever the problem is.
         let problem = Problem { key: self.dir.clone(), index, reason: String::new() };
         let question = FallbackQuestion { directory: self.dir.clone(), problem, cached: Vec::new() };
-        let shows_use = |plan: FallbackPlan| plan.floor.is_some() || plan.awaits_reports;
+        let shows_use = |plan: FallbackPlan| plan.floor >= Some(created) || plan.awaits_reports;
 
         #[cfg(feature = "connect")]
         if let Some(mirror) = self.store.engine().mirror() {
             return match mirror.fallback_plan(question).await {
-                Ok(plan) => Ok(shows_use(plan) || !self.cached.is_empty()),
+                Ok(plan) => {
+                    Ok(shows_use(plan) || self.cached.iter().any(|(cached, _)| cached.active >= created))
+                }
                 // A member of version 0.3 forgets the mirrors that have stopped.
                 Err(Error::NotUpgraded { .. }) => Ok(true),
                 Err(error) => Err(error),
@@ -158,7 +161,7 @@ impl StartSearch<'_> {
             if directory::is_missing(&content) && !candidate.may_be_missing {
                 continue;
             }
-            if let Ok(checked) = self.reader.read_and_check(content, candidate.index) {
+            if let Ok(checked) = self.reader.read_stored(content, candidate.index) {
                 return Ok(Some(checked));
             }
         }
@@ -175,7 +178,8 @@ impl StartSearch<'_> {
                 Err(error) => Err(error),
             },
             StateSource::Cache(position) => {
-                Ok(self.cached.get(*position).map(|(_, content)| content.clone()))
+                let cached = self.cached.get(*position).map(|(_, content)| content.clone());
+                Ok(cached.filter(|cached| !is_made_again(cached, &self.current_content().0)))
             }
             StateSource::Saved(saved) => {
                 #[cfg(feature = "connect")]
@@ -186,6 +190,12 @@ impl StartSearch<'_> {
             }
         }
     }
+}
+
+/// Whether the directory `earlier` was deleted, and `current` has taken its name.
+fn is_made_again(earlier: &Node, current: &Node) -> bool {
+    let exists = |node: &Node| node.is_dir() && !directory::is_missing(node);
+    exists(earlier) && exists(current) && earlier.created() < current.created()
 }
 
 /// Builds the error for a replica that can use neither the current settings nor any earlier ones.

@@ -22,7 +22,7 @@ use crate::store::{Store, View};
 use {super::timeline::Timeline, crate::error::Error};
 
 /// The directory in the store that holds all saved copies of earlier settings.
-const COPIES: &str = "/_spinney/copies";
+pub(super) const COPIES: &str = "/_spinney/copies";
 
 /// The first byte of a saved copy of earlier settings, which identifies its format. The [`Period`] and the
 /// [`Entries`] follow.

@@ -20,6 +20,7 @@
 pub(crate) mod copies;
 pub(crate) mod counts;
 pub(crate) mod mark;
+pub(crate) mod retired;
 pub(crate) mod timeline;
 
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,8 @@ pub(crate) struct Fleet {
     /// history may have dropped. This lists the versions stored elsewhere: first full copies saved for
     /// mirrors, and then members' status records, which omit values that may be secret.
     pub(crate) saved: Vec<SavedState>,
+    /// Those of `saved` in which the directory had no keys.
+    pub(crate) empty: Vec<SavedState>,
     /// True if, for some mirrors, it is unknown which edit they have applied and whether they validate
     /// writes. This happens if their member runs version 0.3, or if its mirrors have more distinct statuses
     /// than fit into its report.
@@ -137,7 +140,11 @@ impl Fleet {
 
     fn add_member(&mut self, presence: Presence, StoredRecord { node, record, .. }: StoredRecord) {
         if record.has_values() {
-            self.saved.push(SavedState { index: record.index, record: Some(node.name().to_owned()) });
+            let saved = SavedState { index: record.index, record: Some(node.name().to_owned()) };
+            if record.is_empty() {
+                self.empty.push(saved.clone());
+            }
+            self.saved.push(saved);
         }
         let standing = SettingsProgress { active: record.index, problem: record.problem };
         self.groups.push((presence, ReplicaGroup { count: 1, standing, has_guard: record.has_guard }));

@@ -30,6 +30,9 @@ pub(crate) struct Timeline {
     /// the nodes' modification indexes. A deletion leaves no node behind, so the directory may still have
     /// lost a key between this index and the start of the timeline. Nodes with a TTL are not considered.
     pub(crate) last_earlier_write: Index,
+    /// The index at which the directory was last created, as far as that is known. The states before it belong to a
+    /// directory that was deleted, or to the time before there was one.
+    pub(crate) created: Index,
     /// The edits, oldest first.
     pub(crate) edits: Vec<DirectoryEdit>,
 }
@@ -48,6 +51,12 @@ impl DirectoryEdit {
     /// Whether the edit has changed `key`, a key below it, or a directory above it.
     pub(crate) fn touches(&self, key: &Key) -> bool {
         self.changes.iter().any(|change| change.key().is_nested_with(key))
+    }
+
+    /// Whether the edit has deleted `key` or a directory above it, and has not written it again.
+    pub(crate) fn deletes(&self, key: &Key) -> bool {
+        let last = self.changes.iter().rfind(|change| change.key().is_nested_with(key));
+        last.is_some_and(|change| change.action.is_removal() && key.is_within(change.key()))
     }
 }
 
@@ -113,8 +122,9 @@ impl Timeline {
         }
         let edits = group_into_edits(&Vec::from_iter(changes.into_values()));
 
-        let last_earlier_write = last_write_until(known_since, view.root().descendant(dir), &edits);
-        Self { known_since, last_earlier_write, edits }
+        let current = view.root().descendant(dir);
+        let last_earlier_write = last_write_until(known_since, current, &edits);
+        Self { known_since, last_earlier_write, created: last_creation(dir, current, &edits), edits }
     }
 
     /// Returns the index of the directory's newest change. If the timeline lists no edits, this is estimated
@@ -157,6 +167,15 @@ impl Timeline {
     fn edits_until(&self, index: Index) -> usize {
         self.edits.partition_point(|edit| edit.index <= index)
     }
+}
+
+fn last_creation(dir: &Key, current: Option<&Node>, edits: &[DirectoryEdit]) -> Index {
+    if let Some(current) = current.filter(|current| current.is_dir()) {
+        return current.created();
+    }
+    // A file is created by each `set`, and a deleted directory has left no node.
+    let pair = edits.windows(2).rfind(|pair| pair[0].deletes(dir) && !pair[1].deletes(dir));
+    pair.map(|pair| pair[1].index).unwrap_or_default()
 }
 
 /// Returns a filter for the changes that affect the settings in `dir`: all changes at or below it, except to

@@ -45,7 +45,7 @@ impl World<'_> {
         for (path, value) in edit {
             transaction = match value {
                 Some(value) => transaction.set(format!("/app/{path}"), value),
-                None => transaction.delete(format!("/app/{path}")),
+                None => transaction.remove(format!("/app/{path}"), |remove| remove.recursive()),
             };
         }
         transaction
@@ -75,9 +75,16 @@ impl World<'_> {
         self.write(&edit);
     }
 
+    pub(super) fn delete_directory(&mut self) {
+        if !directory::is_missing(&self.content()) {
+            self.write(&vec![("", None)]);
+        }
+    }
+
     /// Writes content that all versions accept.
     pub(super) fn repair(&mut self) {
         let mut edit = vec![("pool", Some("20".to_owned())), ("workers", Some("4".to_owned()))];
+        edit.push(("database", Some("repaired".to_owned())));
         if self.content().child("timeout").is_some() {
             edit.push(("timeout", None));
         }
@@ -112,7 +119,9 @@ impl World<'_> {
             if !bad_before.is_empty() {
                 self.reached.insert("a guard refuses a typo while another key is bad");
             }
-        } else if bad_after.len() < bad_before.len() && version != Version::Strict {
+        } else if bad_after.len() < bad_before.len()
+            && !matches!(version, Version::Strict | Version::Demanding)
+        {
             assert!(is_accepted, "the guard refuses a repair");
             if !bad_after.is_empty() {
                 self.reached.insert("a guard accepts one step of a repair");

@@ -1,4 +1,4 @@
-//! Simulates the releases of a service with first values, and checks invariants 10 and 11 of the parent module.
+//! Simulates the releases of a service with first values, and checks invariants 10 to 13 of the parent module.
 //!
 //! This service has a store of its own, because a restore replaces it. Its replicas use the real `start`.
 
@@ -8,14 +8,17 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::world::World;
+use crate::base::model::ids::Index;
 use crate::base::node::Node;
-use crate::settings::Secret;
-use crate::store::Store;
+use crate::settings::live::start::search::StartSearch;
+use crate::settings::{Live, Secret, SettingsBuilder};
+use crate::store::{Store, block_on};
 
 const STEPS: usize = 40;
+const RUNNING_MAX: usize = 2;
 
 /// The first value of each field but the password. No operator writes it, and no field has it as its default.
 const FIRST: u32 = 1;
@@ -74,55 +77,86 @@ struct Listener {
 #[derive(Clone, Default)]
 struct Truth {
     values: BTreeMap<&'static str, String>,
-    /// The fields of all releases that have run, each with the number of fields that were known before it.
-    known: BTreeMap<&'static str, usize>,
-    /// The fields that no release has removed. A rollback removes none.
-    current: BTreeSet<&'static str>,
+    /// The fields of all releases that have run and could write.
+    known: BTreeSet<&'static str>,
+    /// The fields of the last such release.
+    current: &'static [&'static str],
     started: BTreeSet<&'static [&'static str]>,
     is_upgraded: bool,
 }
 
 impl Truth {
     fn note_start(&mut self, fields: &'static [&'static str]) {
-        let count = self.known.len();
-        let mut newest = 0;
-        for &field in fields {
-            newest = newest.max(*self.known.entry(field).or_insert(count));
-        }
-        self.current.retain(|field| self.known[field] > newest);
-        self.current.extend(fields);
+        self.known.extend(fields);
+        self.current = fields;
         self.started.insert(fields);
     }
+}
+
+/// What keeps a start from writing.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Obstacle {
+    None,
+    /// The store refuses its writes, as it does those of a mirror that may only read.
+    NoRight,
+    Outage,
+}
+
+/// A replica that follows the directory.
+struct Running {
+    fields: &'static [&'static str],
+    /// Lets it catch up. Returns its active value, and whether it refuses an edit.
+    read: Box<dyn Fn() -> (Value, bool)>,
 }
 
 struct Service<'w, 'p> {
     world: &'w mut World<'p>,
     store: Store,
     truth: Truth,
+    /// The truth after each step, with the store's index.
+    earlier: Vec<(Index, Truth)>,
+    /// The fields that an operator has deleted at some time.
+    deleted: BTreeSet<&'static str>,
+    running: Vec<Running>,
 }
 
-/// Returns a store that soon forgets its edits.
-fn new_store() -> Store {
-    Store::builder().edits(3).history(8).open().unwrap()
+/// Returns a store that may soon forget its edits.
+fn new_store(world: &mut World<'_>) -> Store {
+    let edits = [3, 30][world.random_below(2)];
+    Store::builder().edits(edits).history(8).open().unwrap()
 }
 
 pub(super) fn run(world: &mut World<'_>) {
-    let mut service = Service { world, store: new_store(), truth: Truth::default() };
+    let store = new_store(world);
+    let mut service = Service {
+        world,
+        store,
+        truth: Truth::default(),
+        earlier: Vec::new(),
+        deleted: BTreeSet::new(),
+        running: Vec::new(),
+    };
     service.install();
 
     let mut backup = service.backup();
     for step in 0..STEPS {
+        service.earlier.push((service.store.index(), service.truth.clone()));
         let release = service.world.random_below(RELEASES.len());
         let field = RELEASES[release][service.world.random_below(RELEASES[release].len())];
-        match service.world.random_below(20) {
-            0..9 => service.start(release),
+        match service.world.random_below(28) {
+            0..7 => service.start(release, Obstacle::None),
+            7..9 => service.start(release, Obstacle::NoRight),
             9..12 => service.set(field, &(100 + step).to_string()),
             12 => service.deploy_with_typo(release, field),
-            13 if service.truth.known.contains_key(field) => service.set(field, TYPO),
+            13 if service.truth.known.contains(field) => service.set(field, TYPO),
             13 | 14 => service.set("wrokers", "8"),
             15..18 => service.delete(field),
             18 => backup = service.backup(),
-            _ => service.restore(&backup),
+            19 => service.restore(&backup),
+            20..22 => service.start(release, Obstacle::Outage),
+            22..25 => service.revert(),
+            25 => service.delete_and_make_again(release),
+            _ => service.stop_all(),
         }
         service.check_values();
     }
@@ -136,7 +170,7 @@ impl Service<'_, '_> {
         }
         self.truth.is_upgraded = self.world.random_below(3) == 0;
         if !self.truth.is_upgraded && self.world.random_below(2) == 0 {
-            self.start(0);
+            self.start(0, Obstacle::None);
         }
         self.set("password", "hunter2");
 
@@ -145,9 +179,10 @@ impl Service<'_, '_> {
             self.set("legacy", "3");
             drop(self.store.settings::<Original>("/app").start().wait().unwrap());
             self.truth.note_start(RELEASES[0]);
+            self.deleted.extend(RELEASES.concat());
             self.world.reached.insert("an upgrade finds an optional key absent");
         }
-        self.start(0);
+        self.start(0, Obstacle::None);
     }
 
     /// Sets all keys of a release by hand, so that only the typo in `field` stands in its way, and then corrects that.
@@ -158,7 +193,7 @@ impl Service<'_, '_> {
         let correct = self.truth.values[field].clone();
         for value in [TYPO, &correct] {
             self.set(field, value);
-            self.start(release);
+            self.start(release, Obstacle::None);
         }
     }
 
@@ -168,10 +203,11 @@ impl Service<'_, '_> {
         self.truth.values.insert(name, value.to_owned());
     }
 
-    fn delete(&mut self, name: &str) {
+    fn delete(&mut self, name: &'static str) {
         if self.truth.values.remove(name).is_some() {
             self.world.log.push(format!("{name} is deleted"));
             self.store.delete(format!("/app/{name}")).unwrap();
+            self.deleted.insert(name);
         }
     }
 
@@ -183,27 +219,89 @@ impl Service<'_, '_> {
     /// Restores the directory alone, so that the new store has neither its history nor the reports of its replicas.
     fn restore(&mut self, (directory, truth): &(Node, Truth)) {
         self.world.log.push("the backup is restored".to_owned());
-        self.store = new_store();
+        self.stop_all();
+        self.earlier.clear();
+        self.store = new_store(self.world);
         for node in directory.descendants_with_hidden().filter(|node| node.deadline().is_none()) {
             self.store.set(node.key(), node.text().unwrap()).unwrap();
         }
         self.truth = truth.clone();
     }
 
-    fn start(&mut self, release: usize) {
-        self.world.log.push(format!("release {release} starts"));
+    fn revert(&mut self) {
+        let steps_back = self.world.random_below(self.earlier.len().min(6));
+        let (index, truth) = self.earlier[self.earlier.len() - 1 - steps_back].clone();
+        if self.store.revert("/app", index).wait().is_ok() {
+            self.world.log.push(format!("the last {steps_back} steps are reverted"));
+            self.truth = truth;
+        }
+    }
+
+    /// The directory is deleted, and then filled for somebody else.
+    fn delete_and_make_again(&mut self, release: usize) {
+        self.world.log.push("the directory is deleted".to_owned());
+        self.store.remove("/app").recursive().send().unwrap();
+        self.truth = Truth::default();
+        self.earlier.clear();
+        self.start(release, Obstacle::None);
+        if self.world.random_below(2) == 0 {
+            self.stop_all();
+        }
+
+        let running_before = self.running.len();
+        self.set("password", "another");
+        self.try_to_start(release);
+        assert!(
+            running_before > 0 || self.running.is_empty(),
+            "a start takes the values of a deleted directory"
+        );
+        self.stop_all();
+
+        for field in RELEASES[release].iter().filter(|field| REQUIRED.contains(field)) {
+            self.set(field, "7");
+        }
+        self.start(release, Obstacle::None);
+        self.world.reached.insert("a directory is made again");
+    }
+
+    fn stop_all(&mut self) {
+        self.world.log.push("all replicas stop".to_owned());
+        self.running.clear();
+        // A replica that is handling an event ends after that.
+        while !self.store.engine().settings_records().lock().is_empty() {
+            std::thread::yield_now();
+        }
+    }
+
+    fn start(&mut self, release: usize, obstacle: Obstacle) {
+        self.world.log.push(format!("release {release} starts, with the obstacle {obstacle:?}"));
+        let due = self.due_fields(RELEASES[release]);
+        self.start_release(release, obstacle, due);
+    }
+
+    /// Starts a release that has to refuse the directory.
+    fn try_to_start(&mut self, release: usize) {
+        self.world.log.push(format!("release {release} tries to start"));
+        self.start_release(release, Obstacle::None, None);
+    }
+
+    fn start_release(&mut self, release: usize, obstacle: Obstacle, due: Option<Vec<&'static str>>) {
         let start = [
             Self::start_as::<Original>,
             Self::start_as::<Reduced>,
             Self::start_as::<Extended>,
             Self::start_as::<Renamed>,
         ];
-        start[release](self, RELEASES[release]);
+        start[release](self, RELEASES[release], obstacle, due);
         self.check_values();
     }
 
-    fn start_as<T>(&mut self, fields: &'static [&'static str])
-    where
+    fn start_as<T>(
+        &mut self,
+        fields: &'static [&'static str],
+        obstacle: Obstacle,
+        due: Option<Vec<&'static str>>,
+    ) where
         T: Serialize + DeserializeOwned + Send + Sync + 'static,
     {
         let mut first = json!({ "password": "" });
@@ -213,17 +311,34 @@ impl Service<'_, '_> {
         let store = self.store.clone();
         let builder = || store.settings("/app").first_values(T::deserialize(&first).unwrap());
 
-        let due = self.due_fields(fields);
         let problems = builder().dry_run().wait().unwrap();
         assert_eq!(problems.is_empty(), due.is_some(), "the dry run finds {problems:?}");
+        if obstacle == Obstacle::Outage {
+            let active = start_without_leader(builder());
+            assert_eq!(active.as_ref().is_some_and(|(_, refuses)| !refuses), due.is_some(), "{active:?}");
+            active.inspect(|active| self.check_active(fields, active));
+            return;
+        }
+
         let Some(due) = due else {
-            let started = builder().start().wait();
-            assert!(
-                !started.is_ok_and(|live| live.problem().is_none()),
-                "the start takes the current values"
-            );
+            if let Ok(live) = builder().start().wait() {
+                assert!(live.problem().is_some(), "the start takes the current values");
+                self.keep_running(fields, live);
+            }
             return;
         };
+        if obstacle == Obstacle::NoRight {
+            // A guard lets any edit of a bad directory pass, so this one must accept the present content.
+            let present = store.get("/app").ok();
+            let guard = store.guard("/app", move |app| {
+                if app == present.as_ref() { Ok(()) } else { Err("no right".to_owned()) }
+            });
+            let _guard = guard.wait().unwrap();
+            if !due.is_empty() {
+                self.world.reached.insert("a first value cannot be written");
+            }
+            return self.keep_running(fields, builder().start().wait().unwrap());
+        }
 
         self.truth.values.extend(due.iter().map(|field| (*field, FIRST.to_string())));
         self.truth.note_start(fields);
@@ -245,10 +360,39 @@ impl Service<'_, '_> {
             });
         }
 
-        let active = json!(*builder.start().wait().unwrap().load());
+        self.keep_running(fields, builder.start().wait().unwrap());
+    }
+
+    fn keep_running<T: Serialize + Send + Sync + 'static>(
+        &mut self,
+        fields: &'static [&'static str],
+        live: Live<T>,
+    ) {
+        let store = self.store.clone();
+        let read = move || {
+            live.shared.apply(&store, &store.view());
+            (json!(*live.load()), live.problem().is_some())
+        };
+        self.running.push(Running { fields, read: Box::new(read) });
+        if self.running.len() > RUNNING_MAX {
+            self.running.remove(0);
+        }
+    }
+
+    /// Checks that somebody has chosen each value of a replica.
+    fn check_active(&self, fields: &'static [&'static str], (active, refuses): &(Value, bool)) {
+        let Truth { values, known, started, is_upgraded, .. } = &self.truth;
         for field in fields {
-            let expected: u64 = self.truth.values.get(field).map_or(0, |value| value.parse().unwrap());
-            assert_eq!(active[field].as_u64().unwrap_or(0), expected, "the active value of {field}");
+            let value = active[field].as_u64().unwrap_or(0) as u32;
+            let may_be_another_program =
+                *is_upgraded && !started.contains(fields) && !values.contains_key(field);
+            if *refuses || may_be_another_program {
+                assert!(value != 0 || self.deleted.contains(field), "{field} has the default of its type");
+                continue;
+            }
+            let without_key = if known.contains(field) { 0 } else { FIRST };
+            let expected = values.get(field).map_or(without_key, |value| value.parse().unwrap());
+            assert_eq!(value, expected, "the active value of {field}");
         }
     }
 
@@ -256,7 +400,7 @@ impl Service<'_, '_> {
     fn due_fields(&mut self, fields: &'static [&'static str]) -> Option<Vec<&'static str>> {
         let Truth { values, known, current, started, is_upgraded } = &self.truth;
         let absent = fields.iter().copied().filter(|field| !values.contains_key(field));
-        let (deleted, due): (Vec<_>, Vec<_>) = absent.partition(|field| known.contains_key(field));
+        let (deleted, due): (Vec<_>, Vec<_>) = absent.partition(|field| known.contains(field));
 
         let has_typo = fields.iter().any(|field| values.get(field).is_some_and(|value| value == TYPO));
         if has_typo || !values.contains_key("password") {
@@ -277,7 +421,7 @@ impl Service<'_, '_> {
             self.world.reached.insert("a field may have been renamed");
             return None;
         }
-        if !due.is_empty() && known.keys().any(is_left_over) {
+        if !due.is_empty() && known.iter().any(is_left_over) {
             self.world.reached.insert("a field is added beside the key of a former one");
         }
         Some(due)
@@ -289,5 +433,24 @@ impl Service<'_, '_> {
         let stored: BTreeMap<_, _> =
             permanent.map(|node| (node.name(), node.text().unwrap().to_owned())).collect();
         assert_eq!(stored, self.truth.values);
+        for Running { fields, read } in &self.running {
+            self.check_active(fields, &read());
+        }
     }
+}
+
+/// Returns the value with which settings start if no leader answers, and whether they refuse an edit.
+fn start_without_leader<T: Serialize + 'static>(builder: SettingsBuilder<T>) -> Option<(Value, bool)> {
+    let prepared = builder.inner.prepare().unwrap();
+    let reader = &prepared.reader;
+    let search = StartSearch {
+        store: &prepared.store,
+        dir: &prepared.dir,
+        reader,
+        cached: Vec::new(),
+        has_leader: false,
+    };
+    let mut start = std::pin::pin!(search.run_with_first_values("", reader.first_values.as_ref().unwrap()));
+    let start = block_on(|context| start.as_mut().poll(context)).ok()?;
+    Some((json!(start.checked.value.downcast_ref::<T>().unwrap()), start.problem.is_some()))
 }

@@ -26,6 +26,8 @@
 //! 10. Each field gets its first value exactly once, through releases, rollbacks, restores and races with other
 //!     writers. An upgrade of Spinney adds no optional key.
 //! 11. A release is refused exactly if it cannot read the values, or may have renamed a field. A dry run predicts that.
+//! 12. A running replica never has a value that nobody chose, also after a revert, or if it cannot write.
+//! 13. No start steps back across a creation of the directory, unless a running replica uses that state.
 //!
 //! Set `SPINNEY_SEED` to choose the first seed, and `SPINNEY_SEEDS` to choose how many seeds to run.
 
@@ -60,6 +62,9 @@ const SITUATIONS: &[&str] = &[
     "a start finds a required key deleted",
     "a field may have been renamed",
     "a field is added beside the key of a former one",
+    "a first value cannot be written",
+    "a directory is made again",
+    "a start fails rather than take a deleted directory",
 ];
 
 /// Number of seeds that have to reach all [`SITUATIONS`].
@@ -99,7 +104,8 @@ fn run(world: &mut World<'_>) {
         let replica = world.random_below(REPLICAS);
         let server = world.random_below(SERVERS);
         match world.random_below(100) {
-            0..10 => world.edit_with_curl(),
+            0..8 => world.edit_with_curl(),
+            8..10 => world.delete_directory(),
             10..20 => world.edit_through_guard(replica),
             20..26 => world.edit_with_verdict(),
             26..30 => world.repair(),

@@ -29,6 +29,8 @@ pub(super) enum Version {
     New,
     /// Like `Old`, but with a check that rejects a `pool` above 50.
     Strict,
+    /// Like `Old`, but with a check that needs a `database`, so that it refuses a deleted directory.
+    Demanding,
     /// A tool that reads each value as text.
     Lax,
     /// Like `Old`, but with an environment variable that overrides `pool`.
@@ -105,6 +107,7 @@ pub(super) struct Programs {
     old: Program,
     new: Program,
     strict: Program,
+    demanding: Program,
     lax: Program,
     with_variable: Program,
 }
@@ -115,6 +118,7 @@ impl Programs {
         let file = tempfile::NamedTempFile::new().unwrap();
         let parse = |_: &str| Ok::<_, String>(serde_json::json!({ "hosts": [HOST_OF_THE_FILE] }));
         let check = |app: &App<u32, u32>| if app.pool <= 50 { Ok(()) } else { Err("the pool is too large") };
+        let demand = |app: &App<u32, u32>| if app.database.is_empty() { Err("no database") } else { Ok(()) };
 
         let mut with_variable = Program::new::<u32, u32>(store.settings(dir()));
         let variables = [("APP__POOL".into(), "5".into())];
@@ -123,6 +127,7 @@ impl Programs {
             old: Program::new::<u32, u32>(store.settings(dir()).file(file.path(), parse)),
             new: Program::new::<u32, Duration>(store.settings(dir())),
             strict: Program::new::<u32, u32>(store.settings(dir()).check(check)),
+            demanding: Program::new::<u32, u32>(store.settings(dir()).check(demand)),
             lax: Program::new::<String, String>(store.settings(dir())),
             with_variable,
         }
@@ -133,6 +138,7 @@ impl Programs {
             Version::Old => &self.old,
             Version::New => &self.new,
             Version::Strict => &self.strict,
+            Version::Demanding => &self.demanding,
             Version::Lax => &self.lax,
             Version::WithVariable => &self.with_variable,
         }

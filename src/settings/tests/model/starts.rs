@@ -49,6 +49,9 @@ impl World<'_> {
     pub(super) fn start_without_member(&mut self, replica: usize) {
         let Some(cache) = &self.replicas[replica].cache else { return };
         let Some(problem) = &cache.problem else { return };
+        if self.state_at(cache.active.index) < self.last_creation() {
+            return;
+        }
         let (question, cached) = self.question(replica, problem);
         let plan = on_mirror::plan_without_member(&self.store, &question);
         let active = self.programs.of(cache.version).go_back(&self.store, cached, &plan);
@@ -111,16 +114,23 @@ impl World<'_> {
         let active = program.go_back(&self.store, cached, &plan);
 
         let floor = question.cached.iter().map(|cached| self.state_at(cached.active)).max().max(self.floor);
-        // Find the newest earlier settings that the program can read and the history still contains. Skip
-        // entry 0 of `states`, from before the directory existed, because a replica is not always allowed to
-        // start with it.
-        let newest_readable = (1..self.current_state())
-            .rfind(|state| self.is_in_history(*state) && program.accepts(&self.states[*state].1));
+        // Find the newest earlier settings that the program can read and the history still contains. Those of an
+        // earlier directory, and of a deleted one that nobody has used, are not always allowed.
+        let created = self.last_creation();
+        let is_readable =
+            |state: &usize| self.is_in_history(*state) && program.accepts(&self.states[*state].1);
+        let is_unused = directory::is_missing(&self.content()) && floor < Some(created);
+        let newest_readable =
+            (created.max(1)..self.current_state()).rfind(is_readable).filter(|_| !is_unused);
+        let could_cross = (1..created).any(|state| is_readable(&state) && Some(state) >= floor);
 
         let Some(active) = active else {
             if newest_readable.is_some() && floor > Some(0) {
                 assert!(newest_readable < floor, "the start fails, but may take state {newest_readable:?}");
                 self.reached.insert("a start fails although an older state is readable");
+            }
+            if could_cross {
+                self.reached.insert("a start fails rather than take a deleted directory");
             }
             return None;
         };
@@ -134,8 +144,20 @@ impl World<'_> {
             assert!(joins_another, "the start takes state {taken}, behind the floor {floor:?}");
             self.reached.insert("a start joins replicas behind the floor");
         }
+        if (taken < created || is_unused) && active.content.descendants().any(|node| !node.is_dir()) {
+            assert!(self.is_reported_as_running(taken, replica), "the start takes the deleted state {taken}");
+        }
         assert!(taken > 0 || floor.is_some(), "defaults take the place of a bad first edit");
         Some(active)
+    }
+
+    /// Whether the store says that a replica other than the `starting` member runs with `state`.
+    fn is_reported_as_running(&self, state: usize, starting: usize) -> bool {
+        self.replicas.iter().enumerate().any(|(number, replica)| {
+            let seems_to_run = replica.server.is_some() || replica.process.is_some() && number != starting;
+            let reported = replica.committed.as_ref().map(|report| self.state_at(report.standing.active));
+            seems_to_run && reported == Some(state)
+        })
     }
 
     /// Asserts that the content of `active` equals what the directory really contained in the state numbered
@@ -173,7 +195,7 @@ impl World<'_> {
         // index. If the history has dropped it, use the keys' highest modification index, as the real code
         // does.
         let content = self.content();
-        let last_change = if self.is_in_history(self.current_state() - 1) {
+        let last_change = if self.current_state() == 0 || self.is_in_history(self.current_state() - 1) {
             self.states[self.current_state()].0
         } else {
             content.descendants().map(Node::modified).max().unwrap_or_default()

@@ -100,7 +100,9 @@ impl<'a> World<'a> {
         let history = if has_edit_log { 1 } else { 10_000 };
 
         let mut versions = vec![Version::Old, Version::Old];
-        for version in [Version::New, Version::Strict, Version::Lax, Version::WithVariable] {
+        for version in
+            [Version::New, Version::Strict, Version::Demanding, Version::Lax, Version::WithVariable]
+        {
             if random.between(0, 1) == 0 {
                 versions.push(version);
             }
@@ -143,6 +145,12 @@ impl<'a> World<'a> {
 
     pub(super) fn state_at(&self, index: Index) -> usize {
         self.states.partition_point(|(began, _)| *began <= index) - 1
+    }
+
+    /// Returns the state with which the directory was last created, or 0 if it never was.
+    pub(super) fn last_creation(&self) -> usize {
+        let is_missing = |state: usize| directory::is_missing(&self.states[state].1);
+        (1..self.states.len()).rfind(|state| is_missing(state - 1) && !is_missing(*state)).unwrap_or(0)
     }
 
     /// Returns true if the store's history can still restore the earlier settings at position `state` in

@@ -1,0 +1,85 @@
+//! Settings in many directories, which come and go.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use spinney::{Secret, Store};
+
+use super::first_values::{assert_unreadable, start};
+use crate::any_store;
+use crate::support::wait_until;
+
+#[derive(Serialize, Deserialize)]
+struct Tenant {
+    api_key: Secret<String>,
+    #[serde(default)]
+    verify_tls: bool,
+}
+
+fn first() -> Tenant {
+    Tenant { api_key: Secret::default(), verify_tls: true }
+}
+
+#[test]
+fn a_directory_that_is_made_again_has_nothing_of_the_deleted_one() {
+    let store = any_store();
+    store.set("/app/api_key", "revoked").unwrap();
+    let former = start(&store, first()).unwrap();
+    let deleted = store.remove("/app").recursive().send().unwrap();
+    former.applied(deleted.index()).wait().unwrap_err();
+    assert_eq!(start(&store, first()).unwrap().load().api_key.expose(), "revoked", "it may be an accident");
+
+    let observer = store.settings::<BTreeMap<String, u32>>("/app").start().wait().unwrap();
+    drop(former);
+    wait_until("only the observer runs", || {
+        observer.members().unwrap().iter().all(|row| row.problem.is_none())
+    });
+    store.set("/app/comment", 1).unwrap();
+    drop(observer);
+    assert_unreadable(start(&store, first()), "/app/api_key");
+
+    store.set("/app/api_key", "new").unwrap();
+    assert!(start(&store, first()).unwrap().load().verify_tls);
+}
+
+#[test]
+fn a_deleted_directory_that_nobody_has_used_is_not_started() {
+    let store = any_store();
+    store.set("/app/api_key", "revoked").unwrap();
+    store.remove("/app").recursive().send().unwrap();
+    assert_unreadable(store.settings::<Tenant>("/app").start().wait(), "/app/api_key");
+}
+
+#[test]
+fn a_record_has_large_values_only_while_an_edit_is_refused() {
+    let store = Store::builder().edits(0).history(1).open().unwrap();
+    let limits: BTreeMap<_, _> = (0..2_000).map(|number| (format!("customer-number-{number}"), 5)).collect();
+    store.txn().write("/limits", &limits).commit().unwrap();
+    let start = || store.settings::<BTreeMap<String, u32>>("/limits").start().wait().unwrap();
+    let running = start();
+    let record_bytes = || store.list("/_spinney/settings/%2Flimits").unwrap()[0].value().len();
+    assert!(record_bytes() < 25_000, "{}", record_bytes());
+
+    let typo = store.set("/limits/customer-number-1", "many").unwrap();
+    running.applied(typo.index()).wait().unwrap_err();
+    assert_eq!(*start().load(), limits);
+}
+
+#[test]
+fn the_record_of_a_deleted_directory_expires_when_the_edits_have_forgotten_it() {
+    let store = Store::builder().edits(2).history(1).open().unwrap();
+    let leave = |name: &str| {
+        store.set(format!("/{name}/api_key"), "k").unwrap();
+        let tenant = store.settings::<Tenant>(format!("/{name}")).start().wait().unwrap();
+        let deleted = store.remove(format!("/{name}")).recursive().send().unwrap();
+        tenant.applied(deleted.index()).wait().unwrap_err();
+    };
+    let expires =
+        |name: &str| store.list(format!("/_spinney/settings/%2F{name}")).unwrap()[0].deadline().is_some();
+
+    leave("a");
+    leave("b");
+    leave("c");
+    wait_until("the record of a expires", || expires("a"));
+    assert!(!expires("c"));
+}
