@@ -1,6 +1,7 @@
 //! `render`: templates, the replacement of the file, and `--watch`.
 
 mod files;
+mod variables;
 
 use std::fs::{self, File, Permissions};
 use std::net::{SocketAddr, TcpListener};
@@ -357,7 +358,7 @@ fn a_user_needs_rights_only_for_the_keys_of_the_template() {
     site.write("in", "{{ list('/teams/oak/none') }}");
     let flags = ["--username", "oak:oak", "--pass-password", "--reload", "env > seen"];
     assert_eq!((site.render(&flags).0, &*site.read("out")), (0, "[]"));
-    assert!(site.read("seen").contains("ETCDCTL_USERNAME=oak:oak"));
+    assert!(site.read("seen").contains("ETCDCTL_PASSWORD=oak"));
 }
 
 #[test]

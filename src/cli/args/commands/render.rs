@@ -13,7 +13,7 @@ use crate::cli::args::values::duration;
 const FILES_MAX: usize = 100;
 
 #[derive(clap::Args, Debug)]
-#[command(after_help = "Examples:\n  spinney render app.conf.j2 app.conf\n  \
+#[command(after_help = "Examples:\n  spinney render --vars /app app.conf.j2 app.conf\n  \
     spinney render --watch --reload 'nginx -s reload' a.j2 a.conf b.j2 b.conf")]
 pub(crate) struct Render {
     /// Jinja template, with the functions get, exists, list, glob, tree, env and hostname
@@ -23,6 +23,9 @@ pub(crate) struct Render {
     /// More pairs of a template and a file; if one template or check fails, no file is replaced
     #[arg(value_name = "TEMPLATE FILE")]
     more: Vec<PathBuf>,
+    /// Directory of the store whose entries are the templates' variables, with numbers, booleans and lists as such
+    #[arg(long, value_name = "DIR")]
+    pub(crate) vars: Option<String>,
     /// Keep the files up to date, and try again after failures; SIGHUP reads the templates again
     #[arg(long)]
     pub(crate) watch: bool,
@@ -35,7 +38,7 @@ pub(crate) struct Render {
     /// Time limit for each run of --check and --reload
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration)]
     pub(crate) command_timeout: Duration,
-    /// Give the store's user and password to --check and --reload, in ETCDCTL_USERNAME
+    /// Give the store's user and password to --check and --reload, in ETCDCTL_USER and ETCDCTL_PASSWORD
     #[arg(long)]
     pub(crate) pass_password: bool,
     /// Directory for the state and temporary files [default: a hidden directory beside each file]

@@ -7,6 +7,7 @@ use minijinja::value::{Rest, Value, ValueKind};
 use minijinja::{Environment, ErrorKind, State};
 
 use super::strict::{call_builtin, check_complete, check_defined};
+use super::variables::as_map;
 use super::{Result, invalid};
 use crate::settings::{parse_bool, parse_float};
 
@@ -48,12 +49,15 @@ fn compare(state: &State, left: &Value, operator: &str, right: &Value) -> Result
     match operator {
         "in" => contains(state, right, left),
         "not in" => Ok(!contains(state, right, left)?),
-        "==" | "!=" | "eq" | "equalto" | "ne" => builtin(state, operator, &converted(left, right)),
+        "==" | "!=" | "eq" | "equalto" | "ne" => {
+            check_spelling(left, right)?;
+            builtin(state, operator, &converted(left, right))
+        }
         _ => is_ordered(state, left, operator, right),
     }
 }
 
-/// Evaluates an `operator` such as `<`, and fails if the answer would be a guess.
+/// Evaluates an `operator` such as `<`. Two texts that are both numbers are ordered as numbers.
 fn is_ordered(state: &State, left: &Value, operator: &str, right: &Value) -> Result<bool> {
     let operands = converted(left, right);
     let has = |kind| operands.iter().any(|operand| operand.kind() == kind);
@@ -63,18 +67,27 @@ fn is_ordered(state: &State, left: &Value, operator: &str, right: &Value) -> Res
         )));
     }
 
-    // Two texts such as `1.9` and `1.10` may be numbers, versions or names. Only the template's author knows.
-    let answer = builtin(state, operator, &operands)?;
-    if let Some(left) = left.as_str().and_then(number)
-        && let Some(right) = right.as_str().and_then(number)
-        && builtin(state, operator, &[left, right])? != answer
-    {
-        return Err(invalid(format!(
-            "`{operator}` compares two texts that have another order as numbers; convert them with `| int` or `| float`, \
-             or with `| list` to compare their characters"
-        )));
+    match (left.as_str().and_then(number), right.as_str().and_then(number)) {
+        (Some(left), Some(right)) => builtin(state, operator, &[left, right]),
+        _ => builtin(state, operator, &operands),
     }
-    Ok(answer)
+}
+
+/// Fails if `left` and `right` are equal only because a text such as `1.10` was read as a number. It may be a version.
+fn check_spelling(left: &Value, right: &Value) -> Result<()> {
+    let has_lost_zero = |value: &Value| {
+        let fraction =
+            value.as_str().and_then(|text| text.trim().split_once('.')).map_or("", |(_, fraction)| fraction);
+        fraction.ends_with('0') && !fraction.trim_end_matches('0').is_empty()
+    };
+    let [one, other] = converted(left, right);
+    if left.kind() != right.kind() && one == other && (has_lost_zero(left) || has_lost_zero(right)) {
+        return Err(invalid(
+            "a text that ends in 0, as in 1.10, is compared with a number such as 1.1; put a version in quotes, or \
+             convert the text with `| float`",
+        ));
+    }
+    Ok(())
 }
 
 fn contains(state: &State, container: &Value, wanted: &Value) -> Result<bool> {
@@ -87,6 +100,7 @@ fn contains(state: &State, container: &Value, wanted: &Value) -> Result<bool> {
         return Ok(false);
     }
     for item in container.try_iter()?.filter(|item| item.kind() != wanted.kind()) {
+        check_spelling(&item, wanted)?;
         let [item, wanted] = converted(&item, wanted);
         if item == wanted {
             return Ok(true);
@@ -101,6 +115,7 @@ fn converted(left: &Value, right: &Value) -> [Value; 2] {
         let converted = match (operand.as_str(), other.kind()) {
             (Some(text), ValueKind::Number) => number(text),
             (Some(text), ValueKind::Bool) => parse_bool(text).map(Value::from),
+            (None, ValueKind::Map) => Some(as_map(operand)),
             _ => None,
         };
         converted.unwrap_or_else(|| operand.clone())

@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use minijinja::value::{Enumerator, Object, ObjectExt as _, Rest, Value};
-use minijinja::{ErrorKind, State, context};
+use minijinja::{ErrorKind, State};
 
 use super::{Result, invalid};
 use crate::base::node::Node;
@@ -22,24 +22,24 @@ const URL_VARIABLES: [&str; 3] = ["ETCDCTL_ENDPOINTS", "ETCDCTL_ENDPOINT", "ETCD
 /// Replaces a name in an error message if the template may have computed it from a secret value.
 const COMPUTED_NAME: &str = "<computed>";
 
-/// Returns a map of all functions by name. Those that read the store do so through `keys`.
-pub(super) fn context(keys: &Arc<KeyReader>) -> Value {
+/// Returns all functions with their names. Those that read the store do so through `keys`.
+pub(super) fn all(keys: &Arc<KeyReader>) -> impl Iterator<Item = (Value, Value)> + use<> {
     let reading = |function: fn(&State, &KeyReader, &str) -> Result<Value>| {
         let keys = Arc::clone(keys);
         Value::from_function(move |state: &State, key: String| function(state, &keys, &key))
     };
-    let keys = Arc::clone(keys);
-    context! {
-        get => Value::from_function(move |state: &State, key: String, default: Rest<Value>| {
-            get(state, &keys, &key, &default)
-        }),
-        exists => reading(exists),
-        list => reading(list),
-        glob => reading(glob),
-        tree => reading(tree),
-        env => Value::from_function(variable),
-        hostname => Value::from_function(hostname),
-    }
+    let shared = Arc::clone(keys);
+    let get = move |state: &State, key: String, default: Rest<Value>| get(state, &shared, &key, &default);
+    let functions = [
+        ("get", Value::from_function(get)),
+        ("exists", reading(exists)),
+        ("list", reading(list)),
+        ("glob", reading(glob)),
+        ("tree", reading(tree)),
+        ("env", Value::from_function(variable)),
+        ("hostname", Value::from_function(hostname)),
+    ];
+    functions.into_iter().map(|(name, function)| (name.into(), function))
 }
 
 /// The template function `get(key, default)`, which returns the value of a key, or the default if the key is
@@ -181,21 +181,27 @@ fn content(state: &State, node: &Node) -> Result<Value> {
     for child in children(node) {
         pairs.push((Value::from(child.name()), content(state, child)?));
     }
-    let names = pairs.iter().map(|(name, _)| name.clone()).collect();
-    Ok(Value::from_object(DirectoryMap { names, children: pairs.into_iter().collect() }))
+    Ok(DirectoryMap::value(pairs))
 }
 
 /// Iterates over the children of `directory` by name, or by number if they are a list.
-fn children(directory: &Node) -> impl Iterator<Item = &Node> {
+pub(super) fn children(directory: &Node) -> impl Iterator<Item = &Node> {
     let mut children: Vec<_> = directory.children().map(|child| (child.name(), child)).collect();
     sort_items(&mut children);
     children.into_iter().map(|(_, child)| child)
 }
 
 /// A directory as a map that keeps the order of a list. minijinja's own maps sort their names as text.
-struct DirectoryMap {
+pub(super) struct DirectoryMap {
     names: Vec<Value>,
     children: BTreeMap<Value, Value>,
+}
+
+impl DirectoryMap {
+    pub(super) fn value(pairs: Vec<(Value, Value)>) -> Value {
+        let names = pairs.iter().map(|(name, _)| name.clone()).collect();
+        Value::from_object(Self { names, children: pairs.into_iter().collect() })
+    }
 }
 
 /// Templates see this through the filter `pprint`.
@@ -215,7 +221,7 @@ impl Object for DirectoryMap {
     }
 }
 
-fn text(node: &Node) -> Result<Value> {
+pub(super) fn text(node: &Node) -> Result<Value> {
     match node.text() {
         _ if node.is_dir() => Err(invalid(format!("{} is a directory; use list or tree", node.key()))),
         Some(text) => Ok(text.into()),

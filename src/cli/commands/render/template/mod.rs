@@ -1,6 +1,7 @@
 //! Compiles and runs Jinja templates.
 //!
-//! [`functions`] gives a template its input, such as `get` and `env`. [`filters`] contains our own filters,
+//! [`functions`] gives a template its input, such as `get` and `env`, and [`variables`] that of `--vars`. [`methods`]
+//! has those of Python's maps and texts. [`filters`] contains our own filters,
 //! which convert and quote values. [`strict`] adapts the filters and tests of minijinja, so that a missing key
 //! is an error in them, too. [`compare`] compares a value, which is text, with a number, and [`operators`]
 //! makes operators such as `>` use it.
@@ -8,16 +9,19 @@
 mod compare;
 mod filters;
 mod functions;
+mod methods;
 mod operators;
 mod strict;
 #[cfg(test)]
 mod tests;
+mod variables;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use minijinja::syntax::SyntaxConfig;
-use minijinja::{Environment, ErrorKind, UndefinedBehavior};
+use minijinja::{Environment, ErrorKind, UndefinedBehavior, Value};
 
 use super::reader::KeyReader;
 use crate::cli::failure::CommandFailure;
@@ -30,19 +34,25 @@ const FUEL_MAX: u64 = 2_000_000;
 type Result<T, E = minijinja::Error> = std::result::Result<T, E>;
 
 /// A compiled template, stored in a minijinja environment together with its filters.
-pub(super) struct Template(Environment<'static>);
+pub(super) struct Template {
+    environment: Environment<'static>,
+    /// The directory of `--vars`.
+    variables: Option<String>,
+}
 
 impl Template {
-    pub(super) fn load(path: &Path) -> Result<Self, CommandFailure> {
+    pub(super) fn load(path: &Path, variables: Option<&str>) -> Result<Self, CommandFailure> {
         let name = path.display().to_string();
         let source =
             std::fs::read_to_string(path).map_err(|why| CommandFailure::plain(format!("{name}: {why}")))?;
-        Self::compile(&name, source)
+        Self::compile(&name, source, variables)
     }
 
-    fn compile(name: &str, source: String) -> Result<Self, CommandFailure> {
+    fn compile(name: &str, source: String, variables: Option<&str>) -> Result<Self, CommandFailure> {
         let mut environment = Environment::empty();
-        let syntax = SyntaxConfig::builder().keep_trailing_newline(true).build();
+        // Templates with variables are usually written for Ansible, where a block swallows its line break.
+        let syntax =
+            SyntaxConfig::builder().keep_trailing_newline(true).trim_blocks(variables.is_some()).build();
         environment.set_syntax(syntax.expect("the delimiters are the default ones"));
         environment.set_undefined_behavior(UndefinedBehavior::Strict);
         // In debug mode, error messages say which value is undefined.
@@ -52,17 +62,23 @@ impl Template {
         strict::install(&mut environment);
         filters::install(&mut environment);
         compare::install(&mut environment);
+        environment.set_unknown_method_callback(methods::call);
 
         // Report syntax errors in the text that the user has written, before it is changed.
         environment.template_from_named_str(name, &source).map_err(|error| failure(name, &error))?;
         let source = operators::replace_comparisons(&source);
         environment.add_template_owned(name.to_owned(), source).map_err(|error| failure(name, &error))?;
-        Ok(Self(environment))
+        Ok(Self { environment, variables: variables.map(str::to_owned) })
     }
 
     pub(super) fn render(&self, keys: &Arc<KeyReader>) -> Result<String, CommandFailure> {
-        let (name, template) = self.0.templates().next().expect("`compile` has added one");
-        template.render(functions::context(keys)).map_err(|error| failure(name, &error))
+        let (name, template) = self.environment.templates().next().expect("`compile` has added one");
+        let mut context: BTreeMap<_, _> = functions::all(keys).collect();
+        if let Some(directory) = &self.variables {
+            // A variable hides a function, because names such as `env` and `hostname` are common.
+            context.extend(variables::read(keys, directory).map_err(|error| failure(name, &error))?);
+        }
+        template.render(Value::from_pairs(context)).map_err(|error| failure(name, &error))
     }
 }
 

@@ -12,6 +12,7 @@ use std::sync::LazyLock;
 use minijinja::value::{Kwargs, Rest, Value, ValueKind, ValueOrKwargs};
 use minijinja::{AutoEscape, Environment, ErrorKind, State, escape_formatter, filters, tests};
 
+use super::variables::as_map;
 use super::{FUEL_MAX, Result, invalid};
 
 /// The maximum nesting depth of a value that is passed to a template filter. It equals minijinja's own
@@ -151,6 +152,7 @@ pub(super) fn add_filter(
         }
 
         match input {
+            _ if matches!(name, "items" | "dictsort") => arguments[0] = as_map(&arguments[0]),
             FilterInput::Container | FilterInput::Complete => {}
             FilterInput::Text => arguments[0] = printable(&arguments[0])?,
             FilterInput::Texts => arguments = arguments.iter().map(printable).collect::<Result<_>>()?,

@@ -69,7 +69,7 @@ impl Sample {
     }
 
     fn render(&self, text: &str) -> Result<String, String> {
-        let template = Template::compile("in", format!("{PRELUDE}{text}")).expect(text);
+        let template = Template::compile("in", format!("{PRELUDE}{text}"), None).expect(text);
         template.render(&self.0).map_err(|failure| failure.text().to_owned())
     }
 
@@ -104,7 +104,8 @@ impl Sample {
 /// them only in its debug output.
 fn known_names(kind: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    for environment in [Environment::new(), Template::compile("in", String::new()).unwrap().0] {
+    for environment in [Environment::new(), Template::compile("in", String::new(), None).unwrap().environment]
+    {
         let output = format!("{environment:?}");
         let (_, rest) = output.split_once(&format!("{kind}: [")).unwrap();
         let (list, _) = rest.split_once(']').unwrap();
@@ -369,13 +370,17 @@ fn text_that_is_compared_with_a_number_or_a_boolean_is_read_as_one() {
         "'1.0' != '1'",
         "'a' < 'b'",
         "'5' | list > '10' | list",
+        "'2' < '8' and '2' < '16' and '2.5' < '10.0'",
+        "'1.0' == 1 and '1.10' != 1.2 and '1.10' | float == 1.1",
     ] {
         sample.gives(expression, "true");
     }
-    for expression in ["secret > 10", "10 is le(secret)", "get('/app/pin') > '10000'"] {
+    for expression in ["secret > 10", "10 is le(secret)"] {
         sample.refuses(expression);
         assert!(sample.render(&format!("{{{{ {expression} }}}}")).unwrap_err().contains("| int"));
     }
+    sample.refuses("'1.10' == 1.1");
+    sample.refuses("'1.10' in [1.1, 1.2]");
 }
 
 #[test]

@@ -1,0 +1,85 @@
+//! `render --vars`.
+
+use super::{Site, start};
+use crate::own::run;
+use crate::servers::spinney;
+
+const VALUES: &str = r#"
+ports: [22, 80, 443, 1, 2, 3, 4, 5, 6, 7, 8]
+log_bin: false
+cores: 4
+offset: -1
+mode: "0644"
+version: "1.10"
+hostname: db.example.org
+extra: []
+options: {}
+users:
+  - {name: anna, groups: [adm, www], admin: true}
+  - {name: ben, groups: [], admin: false}
+locations: {/api: 8080, /web: 8081}
+"#;
+
+/// Templates, and what Python's Jinja 3.1 makes of them and [`VALUES`] with `trim_blocks`.
+const CASES: &[(&str, &str)] = &[
+    ("{% for port in ports %}{{ port }} {% endfor %}", "22 80 443 1 2 3 4 5 6 7 8 "),
+    ("{{ ports | sort | last }} {{ ports[1] + 1 }} {{ 'open' if 22 in ports }}", "443 81 open"),
+    ("a\n{% if not log_bin %}\ndisable-log-bin\n{% endif %}\nb\n", "a\ndisable-log-bin\nb\n"),
+    ("{{ cores * 2 }} {{ offset + 1 }} {{ mode }} {{ version }}", "8 0 0644 1.10"),
+    ("{{ hostname.split('.')[0].upper() }} {{ other | default('none') }}", "DB none"),
+    ("{% if hostname.endswith('.org') and other is not defined %}yes{% endif %}", "yes"),
+    ("{% for rule in extra %}{{ rule }}{% else %}empty{% endfor %} {{ (extra + [1]) | length }}", "empty 1"),
+    ("{% for name, value in options.items() %}{{ name }}{% endfor %}{{ options.get('a', 5) }}", "5"),
+    ("{% if options %}some{% elif options == {} and extra == [] %}empty{% endif %}", "empty"),
+    (
+        "{% for user in users %}\n{{ user.name }}:{{ ','.join(user.groups) }}\n{% endfor %}\n",
+        "anna:adm,www\nben:\n",
+    ),
+    ("{{ users | selectattr('admin') | map(attribute='name') | join }}", "anna"),
+    (
+        "{% for path, port in locations | dictsort %}{{ path }}={{ port + 1 }} {% endfor %}",
+        "/api=8081 /web=8082 ",
+    ),
+    ("{{ locations.keys() | join(' ') }} {{ locations.values() | sum }}", "/api /web 16161"),
+];
+
+fn import(site: &Site) {
+    let import = ["--endpoints", &site.url, "import", "--yes", "--format", "yaml", "/site", "-"];
+    let (code, _, err) = run(spinney(), &import, VALUES);
+    assert_eq!(code, 0, "{err}");
+}
+
+#[test]
+fn variables_have_the_types_of_the_imported_file() {
+    let (store, _server, site) = start("");
+    import(&site);
+    let text = |template: &str| {
+        site.write("in", template);
+        let (code, _, err) = site.render(&["--vars", "/site"]);
+        assert_eq!(code, 0, "{template}: {err}");
+        site.read("out")
+    };
+    for (template, expected) in CASES {
+        assert_eq!(text(template), *expected, "{template}");
+    }
+
+    store.delete("/site/ports/0").unwrap();
+    assert_eq!(text("{{ ports[0] }} {{ ports | length }} {{ get('/site/cores') * 2 }}"), "80 10 44");
+}
+
+#[test]
+fn a_missing_variable_or_directory_keeps_the_file() {
+    let (_store, _server, site) = start("{{ prot }}");
+    site.refuses(&["--vars", "/app"], 1, "`prot` is undefined");
+    site.refuses(&["--vars", "/ap"], 1, "does not exist: /ap");
+    site.refuses(&["--vars", "/app/port"], 1, "/app/port is a value");
+}
+
+#[test]
+fn a_watch_follows_the_variables() {
+    let (store, _server, site) = start("{{ port + 1 }} {{ host | default('any') }}");
+    let _watching = site.watch(&["--vars", "/app", "--quiet-for", "0s"]);
+    site.wait_for("out", "81 any");
+    store.set("/app/host", "db").unwrap();
+    site.wait_for("out", "81 db");
+}
