@@ -97,7 +97,7 @@ impl CommandContext {
     }
 
     /// Puts the endpoints and certificate paths into the environment of `command`, so that the child can call
-    /// `spinney` and reach the same cluster. Inherited `ETCDCTL_*` variables that can contain a password are
+    /// `spinney` and reach the same cluster. The variables that can contain this process's password are
     /// removed. The child receives the credentials only if `with_password` is true.
     pub(crate) fn share_connection(
         &self,
@@ -116,9 +116,23 @@ impl CommandContext {
             }
         }
 
-        let credentials = self.user()?;
-        if with_password && let Some(Credentials { user, password }) = credentials {
+        let Some(Credentials { user, password }) = self.user()? else { return Ok(()) };
+        if self.credentials_in_variables(&self.endpoints()?).is_some() {
+            command.env_remove("ETCDCTL_USER").env_remove("ETCDCTL_PASSWORD");
+        }
+        if !with_password {
+            return Ok(());
+        }
+        if variable("ETCDCTL_API").is_some_and(|version| version == "2") {
             command.env("ETCDCTL_USERNAME", format!("{user}:{}", password.0));
+            return Ok(());
+        }
+
+        // In v3 mode, etcdctl prints `ETCDCTL_USERNAME`, so that gets only the name. Scripts for version 0.5 copy it to
+        // `ETCDCTL_USER`.
+        command.env("ETCDCTL_USER", user).env("ETCDCTL_PASSWORD", &password.0);
+        if variable("ETCDCTL_USER").is_none() || self.username().is_some() {
+            command.env("ETCDCTL_USERNAME", user);
         }
         Ok(())
     }
@@ -144,7 +158,7 @@ impl CommandContext {
             flags.push("--no-sync".to_owned());
         }
 
-        if let Some(username) = self.global.username.as_deref().filter(|username| !username.is_empty()) {
+        if let Some(username) = self.username() {
             let name = username.split_once(':').map_or(username, |(name, _password)| name);
             user = if is_in("ETCDCTL_USERNAME", username.as_ref()) { None } else { Some(name.to_owned()) };
         }
@@ -255,14 +269,36 @@ impl CommandContext {
         })
     }
 
-    /// Returns the credentials from `--username`, or else from the first endpoint URL that contains any. If
+    fn username(&self) -> Option<&str> {
+        self.global.username.as_deref().filter(|username| !username.is_empty())
+    }
+
+    /// Returns the credentials if their password comes from the variables of etcdctl's v3 mode, which count last.
+    fn credentials_in_variables(&self, endpoints: &[Endpoint]) -> Option<Credentials> {
+        if self.username().is_none() && endpoints.iter().any(|endpoint| endpoint.user().is_some()) {
+            return None;
+        }
+        let given = variable("ETCDCTL_USER")?;
+        let (user, password) = match variable("ETCDCTL_PASSWORD") {
+            Some(password) => (given, password),
+            None => given.split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()))?,
+        };
+        self.username()
+            .is_none_or(|name| name == user)
+            .then_some(Credentials { user, password: Redacted(password) })
+    }
+
+    /// Returns the credentials from `--username`, from the first endpoint URL that contains any, or from variables. If
     /// `--username` lacks a password, prompts for it. `on_terminal` keeps that prompt out of stdout.
     fn credentials(
         &self,
         endpoints: &[Endpoint],
         on_terminal: bool,
     ) -> Result<Option<Credentials>, CommandFailure> {
-        match self.global.username.as_deref().filter(|username| !username.is_empty()) {
+        if let Some(credentials) = self.credentials_in_variables(endpoints) {
+            return Ok(Some(credentials));
+        }
+        match self.username() {
             Some(username) if on_terminal && !username.contains(':') => {
                 let password = ask_password_on_terminal("Password: ").map_err(CommandFailure::plain)?;
                 Ok(Some(Credentials { user: username.to_owned(), password: Redacted(password) }))
@@ -300,6 +336,10 @@ impl CommandContext {
         }
         Ok(())
     }
+}
+
+fn variable(name: &str) -> Option<String> {
+    env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// Returns `HOST:PID`, which identifies this process in the history of edits and in the queue of a lock.

@@ -87,7 +87,7 @@ impl Store {
     ///
     /// [`Error::Log`] or [`Error::Backup`] if the data is not a backup, or if it is incomplete or damaged.
     pub fn verify_backup(reader: impl Read) -> Result<BackupInfo, Error> {
-        Ok(engine::verify_backup(reader)?.into())
+        Ok(engine::verify_backup(reader)?.0.into())
     }
 
     /// Returns the keys of a backup without restoring it. The view's [`time`](View::time) is the moment of

@@ -388,6 +388,8 @@ fn edit_of_a_directory_writes_only_what_the_user_has_changed() {
     for (script, status, reason) in [
         (": > $1", 1, "the text is empty"),
         ("echo 'a: [' > $1", 1, "The edited text is in"),
+        ("echo 'port: #ff8800' > $1", 1, "there is no value for /app/port;"),
+        ("echo 'colour: #ff8800' >> $1", 1, "there is no value for /app/colour;"),
         (&format!("{set} /app/port 1; echo 'port: 2' > $1"), 4, "another client has changed it"),
     ] {
         let (code, _, err) = edit(script);
@@ -395,6 +397,13 @@ fn edit_of_a_directory_writes_only_what_the_user_has_changed() {
     }
     let shown = edit("grep -v '^#' $1").1;
     assert_eq!(shown, "db:\n  - \"a\"\nname: \"3\"\nnew: \"4\"\nport: \"1\"\n/app is unchanged\n");
+}
+
+#[test]
+fn edit_of_a_new_key_with_a_final_slash_makes_a_directory() {
+    let server = with_services();
+    let (code, _, err) = run(editor(&server, "echo 'db: {port: 5432}' >> $1"), &["edit", "/new/"], "");
+    assert_eq!((code, good(&server, &["get", "/new/db/port"]).as_str()), (0, "5432\n"), "{err}");
 }
 
 #[test]

@@ -105,6 +105,8 @@ fn a_history_names_removed_keys_and_ends_with_its_limit() {
     assert_eq!(good(&server, &["revert", "/d", "--to", "7"]), "/d is as it was at index 7 already\n");
     let mistyped = good(&server, &["revert", "/dd", "--to", "7"]);
     assert_eq!(mistyped, "/dd does not exist, and did not exist at index 7\n");
+    let too_low = good(&server, &["revert", "/d", "--to", "4"]);
+    assert!(too_low.contains("1 key deleted with /d/\n"), "{too_low}");
 }
 
 #[test]

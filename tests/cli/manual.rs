@@ -309,7 +309,7 @@ fn the_transcript_of_a_backup_is_correct() {
     let steps = steps(("docs/operations/recovery.md", "Back up and restore"), here);
     assert!(steps.len() >= 9, "{steps:?}");
     for step in &steps {
-        if step.0.contains("restore backup.snap --data-dir") {
+        if step.0.contains(".snap --data-dir") {
             // The old cluster is stopped.
             reader.servers.iter_mut().for_each(Serving::interrupt);
             reader.servers.clear();

@@ -175,6 +175,8 @@ fn config_files_of_etcd_are_read() {
     let file = directory.path().join("etcd.conf.yml");
     let text = "name: 'n1'\ndata-dir: data\nlisten-client-urls: http://127.0.0.1:0\nadvertise-client-urls: http://db:1\n\
                 wal-dir:\nenable-v2: true\nstrict-reconfig-check: false\nlog-outputs: [stderr]\nunheard-of: 1\n\
+                cipher-suites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]\ntls-min-version: TLS1.2\ntls-max-version: TLS1.3\n\
+                proxy: 'off'\npeer-transport-security:\n  auto-tls: false\n  allowed-cn:\n\
                 client-transport-security:\n  cert-file:\n  client-cert-auth: false\n";
     std::fs::write(&file, text).unwrap();
     let mut command = spinney();

@@ -275,6 +275,7 @@ fn a_restriction_that_cannot_be_obeyed_stops_the_start() {
             check(with_file(&format!("{section}:\n  {name}: [a]"), &[]), name);
         }
     }
+    check(with_file("cipher-suites: [A]\npeer-transport-security: {auto-tls: true}", &[]), "cipher-suites");
     check(with_file("discovery-config:\n  token: sesame", &[]), "no discovery service");
     for name in ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"] {
         check(log_with_variables(&["serve"], &[(name, "sesame")]), name);

@@ -25,6 +25,26 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
+fn a_backup_is_replaced_only_by_one_that_continues_its_data() {
+    let (lost, empty, scratch) = (with_services(), Server::spinney(&[]), directory());
+    let file = scratch.path().join("a.snap");
+    let save = |server| on(server, &["snapshot", "save", text(&file)]);
+    for _ in 0..2 {
+        let (code, _, err) = save(&lost);
+        assert_eq!((code, err.as_str()), (0, ""));
+    }
+    assert_eq!(names(scratch.path()), ["a.snap"]);
+    let only_good_one = fs::read(&file).unwrap();
+
+    empty.raise_index(100);
+    let (code, _, err) = save(&empty);
+    let kept = scratch.path().join(&names(scratch.path())[1]);
+    assert!(code == 0 && err.contains("the data of another store") && err.contains(text(&kept)), "{err}");
+    assert!(text(&kept).starts_with(text(&file)));
+    assert_eq!(fs::read(kept).unwrap(), only_good_one);
+}
+
+#[test]
 fn a_snapshot_restores_everything_to_a_server() {
     let server = with_services();
     let (scratch, user) = (directory(), "root:secret");

@@ -85,7 +85,7 @@ pub(crate) struct Global {
     /// Show secret settings, which tree, history, diff, revert and import otherwise hide on a terminal
     #[arg(long)]
     pub(crate) reveal: bool,
-    /// User and password; prompts for the password if none is given
+    /// User and password, also from ETCDCTL_USER and ETCDCTL_PASSWORD; prompts for the password if none is given
     #[arg(long, short, value_name = "USER[:PASSWORD]", env = "ETCDCTL_USERNAME", hide_env_values = true)]
     pub(crate) username: Option<String>,
     /// Note to record with the edit (set, rm, edit, revert, import and others); `spinney history` shows it

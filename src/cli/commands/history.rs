@@ -11,7 +11,7 @@ use anstyle::Style;
 use super::diff::{has_lines, show_lines};
 use super::export::reject_empty_key;
 use crate::cli::args::{History, Revert};
-use crate::cli::client::{self, ClientError, Get, RecordedChange};
+use crate::cli::client::{self, ClientError, Get, RecordedChange, ResponseNode};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format, after_change, count};
@@ -104,6 +104,16 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Co
             return out.flush();
         }
         show(&mut out, &reverted.changes, "")?;
+        for change in reverted.changes.iter().filter(|change| change.action == "delete" && change.node.dir) {
+            let before = change.node.modified_index - 1;
+            let get =
+                Get { key: change.node.key.as_bytes(), recursive: true, at: Some(before), ..Get::default() };
+            // The revert has succeeded, so it is no error if the count is not available.
+            if let Ok(deleted) = cluster.get(&get, context.deadline()) {
+                let keys = count(count_values(&deleted.node), "key", "keys");
+                writeln!(out, "{keys} deleted with {}/", terminal::name(&change.node.key))?;
+            }
+        }
         let changes = reverted.changes.len();
         if changes == 0 && is_missing() {
             writeln!(out, "{shown} does not exist, and did not exist at index {}", revert.to)?;
@@ -117,6 +127,10 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Co
 
     let key = revert.key.as_encoded_bytes();
     Ok(verdict::finish(context, &cluster, key, Undo::Automatic, || after_change(print()))?)
+}
+
+fn count_values(node: &ResponseNode) -> usize {
+    if node.dir { node.nodes.iter().map(count_values).sum() } else { 1 }
 }
 
 /// Builds the error message for a request that asked for `key` at an earlier index. If that index is not in

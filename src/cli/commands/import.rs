@@ -51,7 +51,7 @@ pub(super) struct ImportSource {
 pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), CommandFailure> {
     reject_empty_key(&import.key)?;
     let key = normalize_key(&import.key)?;
-    let FileContent { document, metadata, notes, doubt, scope, has_variable_names } = read(import, &key)?;
+    let FileContent { document, metadata, notes, doubt, scope, has_variable_names, .. } = read(import, &key)?;
     let complete = import.mode.complete;
     let file = shown(&import.file);
     let wanted = match document {

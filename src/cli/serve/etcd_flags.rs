@@ -4,6 +4,8 @@
 //! An option that restricts access or finds the other members is never ignored, whether it is a flag, a variable or
 //! a key of the config file. The server would be open to more clients, or form a cluster of its own.
 
+use std::path::PathBuf;
+
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use crate::cli::args::switch;
@@ -248,6 +250,10 @@ pub(crate) fn review(serve: &ArgMatches) -> Result<Vec<String>, CommandFailure> 
         // As in etcd, a flag with an empty value counts as not set.
         let Some(value) = value.filter(|value| !value.is_empty()) else { continue };
         match treatment {
+            // etcd's sample configuration lists cipher suites, although it sets up no TLS.
+            _ if *name == "cipher-suites" && !has_tls(serve) => {
+                notes.push(format!("--{name} is ignored: TLS is off"))
+            }
             Ignored(why) => notes.push(format!("--{name} is ignored: {why}")),
             RefusedUnless(default, _) if value == *default => {}
             Refused(why) | RefusedUnless(_, why) => {
@@ -263,6 +269,11 @@ pub(crate) fn review(serve: &ArgMatches) -> Result<Vec<String>, CommandFailure> 
         }
     }
     Ok(notes)
+}
+
+fn has_tls(serve: &ArgMatches) -> bool {
+    let has_file = |id| serve.get_one::<PathBuf>(id).is_some_and(|path| !path.as_os_str().is_empty());
+    has_file("cert_file") || has_file("peer_cert_file") || serve.get_flag("peer_auto_tls")
 }
 
 /// Explains why a key of the config file prevents the start, if it has no flag of the same name.

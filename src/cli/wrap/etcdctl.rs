@@ -1,8 +1,7 @@
 //! Adapts the environment of a wrapped `etcdctl`.
 //!
-//! A wrapper passes its connection on in the variables of etcdctl's v2 mode, which `spinney` reads too. In v3
-//! mode, etcdctl prints each `ETCDCTL_*` variable that it does not know, with its value. It also exits if a flag
-//! and its variable are both set.
+//! A wrapper passes its connection on in etcdctl's variables. In v3 mode, etcdctl warns of each such variable that it
+//! does not know, and exits if a flag and its variable are both set.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -20,11 +19,9 @@ pub(crate) fn adapt_variables(command: &mut Command, words: &[OsString]) {
     if has_flag(words, "--endpoints") {
         command.env_remove("ETCDCTL_ENDPOINTS");
     }
-    if let Some(credentials) = variable(command, "ETCDCTL_USERNAME") {
-        command.env_remove("ETCDCTL_USERNAME");
-        if !has_flag(words, "--user") && variable(command, "ETCDCTL_USER").is_none() {
-            command.env("ETCDCTL_USER", credentials);
-        }
+    command.env_remove("ETCDCTL_USERNAME");
+    if has_flag(words, "--user") {
+        command.env_remove("ETCDCTL_USER").env_remove("ETCDCTL_PASSWORD");
     }
 }
 

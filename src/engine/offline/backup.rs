@@ -12,6 +12,7 @@ use crate::base::model::codec;
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::{EntryId, Membership};
 use crate::base::model::ids::{LogIndex, Timestamp};
+use crate::base::model::lineage::Lineage;
 use crate::base::model::term_history::TermHistory;
 use crate::consensus::wal::{
     self, Disk, FileDisk, Identity, Recovery, SnapshotHeader, SnapshotKind, SnapshotReader, SnapshotWriter,
@@ -54,9 +55,9 @@ pub(in crate::engine) fn write(
 }
 
 /// Reads a whole backup and checks it, without keeping it in memory.
-pub(crate) fn verify_backup(reader: impl Read) -> Result<BackupSummary, Error> {
-    let (header, meta, files) = snapshot_content::check(SnapshotReader::new(reader, "backup")?)?;
-    Ok(BackupSummary { identity: header.identity, meta, files })
+pub(crate) fn verify_backup(reader: impl Read) -> Result<(BackupSummary, Lineage), Error> {
+    let (header, meta, (files, lineage)) = snapshot_content::check(SnapshotReader::new(reader, "backup")?)?;
+    Ok((BackupSummary { identity: header.identity, meta, files }, lineage))
 }
 
 /// Loads a backup into memory, and returns it together with the time at which it was written. Deadlines are

@@ -261,14 +261,15 @@ fn load<R: Read>(
 }
 
 /// Validates a whole snapshot as [`open`] does, but without building its tree in memory. The last value
-/// returned is the number of files in the tree.
+/// returned has the number of files in the tree, and its lineage.
 pub(crate) fn check<R: Read>(
     snapshot: SnapshotReader<R>,
-) -> Result<(SnapshotHeader, SnapshotMeta, usize), WalError> {
+) -> Result<(SnapshotHeader, SnapshotMeta, (usize, Lineage)), WalError> {
     open_with(snapshot, |meta, reader| {
         let mut loader = Loader::counting();
-        read(reader, &mut loader, meta.index)?;
-        Ok(loader.files())
+        let (_, TreeBlocks { lineage, .. }) = read(reader, &mut loader, meta.index)?;
+        let cluster = reader.header().identity.cluster;
+        Ok((loader.files(), if lineage.is_known() { lineage } else { Lineage::of_cluster(cluster) }))
     })
 }
 

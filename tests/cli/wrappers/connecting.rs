@@ -17,6 +17,8 @@ fn only_a_nested_wrapper_gets_the_password_unless_a_flag_passes_it() {
     for start in [
         "spinney -u hunter2:hunter2",
         "ETCDCTL_USERNAME=hunter2:hunter2 spinney ",
+        "ETCDCTL_USER=hunter2:hunter2 spinney ",
+        "ETCDCTL_USER=hunter2 ETCDCTL_PASSWORD=hunter2 spinney ",
         &format!("ETCDCTL_ENDPOINTS={url} spinney "),
     ] {
         let (code, variables) =
@@ -26,8 +28,8 @@ fn only_a_nested_wrapper_gets_the_password_unless_a_flag_passes_it() {
             "{start}: {variables}"
         );
         let passed =
-            site.run(&format!("{start} run --env /app --pass-password -- printenv ETCDCTL_USERNAME"));
-        assert_eq!(passed, (0, "hunter2:hunter2\n".to_owned()));
+            site.run(&format!("{start} run --env /app --pass-password -- sh -c 'spinney get /app/a'"));
+        assert_eq!(passed, (0, "1\n".to_owned()), "{start}");
     }
     for line in [
         "-u hunter2:wrong run --env /app",
@@ -54,13 +56,22 @@ fn a_wrapped_etcdctl_may_name_its_endpoints_and_does_not_print_the_password() {
 
     assert_eq!(site.run("spinney role add guest").0, 0);
     site.server.enable_authentication("reader", "/app/*");
-    // These are the manual's lines for scripts.
+    // The manual of 0.5 gave these lines for scripts.
     let remedy = "unset ETCDCTL_ENDPOINTS; export ETCDCTL_USER=\"$ETCDCTL_USERNAME\"; unset ETCDCTL_USERNAME";
     site.script("job", &format!("{remedy}; {get} --endpoints {url}"));
     for job in [get, &format!("{get} --user=root:root"), "sh job"] {
         assert_eq!(
             site.run(&format!("spinney -u reader:reader run --env /app --pass-password -- {job}")),
             found
+        );
+    }
+
+    site.script("both", &format!("{get}; spinney get /app/a"));
+    for start in ["spinney -u reader:reader", "ETCDCTL_USER=reader:reader spinney"] {
+        let (code, said) = site.run(&format!("{start} run --env /app --pass-password -- sh both"));
+        assert!(
+            code == 0 && said.starts_with("found\nfound\n") && !said.contains("reader:"),
+            "{start}: {said}"
         );
     }
 }

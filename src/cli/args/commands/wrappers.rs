@@ -129,7 +129,7 @@ pub(crate) struct Supervision {
     /// stop them, and fail
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) wait_for_all: Option<Duration>,
-    /// Give the store's user and password to the command, in ETCDCTL_USERNAME, or to etcdctl in ETCDCTL_USER
+    /// Give the store's user and password to the command, in ETCDCTL_USER and ETCDCTL_PASSWORD
     #[arg(long)]
     pass_password: bool,
     /// Program to run, with its arguments

@@ -13,7 +13,7 @@ use crate::cli::output::before_change;
 use crate::cli::terminal;
 use crate::cli::transfer::apply::{ApplyOptions, transactions};
 use crate::cli::transfer::current::{StoredContent, StoredNode};
-use crate::cli::transfer::document::{Document, below, name};
+use crate::cli::transfer::document::{Children, Document, below, name};
 use crate::cli::transfer::formats::{self, Selection};
 use crate::cli::transfer::plan::{ImportPlan, ImportRules};
 use crate::cli::transfer::report::show_kept;
@@ -22,10 +22,13 @@ use crate::state::tree::v3::ESCAPE;
 const HEADING: &str = "# Your changes are saved as one edit. A key that you remove here is deleted.\n\
     # Hidden keys, keys with a TTL or a lease, and binary values are not shown, and stay as they are.\n";
 
+const NEW_HEADING: &str = "# This directory is new. Write its keys as YAML, such as `port: 8080`.\n";
+
 pub(super) struct EditedDirectory<'a> {
     target: &'a EditTarget<'a>,
     key: String,
-    before: StoredNode,
+    /// `None` if the directory does not exist yet.
+    before: Option<StoredNode>,
     /// The part of `before` that the editor shows.
     document: Document,
 }
@@ -37,7 +40,11 @@ impl<'a> EditedDirectory<'a> {
         let before =
             target.backend.read(&below(&key, ""), true)?.node.filter(StoredNode::is_dir).ok_or_else(gone)?;
         let document = plain_document(&key, before.clone(), TextFormat::Yaml).ok_or_else(gone)?;
-        Ok(Self { target, key, before, document })
+        Ok(Self { target, key, before: Some(before), document })
+    }
+
+    pub(super) fn new(target: &'a EditTarget<'a>, key: String) -> Self {
+        Self { target, key, before: None, document: Document::Directory(Children::new()) }
     }
 
     /// Fails if another client has changed what the user has changed in `wanted`. The transaction checks only the
@@ -45,7 +52,8 @@ impl<'a> EditedDirectory<'a> {
     fn check_conflicts(&self, wanted: &Document) -> Result<(), SaveError> {
         let stored = self.target.backend.read(&below(&self.key, ""), true).map_err(SaveError::Refused)?;
         let current = stored.node.and_then(|node| plain_document(&self.key, node, TextFormat::Yaml));
-        match find_conflict(&self.key, [Some(&self.document), Some(wanted), current.as_ref()]) {
+        let shown = self.before.as_ref().map(|_| &self.document);
+        match find_conflict(&self.key, [shown, Some(wanted), current.as_ref()]) {
             Some(key) => Err(SaveError::Conflict(CommandFailure::with_code(
                 format_args!("{} is no longer what the editor has shown", terminal::name(&key)),
                 exit::SERVER_ERROR,
@@ -56,7 +64,8 @@ impl<'a> EditedDirectory<'a> {
 
     /// Plans the changes that lead to `wanted`, and prints them after the parser's `notes`.
     fn plan(&self, wanted: &Document, notes: &[String]) -> Result<ImportPlan, CommandFailure> {
-        if let Some(key) = find_unseen(&self.before, &self.document, wanted) {
+        if let Some(key) = self.before.as_ref().and_then(|before| find_unseen(before, &self.document, wanted))
+        {
             return Err(CommandFailure::plain(format_args!(
                 "{} exists, but was not shown, because it is hidden or binary, or has a TTL or a lease; remove it \
                  from the text, and change that key by itself",
@@ -65,9 +74,10 @@ impl<'a> EditedDirectory<'a> {
         }
 
         let mut before = self.before.clone();
-        leave_out_hidden(&mut before);
+        before.iter_mut().for_each(leave_out_hidden);
         let rules = ImportRules { prune: true, ..ImportRules::default() };
-        let plan = ImportPlan::new(&self.key, Some(&before), wanted, rules).map_err(CommandFailure::plain)?;
+        let plan =
+            ImportPlan::new(&self.key, before.as_ref(), wanted, rules).map_err(CommandFailure::plain)?;
         if transactions(&plan.steps, ApplyOptions { one_by_one: false, with_hidden: false }) > 1 {
             return Err(CommandFailure::plain(
                 "the changes do not fit into one transaction; save the text with `spinney import --prune`",
@@ -93,6 +103,9 @@ impl Editable for EditedDirectory<'_> {
     const SUFFIX: &'static str = ".yaml";
 
     fn text(&self) -> Result<String, CommandFailure> {
+        if self.before.is_none() {
+            return Ok(NEW_HEADING.to_owned());
+        }
         let text = formats::write(&self.document, None, TextFormat::Yaml, true)
             .map_err(|error| CommandFailure::plain(error.at(&self.key)))?;
         Ok(format!("{HEADING}{text}"))
@@ -104,10 +117,18 @@ impl Editable for EditedDirectory<'_> {
         let content = formats::read_selected(text, TextFormat::Yaml, &self.key, Selection::default())
             .map_err(|error| SaveError::Refused(CommandFailure::plain(error.at(&self.key))))?;
         let Some(wanted) = content.document else {
-            let reason = "nothing was changed: the text is empty; write {} to delete all keys";
+            let purpose = if self.before.is_some() { "to delete all keys" } else { "for an empty directory" };
+            let reason = format!("nothing was changed: the text is empty; write {{}} {purpose}");
             return Err(SaveError::Empty(CommandFailure::plain(reason)));
         };
-        if wanted == self.document {
+        if !content.without_value.is_empty() {
+            return Err(SaveError::Refused(CommandFailure::plain(format_args!(
+                "there is no value for {}; put a value that begins with # in quotes, write \"\" for an empty one, or \
+                 remove the line to delete the key",
+                terminal::list(&content.without_value)
+            ))));
+        }
+        if wanted == self.document && self.before.is_some() {
             return Ok(None);
         }
 

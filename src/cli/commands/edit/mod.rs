@@ -80,6 +80,9 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), CommandFa
         Ok(answer) => target.edit(EditedValue { target: &target, before: Some(answer.node.into()) }),
         // Code 100 is "Key not found". The user then starts with an empty text, and saving it creates the
         // key.
+        Err(error) if error.code() == Some(100) && key.ends_with(b"/") => {
+            target.edit(EditedDirectory::new(&target, normalize_key(&edit.key)?))
+        }
         Err(error) if error.code() == Some(100) => target.edit(EditedValue { target: &target, before: None }),
         Err(error) => Err(CommandFailure::server(&error)),
     }

@@ -6,12 +6,14 @@ use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
 
+use crate::base::model::lineage::{Lineage, Relation};
 use crate::cli::client::{ClientError, Request};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit, explain};
 use crate::cli::output::{after_change, count};
 use crate::cli::signals;
-use crate::store::{BackupInfo, Store};
+use crate::engine::verify_backup;
+use crate::store::BackupInfo;
 
 pub(super) fn run(context: &CommandContext, path: &Path) -> Result<(), CommandFailure> {
     let wrong =
@@ -74,14 +76,42 @@ fn finish(mut file: NamedTempFile, target: &Path, directory: &Path) -> Result<Ba
     let text = |error: io::Error| error.to_string();
     file.as_file().sync_all().map_err(text)?;
     file.rewind().map_err(text)?;
-    let info = Store::verify_backup(BufReader::new(file.as_file()))
+    let (summary, lineage) = verify_backup(BufReader::new(file.as_file()))
         .map_err(|error| format!("the server sent an incomplete backup: {}", explain(&error)))?;
+    let info = BackupInfo::from(summary);
 
+    keep_unless_continued(target, &info, &lineage).map_err(text)?;
     file.persist(target).map_err(|error| error.error.to_string())?;
     // Make the rename durable. Ignore errors, because some file systems neither support nor need syncing a
     // directory.
     let _ = File::open(directory).and_then(|directory| directory.sync_all());
     Ok(info)
+}
+
+/// Renames the backup at `target` if the `new` one does not continue its data. After the loss of all disks, for example, a
+/// nightly job would otherwise replace the only good backup with that of an empty store.
+fn keep_unless_continued(target: &Path, new: &BackupInfo, lineage: &Lineage) -> io::Result<()> {
+    let Ok(file) = File::open(target) else { return Ok(()) };
+    let Ok((summary, old_lineage)) = verify_backup(BufReader::new(file)) else { return Ok(()) };
+    let old = BackupInfo::from(summary);
+    let what = match lineage.relation_to(&old_lineage) {
+        Relation::Stranger => "the data of another store",
+        _ if new.index < old.index => "newer data than the server has",
+        _ => return Ok(()),
+    };
+
+    let mut kept = target.as_os_str().to_owned();
+    kept.push(format!(".{}", old.time).replace(':', ""));
+    fs::rename(target, &kept)?;
+    let keys = count(old.files, "key", "keys");
+    // Continue if stderr is closed.
+    let _ = writeln!(
+        io::stderr(),
+        "warning: {} had {what} ({keys}), and is kept as {}",
+        target.display(),
+        kept.display()
+    );
+    Ok(())
 }
 
 /// Builds the error message for a failed download from the error of each endpoint, and adds advice for the

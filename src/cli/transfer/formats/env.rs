@@ -3,6 +3,8 @@
 //! The parser is written by hand so that values are imported literally. Existing libraries expand `$HOME` in
 //! a value from the environment of their own process, and offer no way to turn that off.
 
+use std::collections::HashMap;
+
 use super::{FileContent, text_of, variables};
 use crate::cli::output::count;
 use crate::cli::terminal::{self, list};
@@ -65,7 +67,10 @@ fn references_note(assignments: &[Assignment]) -> Option<String> {
 }
 
 fn assignments(text: &str) -> Result<Vec<Assignment>, FormatError> {
-    let mut assignments = Vec::new();
+    let line_at = |offset: usize| text[..offset].matches('\n').count() + 1;
+    let mut assignments: Vec<Assignment> = Vec::new();
+    // For each name, its offset in `text` and its position in `assignments`.
+    let mut first_lines = HashMap::new();
     let mut rest = text;
     // Skip byte order marks like white space. They occur in the middle of a file that was joined from several
     // with `cat`.
@@ -79,10 +84,7 @@ fn assignments(text: &str) -> Result<Vec<Assignment>, FormatError> {
         }
 
         let at = text.len() - rest.len();
-        let wrong = |what: &str| {
-            let number = text[..at].matches('\n').count() + 1;
-            FormatError::new(format_args!("line {number}: {what}"))
-        };
+        let wrong = |what: &str| FormatError::new(format_args!("line {}: {what}", line_at(at)));
         let (name, _) = line.split_once('=').ok_or_else(|| wrong("there is no =; write NAME=value"))?;
         let value = &rest[name.len() + 1..];
         let name = name.trim_end();
@@ -94,8 +96,21 @@ fn assignments(text: &str) -> Result<Vec<Assignment>, FormatError> {
         }
 
         let ParsedValue { value, has_reference, after } = parse_value(value).map_err(wrong)?;
-        assignments.push(Assignment { name: name.to_owned(), value, has_reference });
         rest = after;
+        match first_lines.get(name) {
+            None => {
+                first_lines.insert(name, (at, assignments.len()));
+                assignments.push(Assignment { name: name.to_owned(), value, has_reference });
+            }
+            Some(&(_, position)) if assignments[position].value == value => {}
+            Some(&(first, _)) => {
+                let name = terminal::name(name);
+                return Err(wrong(&format!(
+                    "{name} has another value in line {}; remove one",
+                    line_at(first)
+                )));
+            }
+        }
     }
     Ok(assignments)
 }
@@ -235,7 +250,7 @@ mod tests {
         let text = "# comment\r\n\r\nA=1.10\r\nexport B = b c # comment\nC='$HOME #1' # x\nD=\"a\\nb\\$c\\d\"\nE=\n\
                     F=a#b\nG=\"two\nlines\"\nH=#\nI=x=y\n  J=`it's`\nK=\t\nL=é  \n\
                     export\u{a0}M=8080\u{a0}# from a web page\n\u{feff}N=C:\\dir\\\nO='a \\\nb'\n\
-                    P=#ff8800 # orange\nQ= # none\n";
+                    P=#ff8800 # orange\nQ= # none\nA='1.10'\n";
         let Some(Document::Directory(children)) = read(text).unwrap() else { panic!() };
         let expected = [
             ("A", "1.10"),
@@ -277,7 +292,7 @@ mod tests {
             ("A=1\nB\n", "line 2: there is no ="),
             ("A=1\n\nB='x\n", "line 3: the closing quote is missing"),
             ("A='x'y\n", "line 1: there is text after"),
-            ("A=1\nA=2\n", "/A: occurs twice"),
+            ("A=1\nA=2\n", "line 2: A has another value in line 1"),
             ("=1\n", "a name is empty"),
             ("set A=1\n", "line 1: a name has a space"),
             ("A=1\nB=-Xmx1g \\\n  -Dc=d\n", "line 2: the value continues on the next line"),

@@ -49,6 +49,8 @@ pub(crate) struct FileContent {
     pub(crate) metadata: Option<Metadata>,
     /// Messages for the user, for example that the file was read as a dump, or that keys were omitted.
     pub(crate) notes: Vec<String>,
+    /// The keys that the file names with `null` or no value. They are not in `document`.
+    pub(crate) without_value: Vec<String>,
     /// Set if the file shows signs of being incomplete.
     pub(crate) doubt: Option<Doubt>,
     /// If the file is a dump of only one key or subdirectory within the import's target directory, this is
@@ -100,6 +102,7 @@ pub(crate) fn read_selected(
     let mut content = read_with(text, format, key, selection, &mut converter)?;
     converter.check_lists()?;
     content.notes.extend(converter.notes(key, content.metadata.is_some()));
+    content.without_value = converter.null_keys(key);
     Ok(content)
 }
 

@@ -150,6 +150,11 @@ impl Converter {
             .below(path))
     }
 
+    /// Returns the keys below `dir` that were omitted, because their value is null.
+    pub(super) fn null_keys(&self, dir: &str) -> Vec<String> {
+        self.remarks.get(&Remark::Null).into_iter().flatten().map(|path| below(dir, path)).collect()
+    }
+
     /// Formats the collected warnings for an import into `dir`. They mention keys but never values, because a
     /// value may be a secret.
     pub(super) fn notes(&self, dir: &str, is_export: bool) -> Vec<String> {
