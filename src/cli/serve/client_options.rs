@@ -82,13 +82,13 @@ impl ClientOptions {
             && let Some(lifetime) = restriction("auth-token", &flags.auth_token, expected, jwt_lifetime)?
         {
             self.limits.v3_token_lifetime = lifetime;
+            self.limits.v3_extends_tokens = false;
             let warning = "only the ttl of --auth-token is obeyed: the server issues and accepts its own tokens, which are not JWTs";
             self.warnings.push(warning.to_owned());
         } else if let Some(seconds @ 1..) =
             restriction("auth-token-ttl", &flags.auth_token_ttl, "a number of seconds", seconds)?
         {
             self.limits.v3_token_lifetime = Duration::from_secs(seconds);
-            self.limits.v3_extends_tokens = true;
         }
         Ok(())
     }

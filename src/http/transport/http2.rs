@@ -9,12 +9,13 @@
 //!
 //! - Each stream holds a permit from a server-wide semaphore, until its response has been sent or begins to
 //!   wait for events.
-//! - A connection is closed if a piece of a response stays unsent for [`Limits::write_timeout`].
+//! - A connection is closed if a piece of a response stays unsent for [`Limits::write_timeout`]. A response that waits
+//!   for events first loses only its stream, because its client may be renewing leases on the same connection.
 //! - A connection without streams is closed after [`Limits::head_timeout`].
 //!
 //! Both timeouts are checked periodically, so they can take up to twice as long to fire.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::JoinSet;
+use tokio::task::{self, AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use super::authority::FILLER;
@@ -60,8 +61,8 @@ const WINDOW_BYTES: u32 = 128 << 10;
 
 /// Maximum size of the pieces into which a response body is cut.
 ///
-/// If a response waits for events, its frames of up to this size are exempt from the write timeout. Otherwise
-/// one slow watcher would make its client lose the whole connection, and the leases that it renews over it.
+/// If a response waits for events, its frames of up to this size are exempt from the write timeout, because they hold
+/// little memory.
 pub(crate) const PIECE_BYTES: usize = 128 << 10;
 
 /// Creates the semaphore that limits HTTP/2 streams across all connections. It has more permits than
@@ -150,7 +151,7 @@ pub(super) async fn serve(
     // A stalled connection is simply dropped. If it is idle or the server stops, it is shut down cleanly.
     let is_open = tokio::select! {
         _ = connection.as_mut() => false,
-        () = activity.stalled(&limits) => false,
+        () = activity.stalled(&limits, &tasks) => false,
         () = activity.idle(&limits, &tasks) => true,
         () = wait_for_stop(&mut stopped) => true,
     };
@@ -159,8 +160,8 @@ pub(super) async fn serve(
         let _ = timeout(limits.stop_timeout, connection).await;
     }
 
-    let mut set = std::mem::take(&mut *tasks.set.lock());
-    set.shutdown().await;
+    let mut all = std::mem::take(&mut tasks.set.lock().all);
+    all.shutdown().await;
 }
 
 /// Adds the `Host` header and the extensions to an HTTP/2 request, so that handlers can treat it like an
@@ -186,25 +187,35 @@ fn adapt(
 /// The executor on which hyper spawns a task for each stream of one connection.
 #[derive(Clone)]
 struct StreamTasks {
-    set: Arc<Mutex<JoinSet<()>>>,
+    set: Arc<Mutex<TaskSet>>,
     wake_batch: Option<Arc<WakeBatch>>,
+}
+
+#[derive(Default)]
+struct TaskSet {
+    all: JoinSet<()>,
+    by_id: HashMap<task::Id, AbortHandle>,
 }
 
 impl StreamTasks {
     /// Locks the set of tasks, and removes the finished ones from it.
-    fn running(&self) -> parking_lot::MutexGuard<'_, JoinSet<()>> {
+    fn running(&self) -> parking_lot::MutexGuard<'_, TaskSet> {
         let mut set = self.set.lock();
-        while set.try_join_next().is_some() {}
+        while let Some(ended) = set.all.try_join_next_with_id() {
+            set.by_id.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
+        }
         set
     }
 }
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamTasks {
     fn execute(&self, task: F) {
-        match &self.wake_batch {
-            Some(wake_batch) => self.running().spawn(Arc::clone(wake_batch).wrap(task)),
-            None => self.running().spawn(task),
+        let mut set = self.running();
+        let handle = match &self.wake_batch {
+            Some(wake_batch) => set.all.spawn(Arc::clone(wake_batch).wrap(task)),
+            None => set.all.spawn(task),
         };
+        set.by_id.insert(handle.id(), handle);
     }
 }
 
@@ -216,18 +227,23 @@ struct ConnectionActivity {
     /// The sequence number that the next [`SendTicket`] gets.
     tickets: AtomicU64,
     /// The sequence numbers of all live [`SendTicket`]s. Each stands for a piece of a response that has not
-    /// been sent yet.
-    unsent: Mutex<BTreeSet<u64>>,
+    /// been sent yet. If that response waits for events, the value is the task of its stream.
+    unsent: Mutex<BTreeMap<u64, Option<task::Id>>>,
 }
 
 impl ConnectionActivity {
-    /// Completes once a piece of a response has stayed unsent for a whole `write_timeout`.
-    async fn stalled(&self, limits: &Limits) {
+    /// Completes once a piece of a response has stayed unsent for a whole `write_timeout`, unless ending its stream has
+    /// freed it.
+    async fn stalled(&self, limits: &Limits, tasks: &StreamTasks) {
         loop {
             let next = self.tickets.load(Ordering::Relaxed);
             sleep(limits.write_timeout).await;
-            if self.unsent.lock().first().is_some_and(|oldest| *oldest < next) {
-                return;
+            let overdue: Vec<_> = self.unsent.lock().range_mut(..next).map(|(_, task)| task.take()).collect();
+            for task in overdue {
+                let Some(task) = task else { return };
+                if let Some(handle) = tasks.running().by_id.get(&task) {
+                    handle.abort();
+                }
             }
         }
     }
@@ -237,7 +253,7 @@ impl ConnectionActivity {
         loop {
             let requests = self.requests.load(Ordering::Relaxed);
             sleep(limits.head_timeout).await;
-            if self.requests.load(Ordering::Relaxed) == requests && tasks.running().is_empty() {
+            if self.requests.load(Ordering::Relaxed) == requests && tasks.running().all.is_empty() {
                 return;
             }
         }
@@ -255,9 +271,10 @@ struct SendTicket {
 type StreamPermit = Arc<OwnedSemaphorePermit>;
 
 impl SendTicket {
+    /// Call this in the task of the stream. A response has no `permit` if it waits for events.
     fn new(activity: &Arc<ConnectionActivity>, permit: Option<StreamPermit>) -> Self {
         let number = activity.tickets.fetch_add(1, Ordering::Relaxed);
-        activity.unsent.lock().insert(number);
+        activity.unsent.lock().insert(number, if permit.is_none() { task::try_id() } else { None });
         Self { number, activity: Arc::clone(activity), permit }
     }
 }

@@ -43,7 +43,8 @@ pub struct Limits {
     /// Maximum time to receive the body of a request. Default: 30 seconds.
     pub body_timeout: Duration,
     /// Maximum time for which sending a response may be blocked because the client is not reading. A watch
-    /// without events sends nothing, so it does not time out. Default: 30 seconds.
+    /// without events sends nothing, so it does not time out. With HTTP/2, a watch that does time out loses only its
+    /// stream. Default: 30 seconds.
     ///
     /// The rule is stricter when memory is scarce. `buffer_bytes` is divided into pools. While more than half
     /// of a pool is in use, a response that holds on to a large request body or contains a large error must
@@ -65,11 +66,11 @@ pub struct Limits {
     /// Interval at which an idle v3 watch is told the current revision, if it has asked for that. A value
     /// below 100 ms or above a year counts as that bound. Default: 10 minutes, as in etcd.
     pub v3_progress_interval: Duration,
-    /// How long a token of the v3 API is valid. Default: 24 hours, which is generous because some clients
-    /// never request a second token.
+    /// How long a token of the v3 API stays valid without being used. Default: 24 hours, which is generous because
+    /// some clients never request a second token.
     pub v3_token_lifetime: Duration,
     /// Whether each use of a token restarts its lifetime on this server, as with etcd's simple tokens.
-    /// Default: `false`.
+    /// Default: `true`.
     pub v3_extends_tokens: bool,
     /// Whether clients may call the v3 API by JSON, in addition to gRPC. Default: `true`.
     pub v3_allows_json: bool,
@@ -95,7 +96,7 @@ impl Default for Limits {
             v3_write_bytes: None,
             v3_progress_interval: Duration::from_secs(10 * 60),
             v3_token_lifetime: Duration::from_secs(24 * 60 * 60),
-            v3_extends_tokens: false,
+            v3_extends_tokens: true,
             v3_allows_json: true,
             allows_v2: true,
         }

@@ -12,6 +12,8 @@ impl From<Error> for Status {
         let cause = error.root_cause();
         match (cause, cause.kind()) {
             _ if error.may_have_applied() => Self::TIMEOUT,
+            // etcd has no limit on keys, and its message would point to the limit on requests.
+            (Error::TooLarge { setting: "key_bytes", .. }, _) => Self::new(Code::InvalidArgument, cause),
             (Error::TooLarge { .. }, _) => Self::REQUEST_TOO_LARGE,
             (Error::Busy, _) => Self::TOO_MANY_REQUESTS,
             (Error::NoLeader, _) => Self::NO_LEADER,

@@ -94,6 +94,7 @@ fn a_token_names_its_user_until_the_password_changes() {
     for credentials in [token.clone(), format!("Bearer {token}"), basic("amy:amy")] {
         json.with("authorization", &credentials).put_key("/app/a", "1");
     }
+    json.with("grpc-metadata-token", &token).put_key("/app/a", "1");
     let edits = server.store.edits("/app/a").wait().unwrap();
     assert_eq!(edits[0].author.as_ref().unwrap().to_string(), "user amy");
 

@@ -5,9 +5,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _};
+use serde_json::json;
 use spinney::Store;
 use spinney::http::{Limits, Server};
 
+use super::client::b64;
 use super::serve_with;
 use crate::harness;
 use crate::support::http_client::HANG_TIMEOUT;
@@ -19,6 +21,7 @@ const RESET: u8 = 3;
 const SETTINGS: u8 = 4;
 const PING: u8 = 6;
 const GO_AWAY: u8 = 7;
+const WINDOW_UPDATE: u8 = 8;
 
 /// Flag of the last frame of a stream, and of the answer to a ping.
 const END: u8 = 1;
@@ -214,6 +217,23 @@ fn a_client_that_stops_reading_a_response_loses_its_connection() {
     connection.request(1, "GET", "test", "/v2/keys/large");
     let frames = std::iter::from_fn(|| connection.receive()).filter(|frame| frame.kind == DATA);
     assert!(frames.map(|frame| frame.payload.len()).sum::<usize>() <= 65_535);
+}
+
+/// The client may be renewing leases on the same connection.
+#[test]
+fn a_watcher_that_stops_reading_loses_only_its_stream() {
+    let (store, _running, address) = serve_with(|limits| limits.write_timeout = Duration::from_secs(1));
+    let mut connection = Connection::open(address);
+    connection.send_head(1, 0, "POST", "test", "/v3/watch");
+    connection.send(DATA, END, 1, json!({"create_request": {"key": b64("/large")}}).to_string().as_bytes());
+    connection.until(DATA).unwrap();
+    store.set("/large", "x".repeat(500_000)).unwrap();
+    assert!(connection.until(RESET).is_some());
+
+    connection.send(WINDOW_UPDATE, 0, 0, &65_535_u32.to_be_bytes());
+    std::thread::sleep(Duration::from_millis(2_500));
+    connection.request(3, "GET", "test", "/version");
+    assert!(connection.body().contains("etcdserver"));
 }
 
 #[test]

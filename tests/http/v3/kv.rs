@@ -170,7 +170,6 @@ fn of_several_errors_a_request_gets_the_one_that_etcd_reports() {
                 "duplicate key given in txn request",
             ),
             (json!({"success": [put(lost.clone())]}), "key not found"),
-            (json!({"success": [{"request_put": key("a/".repeat(1_000))}]}), "request is too large"),
         ] {
             assert_eq!(client.call("kv/txn", request.clone()), etcd_error(3, expected), "{request}");
         }
@@ -182,6 +181,8 @@ fn of_several_errors_a_request_gets_the_one_that_etcd_reports() {
             client.call("kv/put", pair("a", &"v".repeat((1 << 20) + 1))),
             etcd_error(3, "request is too large")
         );
+        let long = client.call("kv/put", key("a".repeat(100_000))).unwrap_err();
+        assert!(long.code == 3 && long.message.contains("key_bytes"), "{long:?}");
         assert_eq!(client.put_key("a", ""), 2, "no request has written");
     });
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use spinney::Store;
-use spinney::http::{Limits, Server};
+use spinney::http::Server;
 
 use super::client::{Client, b64};
 use super::requests::{by_both, etcd_error, items, key, keys_of, manage, merged, range, revision};
@@ -40,6 +40,30 @@ fn a_token_expires_after_the_configured_lifetime() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_token_in_use_outlasts_its_lifetime() {
+    let (_store, _running, address) = serve_with(|limits| limits.v3_token_lifetime = Duration::from_secs(5));
+    manage(address, "users/root", json!({"user": "root", "password": "root"}));
+    manage(address, "enable", json!({}));
+    let client = Client::grpc(address);
+    let login = client.call("auth/authenticate", json!({"name": "root", "password": "root"})).unwrap();
+    let client = client.with("token", login["token"].as_str().unwrap());
+
+    for _ in 0..60 {
+        client.call("kv/range", key("a")).unwrap();
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn a_whole_number_may_have_a_fraction_of_zero() {
+    let (_store, _running, address) = serve_with(|_| {});
+    let grant = |ttl: f64| Client::json(address).call("lease/grant", json!({"TTL": ttl}));
+    assert_eq!(grant(500.0).unwrap()["TTL"], "500");
+    assert_eq!(grant(500.5).unwrap_err().code, 3);
+}
+
+#[test]
 fn an_expired_token_only_renews_leases_and_ends_with_its_password_or_user() {
     let (store, _running, address) = serve_with(|limits| limits.v3_token_lifetime = Duration::ZERO);
     manage(address, "users/root", json!({"user": "root", "password": "root"}));
@@ -49,9 +73,7 @@ fn an_expired_token_only_renews_leases_and_ends_with_its_password_or_user() {
     root.grant(1);
 
     // Like a restarted server, this one has never seen the token.
-    let mut limits = Limits::default();
-    limits.v3_extends_tokens = true;
-    let (_other, other) = harness::start(Server::new(store).limits(limits));
+    let (_other, other) = harness::start(Server::new(store));
     let log_in = |password: &str| {
         let login = root.call("auth/authenticate", json!({"name": "amy", "password": password})).unwrap();
         Client::json(other).with("authorization", login["token"].as_str().unwrap())

@@ -13,6 +13,8 @@ fn a_store_without_a_cluster_is_its_only_member_and_leader() {
         assert_eq!((&status["version"], &status["leader"]), (&json!("3.6.0"), &id));
         assert_eq!((&status["header"]["member_id"], revision(&status)), (&id, 1));
         assert!(number(&status["dbSize"]) > 0 && status["errors"].is_null(), "{status}");
+        assert!(number(&status["dbSizeQuota"]) > number(&status["dbSize"]), "{status}");
+        assert_eq!(status["storageVersion"], "3.6.0");
 
         let members = &client.call("cluster/member/list", json!({"linearizable": true})).unwrap()["members"];
         assert_eq!((&members[0]["ID"], &members[0]["peerURLs"]), (&id, &json!(["http://127.0.0.1:2380"])));

@@ -11,7 +11,7 @@ mod uses;
 
 use std::time::Duration;
 
-use axum::http::header::AUTHORIZATION;
+use axum::http::header::{AUTHORIZATION, HeaderName};
 use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -32,7 +32,7 @@ const KEY_CONTEXT: &str = "spinney v3 token 1";
 pub(in crate::http) enum TokenAge {
     WithinLifetime,
     /// The token may have expired. This is only for renewing leases: some clients, such as Patroni, do not log in
-    /// again when a renewal is refused, and would lose their leases.
+    /// again when a renewal is refused. They would lose their leases at a member that has not seen the token in use.
     Any,
 }
 
@@ -72,7 +72,10 @@ pub(in crate::http) async fn issue(
 /// Extracts the token from the gRPC metadata `token` or from the `Authorization` header, with or without the
 /// prefix `Bearer`. Returns `None` if there is no token, or the header uses another scheme such as `Basic`.
 fn token_of(parts: &Parts) -> Option<&[u8]> {
-    let value = parts.headers.get("token").or_else(|| parts.headers.get(AUTHORIZATION))?.as_bytes();
+    // The JSON gateway of etcd passes the second header on as the first.
+    static NAMES: [HeaderName; 3] =
+        [HeaderName::from_static("token"), HeaderName::from_static("grpc-metadata-token"), AUTHORIZATION];
+    let value = NAMES.iter().find_map(|name| parts.headers.get(name))?.as_bytes();
     let token = value.strip_prefix(b"Bearer ").unwrap_or(value);
     if token.is_empty() || token.contains(&b' ') {
         return None;

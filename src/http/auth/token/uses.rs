@@ -1,4 +1,4 @@
-//! Keeps a token valid for as long as it is used, as etcd does with `--auth-token-ttl`.
+//! Keeps a token valid for as long as it is used, as etcd does.
 //!
 //! A token contains a fixed expiry. So the server remembers when it first accepted each token, and verifies
 //! the token as of that moment until it has been idle for a whole lifetime. As in etcd, a use counts only at

@@ -69,6 +69,15 @@ pub(super) fn write_value(value: Value<'_>, out: &mut Vec<u8>) {
     }
 }
 
+/// Converts a number such as `5.0` to `5`. Some languages send all numbers in that form, and etcd accepts it.
+fn as_whole_number(json: &Json) -> Option<Json> {
+    // Beyond this, a float may differ from the number that was sent.
+    const EXACT_MAX: f64 = (1_u64 << 53) as f64;
+    let float =
+        json.as_f64().filter(|float| json.is_f64() && float.fract() == 0.0 && float.abs() < EXACT_MAX)?;
+    Some((float as i64).into())
+}
+
 /// Decodes `json` into `slot`. `name` is the field's name for errors, `depth` is the current nesting of
 /// messages, and `items` counts the list items in the whole request.
 fn read_field(
@@ -79,6 +88,8 @@ fn read_field(
     items: &mut usize,
 ) -> Result<(), Malformed> {
     let invalid = Malformed::Field(name);
+    let whole = as_whole_number(json);
+    let json = whole.as_ref().unwrap_or(json);
     match (slot, json) {
         (Slot::Bool(field), Json::Bool(is_true)) => *field = *is_true,
         (Slot::Signed(field), Json::String(text)) => *field = text.parse().or(Err(invalid))?,

@@ -112,6 +112,7 @@ messages! {
         1 header: ResponseHeader, 2 version: String, 3 db_size "dbSize": i64, 4 leader: u64,
         5 raft_index "raftIndex": u64, 6 raft_term "raftTerm": u64, 7 raft_applied_index "raftAppliedIndex": u64,
         8 errors: Vec<String>, 9 db_size_in_use "dbSizeInUse": i64, 10 is_learner "isLearner": bool,
+        11 storage_version "storageVersion": String, 12 db_size_quota "dbSizeQuota": i64,
     }
     AlarmRequest { 1 action: AlarmAction, 2 member_id "memberID": u64, 3 alarm: AlarmType }
     AlarmMember { 1 member_id "memberID": u64, 2 alarm: AlarmType }
