@@ -217,7 +217,11 @@ impl Gate {
                 // Let the request of a removed member through even if its log is behind, because Raft's
                 // answer tells it of its removal.
                 let is_removed = replica.raft().is_removed(*from);
-                peer.is_admitted && (is_removed || !self.would_lose_entries(replica.raft(), *last))
+                // Raft would vote for this log, although it ends before entries that this member has applied. That takes an
+                // old copy of a disk. Such a leader would be refused, and be elected again and again.
+                let would_be_refused = *last > replica.raft().last() && last.index < replica.applied().index;
+                peer.is_admitted
+                    && (is_removed || !would_be_refused && !self.would_lose_entries(replica.raft(), *last))
             }
             Message::PreVoteAnswer { granted: true, .. } => {
                 // This member must not win an election either if it lacks entries that another voter has

@@ -103,12 +103,18 @@ fn the_procedures_of_the_manual_do_what_they_say(count: u64) {
         [Mark::TookReservedId, Mark::Demoted, Mark::Left, Mark::CutOffDuringChange, Mark::Rejoined];
     sweep(count, procedures::run, &procedures::PROCEDURES.concat(), &expected);
 }
-quick_and_long!(the_procedures_of_the_manual_do_what_they_say, super::QUICK_SEEDS, 40);
+quick_and_long!(the_procedures_of_the_manual_do_what_they_say, super::QUICK_SEEDS, 80);
 
 fn a_sound_majority_serves_and_health_tells_the_truth(count: u64) {
     sweep(count, outages::run, outages::AILMENTS, &[Mark::Unhealthy, Mark::RecoveredByTerm]);
 }
 quick_and_long!(a_sound_majority_serves_and_health_tells_the_truth, super::QUICK_SEEDS, 40);
+
+/// In this seed, two old copies elect a leader that commits nothing. The third member kept voting for it, and refusing it.
+#[test]
+fn a_candidate_that_would_be_refused_gets_no_vote() {
+    run(1_231_480, Operator::Reckless);
+}
 
 #[test]
 fn a_run_depends_only_on_its_seed() {

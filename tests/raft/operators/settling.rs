@@ -120,10 +120,10 @@ impl World {
                 !read.writes.iter().any(|write| self.truth.refused.contains(write)),
                 "rule 13: {read:?} has a refused write"
             );
-            assert!(
-                read.history.is_some(),
-                "rule 3: the cluster of m{at} has no stamp to tell it from strangers"
-            );
+            // The first leader can answer a read just before it applies the stamp.
+            if read.history.is_none() {
+                return Err(format!("rule 3: the cluster of m{at} has no stamp to tell it from strangers"));
+            }
 
             let member = read.identity.unwrap().member;
             assert_eq!(self.store(at).unwrap().status().member, member, "m{at} shows another id");
