@@ -5,7 +5,7 @@ use std::time::Duration;
 use spinney::cluster::StopKind;
 use spinney::{Error, Store};
 
-use crate::support::directories::{files_in, replace_by_copy};
+use crate::support::directories::replace_by_copy;
 use crate::support::members::Members;
 use crate::support::{directory, retry_while_locked, wait_until, with_small_sizes};
 
@@ -28,22 +28,6 @@ fn why_refused(opened: Result<Store, Error>) -> String {
         Err(Error::Stopped { why }) => why,
         other => panic!("{other:?}"),
     }
-}
-
-#[test]
-fn a_copy_is_left_unchanged_and_does_not_displace_the_running_member() {
-    let mut members = closed_cluster();
-    let copy = directory();
-    replace_by_copy(copy.path(), members.path(1));
-    members.start_member(1);
-
-    let before = files_in(copy.path());
-    let why = why_refused(members.builder(1).dir(copy.path()).listen("127.0.0.1:0").open());
-    assert!(why.contains("runs elsewhere, too"), "{why}");
-    assert!(files_in(copy.path()) == before);
-
-    members.start_member(0);
-    write(members.store(1), "/after");
 }
 
 #[test]

@@ -39,7 +39,7 @@ fn assert_refused(builder: Builder) {
 }
 
 /// Opens `outsider` again and again, as a supervisor does, until `member` has had no leader for over 5 s.
-pub(crate) fn assert_refused_while_leaderless(outsider: &Builder, member: &Store) {
+fn assert_refused_while_leaderless(outsider: &Builder, member: &Store) {
     wait_until("no leader", || member.cluster().unwrap().leader().is_none());
     for _ in 0..6 {
         thread::sleep(Duration::from_secs(1));

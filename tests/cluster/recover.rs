@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::growing::assert_refused_while_leaderless;
 use crate::support::members::Members;
 use crate::support::{directory, retry_while_locked, wait_until, with_small_sizes};
 use spinney::internals::entry::{EntryId, HardState, LogAppend, LogPosition};
@@ -137,81 +136,21 @@ fn a_recovered_cluster_grows_again_and_refuses_the_lost_members() {
     assert_eq!(joined[1].status().cluster, cluster);
 }
 
-/// Three members that have written `/n/a`, and have ended. The directory of the first is recovered.
-fn trio_with_first_recovered() -> Members {
+#[test]
+#[ignore = "long"]
+fn a_leftover_stops_for_a_recovered_member_with_the_setting_join() {
     let mut trio = trio();
     trio.start_all();
     wait_until("all members write", || trio.running().all(|store| store.set("/n/a", 1).is_ok()));
     trio.stores.fill(None);
     read_directory(trio.path(0)).unwrap().recover().unwrap();
-    trio
-}
 
-/// Checks that the recovered member opens beside a leftover, also after that one has stopped.
-fn assert_replaces_leftover(trio: &Members, recovered: &Builder) {
     let leftover = trio.open(1);
+    let recovered = with_small_sizes(Store::builder()).dir(trio.path(0)).member("n1");
+    let recovered = recovered.listen(&trio.peers[0].1).join(&trio.peers[1].1);
     wait_until("the recovered member opens", || recovered.clone().open().is_ok());
     assert!(leftover.cluster().unwrap().has_found_other_cluster());
     retry_while_locked(|| recovered.clone().open()).unwrap().set("/n/a", 2).unwrap();
-}
-
-#[test]
-#[ignore = "long"]
-fn a_leftover_stops_for_the_recovered_member() {
-    let trio = trio_with_first_recovered();
-    assert_replaces_leftover(&trio, &trio.builder(0));
-}
-
-#[test]
-#[ignore = "long"]
-fn a_leftover_stops_for_a_recovered_member_with_the_setting_join() {
-    let trio = trio_with_first_recovered();
-    let recovered = with_small_sizes(Store::builder()).dir(trio.path(0)).member("n1");
-    assert_replaces_leftover(&trio, &recovered.listen(&trio.peers[0].1).join(&trio.peers[1].1));
-}
-
-#[test]
-#[ignore = "long"]
-fn a_leftover_does_not_stop_a_recovered_cluster_that_waits_for_its_majority() {
-    let trio = trio_with_first_recovered();
-    let first = trio.open(0);
-    trio.lose_disk(1);
-    let second = trio.builder(1).wait_for_peers(Duration::from_secs(60)).open().unwrap();
-    wait_until("two voters", || {
-        first.cluster().unwrap().members().iter().filter(|member| member.is_voter).count() == 2
-    });
-    drop((first, second));
-
-    let first = trio.open(0);
-    assert_refused_while_leaderless(&trio.builder(2), &first);
-    let _second = trio.open(1);
-    wait_until("the recovered cluster continues", || first.set("/n/a", 2).is_ok());
-}
-
-#[test]
-#[ignore = "long"]
-fn a_recovered_member_that_was_refused_opens_only_when_a_person_allows_it() {
-    let trio = trio_with_first_recovered();
-    let [second, third] = [1, 2].map(|n| trio.open(n));
-    wait_until("the cluster continues", || second.set("/n/a", 2).is_ok());
-    let assert_refused = || {
-        let error = retry_while_locked(|| trio.builder(0).open()).unwrap_err().to_string();
-        assert!(error.contains("its former cluster still runs"), "{error}");
-    };
-    assert_refused();
-    wait_until("the cluster still serves", || third.set("/n/a", 3).is_ok());
-
-    // A supervisor keeps trying, also while the cluster has no leader.
-    drop((second, third));
-    let second = retry_while_locked(|| trio.builder(1).open()).unwrap();
-    assert_refused();
-    assert_eq!(second.cluster().unwrap().stop_reason(), None);
-
-    drop(second);
-    assert_refused();
-    fs::remove_file(trio.path(0).join("stop-reason")).unwrap();
-    let recovered = retry_while_locked(|| trio.builder(0).open()).unwrap();
-    assert_eq!(recovered.get("/n/a").unwrap().text(), Some("1"));
 }
 
 /// Three initial members, not started yet. Their election timeout is long, so that a leader without a

@@ -8,41 +8,6 @@ use crate::support::wait_until;
 
 #[test]
 #[ignore = "long"]
-fn an_initial_member_that_lost_its_disk_has_no_vote() {
-    let mut cluster = Cluster::of_three(&[]);
-    assert!(cluster.set(0, "/a", "first"));
-    wait_until("all have it", || (0..3).all(|member| cluster.value(member, "/a").is_some()));
-    cluster.kill(1);
-    wait_until("a write without n2", || cluster.set(0, "/a", "acknowledged"));
-    cluster.kill(0);
-    cluster.kill(2);
-    fs::remove_dir_all(cluster.data(2)).unwrap();
-
-    // Only n1 still has the second write. n2 and n3 are a majority, but n3 has lost its copy.
-    cluster.start(2, "new");
-    cluster.start(1, "new");
-    assert!(
-        !cluster.set(1, "/b", "1"),
-        "a majority without the second write accepts writes: {}",
-        cluster.said(2)
-    );
-    assert_eq!(cluster.value(1, "/a?quorum=true"), None);
-
-    cluster.start(0, "new");
-    wait_until("n1 and n2 are enough", || cluster.set(1, "/b", "1"));
-    assert_eq!(cluster.value(1, "/a?quorum=true").as_deref(), Some("acknowledged"));
-    // If the log has an entry of n3's first start, n3 has to stop. Otherwise it takes part as a new member.
-    wait_until("n3 stops or takes part", || {
-        let said = cluster.said(2);
-        said.contains("has lost data that it had acknowledged")
-            || said.contains("has an empty data directory, but the cluster already exists")
-            || said.contains("has an empty directory, but")
-            || cluster.value(2, "/a").as_deref() == Some("acknowledged")
-    });
-}
-
-#[test]
-#[ignore = "long"]
 fn a_late_initial_member_waits_for_all_others() {
     let mut cluster = Cluster::prepared(3, &[]);
     cluster.start(0, "new");

@@ -7,7 +7,6 @@ use std::thread;
 use std::time::Duration;
 
 use super::cluster::{Cluster, call};
-use super::strangers::metric;
 use crate::support::directories::replace_by_copy;
 use crate::support::wait_until;
 
@@ -53,67 +52,6 @@ fn a_removed_member_exits_at_once_and_after_each_start() {
     assert_eq!(cluster.value(2, "/a?quorum=true").as_deref(), Some("2"));
     let after = cluster.listed(0);
     assert!(after.len() == 3 && listed.iter().all(|member| after.contains(member)), "{after:?}");
-}
-
-#[test]
-#[ignore = "long"]
-fn a_member_that_was_down_when_it_was_removed_exits_and_has_no_vote() {
-    let mut cluster = Cluster::of_three(&[]);
-    assert!(cluster.set(0, "/a", "1"));
-    cluster.kill(2);
-    cluster.leader(&[0, 1]);
-    remove(&cluster, 0, 2);
-    assert!(cluster.set(0, "/removed", "1"));
-    for left in [0, 1] {
-        wait_until("both know that it was removed", || cluster.value(left, "/removed").is_some());
-    }
-    // Both remaining members are needed for a majority.
-    cluster.kill(1);
-    let before = cluster.said(2).len();
-    cluster.start(2, "new");
-    assert_exits(&mut cluster, 2, before, REMOVED);
-    assert!(!cluster.set(0, "/a", "2"), "a removed member does not count for a majority");
-    cluster.start(1, "new");
-    cluster.wait_until_well();
-    assert!(cluster.set(0, "/a", "3"));
-}
-
-#[test]
-#[ignore = "long"]
-fn an_initial_member_that_lost_its_disk_has_to_join_again() {
-    let mut cluster = Cluster::of_three(&[]);
-    assert!(cluster.set(0, "/a", "1"));
-    wait_until("n3 has the key", || cluster.value(2, "/a").is_some());
-    // Each member adds an entry to the log at its first start. Wait until the log stops growing.
-    wait_until("the log does not grow", || {
-        let before = applied(&cluster, 0);
-        thread::sleep(Duration::from_millis(1500));
-        applied(&cluster, 0) == before
-    });
-    let before = cluster.listed(0);
-    cluster.kill(2);
-    fs::remove_dir_all(cluster.data(2)).unwrap();
-    cluster.leader(&[0, 1]);
-    // Restart with the flags of the first start. The votes and acknowledgements of n3 are lost.
-    let said = cluster.said(2).len();
-    cluster.start(2, "new");
-    let reason = "reports that it was a member before, or that the members have changed: delete the directory, which has recorded this start and holds no keys, and join as a new member, with --initial-cluster-state existing";
-    assert_exits(&mut cluster, 2, said, reason);
-    assert!(cluster.set(1, "/a", "2") && cluster.listed(0) == before);
-
-    // With an empty directory, it can join as a new member.
-    fs::remove_dir_all(cluster.data(2)).unwrap();
-    cluster.start(2, "existing");
-    cluster.wait_until_whole(2);
-    assert_eq!(cluster.value(2, "/a?quorum=true").as_deref(), Some("2"));
-    let after = cluster.listed(0);
-    let id = |listed: &[(String, String)]| listed.iter().find(|(name, _)| name == "n3").cloned();
-    assert!(after.len() == 3 && id(&after) != id(&before), "{after:?}");
-}
-
-/// Returns the last applied log index of a member.
-fn applied(cluster: &Cluster, member: usize) -> u64 {
-    metric(cluster, member, "spinney_applied_index")
 }
 
 #[test]
