@@ -1,7 +1,7 @@
 //! Config of a store, with its defaults and limits.
 
 use crate::base::options::{
-    EDITS, HISTORY, HISTORY_BYTES, KEY_BYTES, LOG_BYTES, OptionValue, QUEUE_BYTES, SEGMENT_BYTES,
+    DURABILITY, EDITS, HISTORY, HISTORY_BYTES, KEY_BYTES, LOG_BYTES, OptionValue, QUEUE_BYTES, SEGMENT_BYTES,
     StoreOption, TRANSACTION_BYTES, TREE_BYTES, VALUE_BYTES,
 };
 use crate::error::Error;
@@ -80,7 +80,7 @@ impl StoreConfig {
     /// Stores the value of an option, whichever builder, URL or flag it comes from. Ignores options that are not
     /// part of this config.
     pub(crate) fn set(&mut self, option: StoreOption, value: &OptionValue) {
-        use OptionValue::Number;
+        use OptionValue::{Number, Text};
 
         let size = |number| usize::try_from(number).unwrap_or(usize::MAX);
         match (option, value) {
@@ -103,6 +103,7 @@ impl StoreConfig {
                 self.edits.bytes = size(bytes) / 2;
             }
             (EDITS, &Number(edits)) => self.edits.edits = size(edits),
+            (DURABILITY, Text(text)) if text == "process" => self.durability = Durability::Process,
             _ => {}
         }
     }

@@ -229,12 +229,6 @@ fn parse_option(url: &mut StoreUrl, part: &str) -> Result<(), Error> {
 }
 
 fn unknown_option(name: &str, has_value: bool, mode: StoreMode) -> String {
-    if OPTIONS.iter().any(|option| option.name == name) {
-        return format!(
-            "cannot set `{name}`: open the store with `Store::builder`, which has a method of that name"
-        );
-    }
-
     let meant = nearest_option(name);
     let advice = if let Some(meant) = meant {
         format!("did you mean `{meant}`?")

@@ -83,10 +83,7 @@ fn invalid_urls_are_refused_with_the_part_and_a_way_out() {
         ("dir:d?serve=a:1&ca_file=c", "needs `cert_file`"),
         ("dir:d?key_file=-----BEGIN PRIVATE KEY", "not its content"),
         ("member:d?listen=a:1", "does not say where the cluster is"),
-        (
-            "member:d?election_timeout=1s",
-            "cannot set `election_timeout`: open the store with `Store::builder`",
-        ),
+        ("member:d?durability=process", "does not apply to `member:PATH`"),
         ("dir:d?sevre=a:1", "`sevre`: did you mean `serve`?"),
         ("member:d?peer=a=a:1", "`peer`: did you mean `peers`?"),
         ("member:d?secret-file=s", "`secret-file`: did you mean `secret_file`?"),
@@ -177,6 +174,26 @@ fn each_option_can_be_set_in_the_url_and_by_its_variable() {
                 assert!(message(by_variable(bad)).contains(&format!("(from {variable}) must be ")), "{name}");
             }
         }
+    }
+}
+
+#[test]
+#[cfg(feature = "cluster")]
+fn durability_and_the_options_of_raft_have_the_effect_of_their_methods() {
+    let second = Duration::from_secs(1);
+    let plain = Store::builder;
+    for (text, expected) in [
+        ("dir:d?durability=process", plain().durability(crate::Durability::Process)),
+        ("member:d?heartbeat=1s", plain().heartbeat(second)),
+        ("member:d?election_timeout=1s", plain().election_timeout(second, 2 * second)),
+        ("member:d?forget_after=1s", plain().forget_after(second)),
+        ("member:d?learner=true", plain().learner()),
+        ("member:d?leader_leases=true", plain().leader_leases()),
+        ("member:d?allow_insecure_peers=true", plain().allow_insecure_peers()),
+    ] {
+        let builder = format!("{:?}", super::builder(&parse::from_text(text).unwrap()));
+        assert_eq!(builder, format!("{expected:?}"), "{text}");
+        assert_ne!(builder, format!("{:?}", plain()), "{text}");
     }
 }
 

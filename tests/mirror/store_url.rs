@@ -148,9 +148,8 @@ fn a_lone_store_grows_into_a_cluster_that_survives_the_shutdown_of_all() {
     let member = open(&format!("{}request_timeout=50ms", urls[2]));
     assert!(member.get("/kept").is_ok());
 
-    // It cannot write a first value, though, and says which key it lacks.
-    let message = member.settings("/retries").first_values(3).start().wait().unwrap_err().to_string();
-    assert!(message.contains("/retries") && message.contains("#[serde(default)]"), "{message}");
+    // It cannot write a first value, but uses it all the same.
+    assert_eq!(*member.settings("/retries").first_values(3).start().wait().unwrap().load(), 3);
     member.close();
 
     for (n, store) in all_at_once(&urls, |url| open(url)).iter().enumerate() {

@@ -30,6 +30,7 @@ pub(crate) enum ValueForm {
     Size,
     Timeout,
     Switch,
+    Durability,
 }
 
 /// A value that has the form of its option.
@@ -82,6 +83,7 @@ impl ValueForm {
                 "a time above zero and up to a year, such as `30s` or `10m`",
             ),
             Self::Switch => (text.parse().ok().map(OptionValue::Switch), "`true` or `false`"),
+            Self::Durability => (text_if(matches!(text, "disk" | "process")), "`disk` or `process`"),
         };
         value.ok_or(expected)
     }

@@ -9,12 +9,13 @@ const SERVERS: &[StoreMode] = &[Memory, Directory, Member];
 const MEMBER: &[StoreMode] = &[Member];
 const MIRROR: &[StoreMode] = &[Mirror];
 const MEMBER_OR_MIRROR: &[StoreMode] = &[Member, Mirror];
-const NO_URL: &[StoreMode] = &[];
 
 // All stores.
 pub(crate) const NAME: StoreOption = StoreOption::new("name", Name, ALL).method("member").flag("name");
-pub(crate) const DIR: StoreOption = StoreOption::new("dir", Path, NO_URL).flag("data-dir");
-pub(crate) const DURABILITY: StoreOption = StoreOption::new("durability", Text, NO_URL).flag("durability");
+/// A URL has this as its path.
+pub(crate) const DIR: StoreOption = StoreOption::new("dir", Path, &[]).flag("data-dir");
+pub(crate) const DURABILITY: StoreOption =
+    StoreOption::new("durability", Durability, &[Directory]).flag("durability");
 
 // Limits. `spinney serve --help` lists them in this order.
 pub(crate) const VALUE_BYTES: StoreOption = StoreOption::new("value_bytes", Size, ALL)
@@ -96,15 +97,15 @@ pub(crate) const CLUSTER_TOKEN: StoreOption =
     StoreOption::new("cluster_token", Text, MEMBER).default("spinney-cluster").flag("initial-cluster-token");
 pub(crate) const VOTERS: StoreOption = StoreOption::new("voters", Count, MEMBER).flag("voters");
 pub(crate) const FORGET_AFTER: StoreOption =
-    StoreOption::new("forget_after", Timeout, NO_URL).default("24h").flag("forget-after");
+    StoreOption::new("forget_after", Timeout, MEMBER).default("24h").flag("forget-after");
 pub(crate) const LEAVE_ON_STOP: StoreOption =
     StoreOption::new("leave_on_stop", Switch, MEMBER).without_method().flag("leave-on-stop");
-pub(crate) const LEARNER: StoreOption = StoreOption::new("learner", Switch, NO_URL);
+pub(crate) const LEARNER: StoreOption = StoreOption::new("learner", Switch, MEMBER);
 pub(crate) const HEARTBEAT: StoreOption =
-    StoreOption::new("heartbeat", Timeout, NO_URL).default("50ms").flag("heartbeat-interval");
+    StoreOption::new("heartbeat", Timeout, MEMBER).default("50ms").flag("heartbeat-interval");
 pub(crate) const ELECTION_TIMEOUT: StoreOption =
-    StoreOption::new("election_timeout", Timeout, NO_URL).default("300ms").flag("election-timeout");
-pub(crate) const LEADER_LEASES: StoreOption = StoreOption::new("leader_leases", Switch, NO_URL);
+    StoreOption::new("election_timeout", Timeout, MEMBER).default("300ms").flag("election-timeout");
+pub(crate) const LEADER_LEASES: StoreOption = StoreOption::new("leader_leases", Switch, MEMBER);
 pub(crate) const REQUEST_TIMEOUT: StoreOption =
     StoreOption::new("request_timeout", Timeout, MEMBER_OR_MIRROR).default("5s");
 
@@ -124,7 +125,7 @@ pub(crate) const PEER_CA_FILE: StoreOption =
 pub(crate) const PEER_AUTO_TLS: StoreOption =
     StoreOption::new("peer_auto_tls", Switch, MEMBER).method("peer_tls").flag("peer-auto-tls");
 pub(crate) const ALLOW_INSECURE_PEERS: StoreOption =
-    StoreOption::new("allow_insecure_peers", Switch, NO_URL).flag("allow-insecure-peers");
+    StoreOption::new("allow_insecure_peers", Switch, MEMBER).flag("allow-insecure-peers");
 
 // Mirrors.
 pub(crate) const PREFIXES: StoreOption = StoreOption::new("prefixes", Keys, MIRROR).method("mirror");

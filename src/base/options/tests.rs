@@ -21,6 +21,7 @@ impl ValueForm {
             Self::Size => ("7K", Some("7X")),
             Self::Timeout => ("7s", Some("7")),
             Self::Switch => ("true", Some("yes")),
+            Self::Durability => ("process", Some("none")),
         }
     }
 }

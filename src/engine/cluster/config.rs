@@ -8,8 +8,9 @@ use std::time::Duration;
 use super::join_place::MEMBERS_MAX;
 use crate::base::model::redact::Redacted;
 use crate::base::options::{
-    ADVERTISE, CLUSTER_TOKEN, ELECTION_TIMEOUT, FORGET_AFTER, HEARTBEAT, JOIN, LISTEN, NAME, OptionValue,
-    PEERS, PREVIOUS_SECRET_FILE, REQUEST_TIMEOUT, SECRET_FILE, StoreOption, VOTERS, WAIT,
+    ADVERTISE, ALLOW_INSECURE_PEERS, CLUSTER_TOKEN, ELECTION_TIMEOUT, FORGET_AFTER, HEARTBEAT, JOIN,
+    LEADER_LEASES, LEARNER, LISTEN, NAME, OptionValue, PEERS, PREVIOUS_SECRET_FILE, REQUEST_TIMEOUT,
+    SECRET_FILE, StoreOption, VOTERS, WAIT,
 };
 use crate::consensus::net::{NetConfig, NetError, PeerTls, Resolver, Secret};
 use crate::consensus::raft;
@@ -152,7 +153,7 @@ impl ClusterConfig {
     /// Stores the value of an option from a URL or a flag. Ignores options that are not part of this config, and
     /// those whose meaning depends on others, such as `join`.
     pub(crate) fn set(&mut self, option: StoreOption, value: &OptionValue) {
-        use OptionValue::{Number, Text, Time};
+        use OptionValue::{Number, Switch, Text, Time};
 
         match (option, value) {
             (LISTEN, Text(address)) => self.listen = Some(address.clone()),
@@ -160,6 +161,12 @@ impl ClusterConfig {
             (CLUSTER_TOKEN, Text(token)) => self.token.clone_from(token),
             (VOTERS, &Number(count)) => self.voters = Some(usize::try_from(count).unwrap_or(usize::MAX)),
             (REQUEST_TIMEOUT, &Time(timeout)) => self.request_timeout = timeout,
+            (FORGET_AFTER, &Time(absence)) => self.forget_after = Some(absence),
+            (HEARTBEAT, &Time(interval)) => self.heartbeat = interval,
+            (ELECTION_TIMEOUT, &Time(shortest)) => self.election = (shortest, 2 * shortest),
+            (LEARNER, &Switch(is_on)) => self.stays_learner = is_on,
+            (LEADER_LEASES, &Switch(is_on)) => self.leases = is_on,
+            (ALLOW_INSECURE_PEERS, &Switch(is_on)) => self.allow_insecure = is_on,
             _ => {}
         }
     }
