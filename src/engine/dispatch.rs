@@ -301,7 +301,7 @@ impl Engine {
 
     /// Like [`Engine::write`], but uses the `deadline` of a larger request that this write is part of.
     pub(super) fn write_until(&self, command: Command, deadline: Deadline) -> WriteAnswer {
-        let (guards, _ticket) = self.admit(&command, false)?;
+        let (guards, _reservations) = self.admit(&command, false)?;
         if !guards.is_empty() {
             return self.guards.write(command, guards, deadline);
         }
@@ -360,24 +360,24 @@ impl Engine {
     }
 
     fn submit_with<T: Outcome>(&self, command: Command, deadline: Deadline, help: CallerWork) -> Pending<T> {
-        let (guards, ticket) = match self.admit(&command, true) {
+        let (guards, reservations) = match self.admit(&command, true) {
             Ok(admitted) => admitted,
             Err(error) => return Pending::ready(Err(error)),
         };
         if !guards.is_empty() {
-            return self.guards.submit(command, guards, ticket, deadline);
+            return self.guards.submit(command, guards, reservations, deadline);
         }
 
         let queued = match (&self.kind, help) {
             #[cfg(feature = "http")]
             (EngineKind::Standalone(engine), CallerWork::QuickWrite) => {
-                return engine.write_or_submit(command, ticket);
+                return engine.write_or_submit(command, reservations);
             }
-            (EngineKind::Standalone(engine), _) => engine.submit(command, ticket),
+            (EngineKind::Standalone(engine), _) => engine.submit(command, reservations),
             #[cfg(feature = "cluster")]
-            (EngineKind::Cluster(engine), _) => engine.submit(&command, ticket, deadline, help),
+            (EngineKind::Cluster(engine), _) => engine.submit(&command, reservations, deadline, help),
             #[cfg(feature = "connect")]
-            (EngineKind::Mirror(engine), _) => engine.submit(command, ticket, deadline),
+            (EngineKind::Mirror(engine), _) => engine.submit(command, reservations, deadline),
         };
         Pending::new(queued, &self.shared.callbacks)
     }
@@ -529,11 +529,11 @@ impl Engine {
     /// State of the log, if there is one, and the [problems](Engine::problems) of the store.
     pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<HealthProblem>) {
         let (stats, mut problems) = dispatch!(self, engine => engine.log_status());
-        problems.extend(self.shared.posted_problems.list());
+        self.shared.posted_problems.add_to(&mut problems);
         (stats, problems)
     }
 
-    /// Returns all problems that the store has now. The warnings come last.
+    /// Returns all problems that the store has now.
     #[cfg(any(feature = "client", feature = "http"))]
     pub(crate) fn problems(&self) -> Vec<HealthProblem> {
         self.log_status().1
@@ -547,6 +547,15 @@ impl Engine {
     /// Returns a slot through which a higher layer adds a problem to those of the store.
     pub(crate) fn problem_slot(&self, kind: ProblemKind) -> ProblemSlot {
         self.shared.posted_problems.slot(kind)
+    }
+
+    /// Adds what `find` returns to the problems of the store, until the result is dropped.
+    #[cfg(feature = "http")]
+    pub(crate) fn problem_finder(
+        &self,
+        find: impl Fn() -> Option<HealthProblem> + Send + Sync + 'static,
+    ) -> crate::base::problem::ProblemFinder {
+        self.shared.posted_problems.finder(Arc::new(find))
     }
 
     /// Returns the reason why the store currently refuses writes that need space, or `None` if it accepts

@@ -16,6 +16,7 @@ use super::v2::encode::EncodedEventCache;
 use super::v2::error::ApiError;
 use super::v2::stats::Stats;
 use crate::base::model::ids::{ClusterId, Index, MemberId, Timestamp};
+use crate::base::problem::ProblemFinder;
 use crate::consensus::wal::Identity;
 use crate::http::metrics::RequestMetrics;
 use crate::http::transport::limits::Limits;
@@ -90,10 +91,12 @@ pub(crate) struct ApiContext {
     /// Set once the store's index was seen to be above 0, so that later requests can skip the initialization
     /// in [`Self::ensure_store_initialized`].
     has_begun: AtomicBool,
+    /// These add the problems of this server to those of its store.
+    _problem_finders: Vec<ProblemFinder>,
 }
 
 impl ApiContext {
-    pub(crate) fn new(store: Store, info: ServerInfo, limits: Limits) -> Self {
+    pub(crate) fn new(store: Store, info: ServerInfo, limits: Limits, finders: Vec<ProblemFinder>) -> Self {
         let Identity { cluster, .. } = store.identity();
         let cluster_id =
             HeaderValue::try_from(short_id(cluster)).expect("hexadecimal digits are valid in a header");
@@ -124,6 +127,7 @@ impl ApiContext {
             status_permits: Arc::new(Semaphore::new(STATUS_THREADS_MAX)),
             limits,
             has_begun: AtomicBool::new(false),
+            _problem_finders: finders,
         }
     }
 
@@ -188,24 +192,8 @@ impl ApiContext {
         self.cluster_id.clone()
     }
 
-    /// Reads the status of the store. If a listener's TLS certificate has expired or expires soon, that is
-    /// added to the list of problems in the status.
     pub(crate) async fn status(&self) -> Status {
-        #[cfg(feature = "tls")]
-        let tls = self.info.tls.clone();
-        self.read_state(move |store| {
-            #[cfg_attr(not(feature = "tls"), allow(unused_mut))]
-            let mut status = store.status();
-            #[cfg(feature = "tls")]
-            for problem in tls.iter().filter_map(Tls::certificate_problem) {
-                // Several listeners and the port for members may share a certificate. Report it only once.
-                if !status.problems.contains(&problem.text) {
-                    status.problems.push(problem.text);
-                }
-            }
-            status
-        })
-        .await
+        self.read_state(Store::status).await
     }
 
     /// Calls `read` on a separate thread and returns its result. Reading the store's state may block until a

@@ -54,8 +54,6 @@ mod v2;
 #[cfg(feature = "v3")]
 mod v3;
 
-#[cfg(feature = "cli")]
-pub(crate) use auth::is_open_to_guests;
 pub use cors::Cors;
 #[cfg(feature = "cli")]
 pub(crate) use proxy::{EventDecoder, ProxyConfig, parse_url, run as run_proxy};

@@ -323,7 +323,15 @@ impl Server {
             #[cfg(feature = "tls")]
             tls: protocols.iter().filter_map(|protocol| protocol.tls().cloned()).collect(),
         };
-        ApiRouter::new(ApiContext::new(store, info, limits), cors, hosts)
+
+        let checked = store.clone();
+        #[cfg_attr(not(feature = "tls"), allow(unused_mut))]
+        let mut finders = vec![store.engine().problem_finder(move || super::auth::guest_warning(&checked))];
+        #[cfg(feature = "tls")]
+        for tls in info.tls.iter().cloned() {
+            finders.push(store.engine().problem_finder(move || tls.certificate_problem()));
+        }
+        ApiRouter::new(ApiContext::new(store, info, limits, finders), cors, hosts)
     }
 }
 

@@ -85,6 +85,8 @@ pub(crate) enum ProblemKind {
     // Warnings.
     /// Opening the store has revealed something, such as a data directory that other users can read.
     FoundAtOpening,
+    /// Authentication is enabled, but guests may still write all keys.
+    OpenToGuests,
     /// The store refuses the key of a registration, or another client has written it.
     NotRegistered,
     /// The newest edit of some settings is not applied.
@@ -110,6 +112,7 @@ impl ProblemKind {
         matches!(
             self,
             Self::FoundAtOpening
+                | Self::OpenToGuests
                 | Self::NotRegistered
                 | Self::SettingsRefused
                 | Self::JobFailed
@@ -173,9 +176,8 @@ impl ProblemKind {
             TooManySettings => "Follow fewer directories, or spread the mirrors over more members.",
             #[cfg(feature = "connect")]
             CacheFailed => "Give the process a writable directory.",
-            FoundAtOpening | NotRegistered | SettingsRefused | JobFailed | JobBlocked | JobOverrun => {
-                "Correct the cause that the message names."
-            }
+            FoundAtOpening | OpenToGuests | NotRegistered | SettingsRefused | JobFailed | JobBlocked
+            | JobOverrun => "Correct the cause that the message names.",
         }
     }
 }

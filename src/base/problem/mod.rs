@@ -10,7 +10,7 @@
 //! ```
 //!
 //! An engine finds its problems whenever it is asked, because one that has stalled could not post anything. The
-//! layers above it, such as jobs and settings, post theirs.
+//! layers above it, such as jobs and settings, post theirs, or register a function that finds them.
 //!
 //! To add a problem, add its kind in `kind.rs`. Then return it from the engine's `log_status`, or post it. All
 //! reports pick it up from there. Print a [notice](notices) as well only if the program's own work has silently stopped.
@@ -26,7 +26,14 @@ pub(crate) mod tracker;
 use std::fmt;
 
 pub(crate) use kind::ProblemKind;
+#[cfg(feature = "http")]
+pub(crate) use posted::ProblemFinder;
 pub(crate) use posted::{PostedProblems, ProblemSlot};
+
+/// The text of [`ProblemKind::OpenToGuests`]. `spinney auth enable` prints it, too.
+#[cfg(any(feature = "client", feature = "http"))]
+pub(crate) const OPEN_TO_GUESTS: &str = "anyone can still change all keys without a password, because the role guest \
+    allows it; to close the store, run: spinney -u root role revoke guest --path '/*' --readwrite";
 
 /// An ongoing condition that an operator should know about. It is reported for as long as it lasts.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,4 +1,5 @@
-//! The problems that the layers above an engine have posted, and the [`ProblemSlot`] through which they do so.
+//! The problems of the layers above an engine. They post one through a [`ProblemSlot`], or register a function that
+//! finds it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,10 +9,13 @@ use parking_lot::Mutex;
 
 use super::{HealthProblem, ProblemKind};
 
+type FindProblem = Arc<dyn Fn() -> Option<HealthProblem> + Send + Sync>;
+
 /// The posted problems of one store. Each slot has at most one.
 #[derive(Default)]
 pub(crate) struct PostedProblems {
     by_slot: Mutex<BTreeMap<u64, HealthProblem>>,
+    finders: Mutex<BTreeMap<u64, FindProblem>>,
     slots_created: AtomicU64,
 }
 
@@ -26,8 +30,26 @@ impl PostedProblems {
         self.post(self.next_number(), HealthProblem::new(kind, text));
     }
 
-    pub(crate) fn list(&self) -> Vec<HealthProblem> {
-        self.by_slot.lock().values().cloned().collect()
+    /// Calls `find` whenever the problems are listed, until the result is dropped. This is for a problem whose beginning
+    /// nobody notices, such as a certificate that expires.
+    #[cfg(feature = "http")]
+    pub(crate) fn finder(self: &Arc<Self>, find: FindProblem) -> ProblemFinder {
+        let number = self.next_number();
+        self.finders.lock().insert(number, find);
+        ProblemFinder { posted: Arc::clone(self), number }
+    }
+
+    pub(crate) fn add_to(&self, problems: &mut Vec<HealthProblem>) {
+        problems.extend(self.by_slot.lock().values().cloned());
+
+        // A finder may read files, so it runs without the lock.
+        let finders: Vec<_> = self.finders.lock().values().cloned().collect();
+        for problem in finders.iter().filter_map(|find| find()) {
+            // Several servers or listeners may find the same one.
+            if !problems.iter().any(|known| known.text == problem.text) {
+                problems.push(problem);
+            }
+        }
     }
 
     fn next_number(&self) -> u64 {
@@ -43,6 +65,21 @@ impl PostedProblems {
             super::trace::beginning(&problem);
         }
         has_begun
+    }
+}
+
+/// Keeps a function registered with [`PostedProblems::finder`].
+#[cfg(feature = "http")]
+pub(crate) struct ProblemFinder {
+    posted: Arc<PostedProblems>,
+    number: u64,
+}
+
+#[cfg(feature = "http")]
+impl Drop for ProblemFinder {
+    fn drop(&mut self) {
+        // The function may own a store, so it is dropped after the lock is released.
+        let _find = self.posted.finders.lock().remove(&self.number);
     }
 }
 

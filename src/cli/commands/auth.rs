@@ -2,13 +2,10 @@
 
 use std::io::{self, Write as _};
 
+use crate::base::problem::OPEN_TO_GUESTS;
 use crate::cli::args::AuthCommand;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
-
-/// The warning for a store that authentication has not closed. The server logs it too.
-pub(crate) const OPEN_TO_GUESTS: &str = "warning: anyone can still change all keys without a password, because the \
-    role guest allows it; to close the store, run: spinney -u root role revoke guest --path '/*' --readwrite";
 
 pub(crate) fn run(context: &CommandContext, command: &AuthCommand) -> Result<(), CommandFailure> {
     let (names, enable) = match command {
@@ -25,7 +22,7 @@ pub(crate) fn run(context: &CommandContext, command: &AuthCommand) -> Result<(),
     cluster.enable_auth(enable, context.deadline()).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "Authentication {}", if enable { "Enabled" } else { "Disabled" })?;
     if stays_open {
-        eprintln!("{OPEN_TO_GUESTS}");
+        eprintln!("warning: {OPEN_TO_GUESTS}");
     }
     Ok(())
 }

@@ -44,7 +44,7 @@ impl Descriptors {
         limits
     }
 
-    /// Returns a problem to log if no file descriptor is left for another client.
+    /// Returns a problem if no file descriptor is left for another client.
     pub(super) fn problem(self) -> Option<HealthProblem> {
         // The system always assigns the lowest free number. So duplicating stderr shows that all descriptors
         // below the new one are in use.

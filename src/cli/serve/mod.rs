@@ -122,8 +122,6 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
     };
     let listeners = with_certificates(listeners)?;
     let for_metrics = with_certificates(for_metrics)?;
-    let tls = listeners.iter().chain(&for_metrics).filter_map(|listener| listener.protocol.tls().cloned());
-    let tls: Vec<_> = tls.collect();
 
     // Start the HTTP server before the store opens, so that `/health` can say what the member is waiting for.
     let mut limits = descriptors.limit_connections(config.clients.limits.clone(), 1);
@@ -137,6 +135,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
     let wait_log = Arc::new(WaitLog::new(startup.not_ready_reason()));
     let store = open(serve, &config, &client_urls, Arc::clone(&wait_log))?;
     log_opened(&store, &config);
+    let _descriptor_shortage = store.engine().problem_finder(move || descriptors.problem());
 
     let server = Server::new(store.clone()).name(config.name.clone()).cors(config.cors.clone()).log(log);
     let server = server.hosts(config.hosts.clone()).ui(serve.ui);
@@ -150,7 +149,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
         let mut end = pin!(async {
             tokio::select! {
                 () = signal => {}
-                failure = problem_log::until_log_fails(&store, &tls, descriptors) => {
+                failure = problem_log::until_log_fails(&store) => {
                     service_manager::stopping();
                     startup.not_ready_reason().set(Some(failure));
                     log("the write-ahead log has failed: stopping after the requests in progress");

@@ -4,13 +4,10 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use super::descriptors::Descriptors;
 use super::log;
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::ProblemKind;
 use crate::base::problem::tracker::{ProblemEvent, ProblemTracker};
-use crate::cli::commands::auth::OPEN_TO_GUESTS;
-use crate::http::{Tls, is_open_to_guests};
 use crate::store::Store;
 
 /// For this long after a member of a cluster starts, only urgent problems are logged, because the other
@@ -24,12 +21,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// longer.
 const CLOCK_CHANGE_MIN: Duration = Duration::from_secs(10);
 
-/// Regularly logs the problems of `store`, of the certificates in `tls`, and a shortage of file descriptors.
+/// Regularly logs the problems of `store`.
 ///
 /// Returns the reason when the write-ahead log has failed, because only a restart makes the store writable again.
 /// That does not apply if its files were deleted: the only copy of the data is then in memory, and can be exported.
 #[allow(clippy::disallowed_methods, reason = "timestamps in the log do not affect the store")]
-pub(super) async fn until_log_fails(store: &Store, tls: &[Tls], descriptors: Descriptors) -> String {
+pub(super) async fn until_log_fails(store: &Store) -> String {
     let since_1970 = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let started = Instant::now();
     let read_clocks = || Clocks { wall: since_1970(), running: started.elapsed() };
@@ -46,20 +43,18 @@ pub(super) async fn until_log_fails(store: &Store, tls: &[Tls], descriptors: Des
             );
         }
 
-        let is_open = is_open_to_guests(store);
-        if is_open && !was_open {
-            log(OPEN_TO_GUESTS);
-        }
-        was_open = is_open;
-
-        // The warnings of a server are known when it opens, and were logged then.
         let mut problems = store.engine().problems();
         if let Some(failure) = problems.iter().find(|problem| problem.kind == ProblemKind::LogFailed) {
             return failure.text.clone();
         }
+        let open = problems.iter().find(|problem| problem.kind == ProblemKind::OpenToGuests);
+        if !was_open && let Some(warning) = open {
+            log(&format!("warning: {}", warning.text));
+        }
+        was_open = open.is_some();
+
+        // The other warnings of a server are known when it opens, and were logged then.
         problems.retain(|problem| !problem.kind.is_warning());
-        problems.extend(tls.iter().filter_map(Tls::certificate_problem));
-        problems.extend(descriptors.problem());
         let now = read_clocks();
         if store.cluster().is_some() && now.running < START_TIME {
             problems.retain(|problem| is_urgent(problem.kind));

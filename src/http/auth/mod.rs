@@ -56,11 +56,13 @@ pub(in crate::http) use registry::RecordKind;
 pub(in crate::http) use registry::{AUTH_DIRECTORY, Registry};
 pub(in crate::http) use rights::{Access, Denial, Rights};
 
-/// Whether authentication is enabled, but requests without credentials may still write all keys.
-#[cfg(any(feature = "cli", feature = "ui"))]
-pub(crate) fn is_open_to_guests(store: &crate::store::Store) -> bool {
+use crate::base::problem::{HealthProblem, OPEN_TO_GUESTS, ProblemKind};
+
+/// Returns a warning if authentication is enabled, but requests without credentials may still write all keys.
+pub(super) fn guest_warning(store: &crate::store::Store) -> Option<HealthProblem> {
     let guest = Rights::decide(rights::Sender::Anonymous, Registry::current(store));
-    !guest.is_unchecked() && guest.patterns(Access::Write).any(|pattern| pattern == "/*")
+    let is_open = !guest.is_unchecked() && guest.patterns(Access::Write).any(|pattern| pattern == "/*");
+    is_open.then(|| HealthProblem::new(ProblemKind::OpenToGuests, OPEN_TO_GUESTS))
 }
 
 /// Resource below `/v2/auth`.

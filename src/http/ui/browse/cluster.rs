@@ -13,8 +13,6 @@ pub(super) async fn describe(context: &ApiContext) -> Value {
     let (counters, problems) = context.read_state(|store| (counters(store), store.engine().problems())).await;
     // A warning can name keys that this user may not read.
     let problems = problems.into_iter().filter(|problem| !problem.kind.is_warning());
-    #[cfg(feature = "tls")]
-    let problems = problems.chain(context.info().tls.iter().find_map(crate::http::Tls::certificate_problem));
     let problem = |HealthProblem { kind, text, .. }| json!({"text": text, "remedy": kind.remedy()});
 
     // Ask the other members for what only they know: their progress, and their number of mirrors.

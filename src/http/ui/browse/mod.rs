@@ -29,7 +29,7 @@ use serde_json::Value;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::node::Node;
 use crate::compat::form::Parameters;
-use crate::http::auth::{Access, Requester, is_open_to_guests};
+use crate::http::auth::{Access, Requester, guest_warning};
 use crate::http::context::ApiContext;
 use crate::http::route::Browse;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
@@ -91,7 +91,7 @@ async fn whoami(context: &ApiContext, parts: &Parts) -> Result<ApiResponse, ApiE
     rights.check_credentials()?;
     Ok(json(serde_json::json!({
         "auth": !rights.is_unchecked(),
-        "open": is_open_to_guests(context.store()).then_some(true),
+        "open": guest_warning(context.store()).map(|_| true),
         "user": rights.user().map(|user| &user.user),
         "root": rights.check_root().is_ok(),
         "read": Vec::from_iter(rights.patterns(Access::Read)),
