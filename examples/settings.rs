@@ -14,7 +14,8 @@ use std::{collections::BTreeMap, error::Error};
 use axum::extract::{Path, State};
 use axum::{Router, routing::get};
 use serde::{Deserialize, Serialize};
-use spinney::{Secret, Store, http::Server, settings::Live};
+use spinney::settings::{Live, Secret};
+use spinney::{Store, http::Server};
 use tower_service::Service as _;
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -5,8 +5,8 @@
 //! The same store provides locks, elections, watches, transactions and keys that expire. It can also serve a
 //! web page and etcd's v2 and v3 APIs, so that `etcdctl` and etcd's client libraries work with the same keys.
 //!
-//! A store is a tree of keys in memory, made durable by a checksummed log on disk. You use it through a
-//! [`Store`], a handle that you clone for each thread or task. The same code runs in one process or in
+//! A store is a tree of keys in memory behind a lock, with watches over channels, TTLs on a timer wheel, and a
+//! memory-mapped, checksummed log on disk. You use it through a [`Store`], a handle that you clone for each thread or task. The same code runs in one process or in
 //! thousands, because only the line that opens the store differs:
 //!
 //! | to run | open the store with |

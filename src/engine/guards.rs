@@ -67,8 +67,7 @@ pub(crate) const OWN_DIRECTORY: &str = "/_spinney";
 /// write, each `None` if the directory does not exist at that point. It must not panic.
 pub(crate) type GuardCheck = dyn Fn(Option<&Node>, Option<&Node>) -> Result<(), Refusal> + Send + Sync;
 
-/// Why a directory's validation function (its guard) has refused a write: the offending key, and what is
-/// wrong with it.
+/// Why a guard has refused a write: the offending key, and what is wrong with it.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     pub(crate) key: Key,
@@ -83,20 +82,17 @@ pub(crate) struct GuardedDirectory {
     pub(crate) check: Option<Box<GuardCheck>>,
 }
 
-/// The guards of a store, and the thread that runs queued writes through them. A guard is a function that
-/// validates each write to one directory before the write is stored.
+/// The guards of a store, and the thread that runs queued writes through them.
 #[derive(Default)]
 pub(super) struct Guards {
-    /// True once any guard (a function that validates the writes to a directory) has been added. Most stores
-    /// never add one, and this flag lets their writes skip the lock on `directories`.
+    /// True once a guard has been added. Without one, writes skip the lock on `directories`.
     is_used: AtomicBool,
     directories: RwLock<Vec<Arc<GuardedDirectory>>>,
     worker: Mutex<Option<GuardThread>>,
     callbacks: Arc<Callbacks>,
 }
 
-/// The thread that validates and stores the queued writes to directories that have a validation function (a
-/// guard). It starts with the first guard, and ends when the store is closed.
+/// The thread that validates and stores the queued writes. It runs from the first guard until the store closes.
 struct GuardThread {
     jobs: Sender<GuardedJob>,
     thread: JoinHandle<()>,
@@ -211,11 +207,11 @@ impl Guards {
         &self,
         command: Command,
         directories: Vec<Arc<GuardedDirectory>>,
-        ticket: WriteReservations,
+        reservations: WriteReservations,
         deadline: Deadline,
     ) -> Pending<T> {
         let write = move |engine: &Engine| write(engine, command, &directories, deadline);
-        Pending::new(self.queue(write, ticket), &self.callbacks)
+        Pending::new(self.queue(write, reservations), &self.callbacks)
     }
 
     /// Queues a read-modify-write. `prepare` builds the command from the current content, or returns `None`
@@ -250,7 +246,7 @@ impl Guards {
     fn queue(
         &self,
         write: impl FnOnce(&Engine) -> WriteAnswer + Send + 'static,
-        ticket: WriteReservations,
+        reservations: WriteReservations,
     ) -> Queued {
         let worker = self.worker.lock();
         let GuardThread { jobs, writer, .. } = worker.as_ref().ok_or(Error::Closed)?;
@@ -264,7 +260,7 @@ impl Guards {
 
         let (responder, result) = Responder::new();
         writer.queued.fetch_add(1, Ordering::Release);
-        let job = GuardedJob { write: Box::new(write), responder: responder.holding(ticket) };
+        let job = GuardedJob { write: Box::new(write), responder: responder.holding(reservations) };
         jobs.send(job).map_err(|_| Error::Closed)?;
         Ok(result)
     }

@@ -32,7 +32,7 @@ pub(super) const REDACTED_ERROR: &str = "[secret] stands for a value that was hi
 /// - under `flatten`, `tag` or `untagged`, where the fields that serde reads together with it are masked too.
 ///
 /// ```
-/// use spinney::{Secret, Store};
+/// use spinney::{Store, settings::Secret};
 ///
 /// let store = Store::in_memory();
 /// store.set("/app/password", "hunter2")?;

@@ -8,14 +8,12 @@
 
 // The tests of later versions use the macros of this module, so it comes first.
 #[macro_use]
-mod second_version;
+mod v0_2;
 
 mod bench_comparison;
 mod errors;
 mod expiry;
-mod first_version;
 mod footprint;
-mod fourth_version;
 mod history;
 mod layers;
 mod limits;
@@ -31,13 +29,15 @@ mod settings;
 mod store;
 #[path = "../support/mod.rs"]
 mod support;
-mod third_version;
 mod threads;
 #[cfg(feature = "tracing")]
 mod tracing;
 mod tree_model;
 mod tree_replay;
 mod tree_scripts;
+mod v0_1;
+mod v0_3;
+mod v0_4;
 mod v2_conformance;
 mod v3;
 mod waiting;

@@ -8,8 +8,8 @@ use spinney::internals::codec;
 use spinney::internals::entry::{MemberAddresses, Membership};
 use spinney::internals::raft::{Change, Envelope, Request};
 use spinney::internals::replica::{
-    BackgroundJob, CallerAnswer, ClockReading, Input, Output, Proposal, Replica, ReplicaConfig, StartMode,
-    SyncJob,
+    BackgroundJob, CallerAnswer, CallerCommand, ClockReading, Input, Output, Replica, ReplicaConfig,
+    StartMode, SyncJob,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::internals::wal::{Disk, Identity, SimulatedDisk, WalError};
@@ -182,7 +182,7 @@ impl Replicas {
 
     pub(crate) fn write_within(&mut self, member: MemberId, count: usize, timeout: Duration) -> Vec<u64> {
         let tokens: Vec<u64> = (0..count).map(|_| self.token()).collect();
-        let proposal = |&token| Proposal { token, command: put_of(token), timeout };
+        let proposal = |&token| CallerCommand { token, command: put_of(token), timeout };
         self.step(member, Input::ProposeAll(tokens.iter().map(proposal).collect()));
         tokens
     }

@@ -545,7 +545,9 @@ mod portable {
 
     impl Folder {
         pub(crate) fn open(path: &Path) -> io::Result<Self> {
-            fs::canonicalize(path).map(Self)
+            // `canonicalize` fails on some RAM disks of Windows.
+            fs::metadata(path)?;
+            fs::canonicalize(path).or_else(|_| std::path::absolute(path)).map(Self)
         }
 
         pub(crate) fn open_file(&self, name: &str, access: Access) -> io::Result<File> {

@@ -60,7 +60,7 @@
 //! | What are the messages, inputs, outputs and options? | `message`, `interface`, `config` |
 //!
 //! The remaining files are building blocks. `log` and `terms` hold the in-memory part of the log,
-//! `pending_syncs` tracks which appends are durable, `quorum` counts majorities, and `leader_requests`
+//! `unsynced_appends` tracks which appends are durable, `quorum` counts majorities, and `leader_requests`
 //! forwards membership changes and transfers to the leader.
 //!
 //! # Rules
@@ -91,7 +91,6 @@ mod log;
 mod membership;
 mod membership_history;
 mod message;
-mod pending_syncs;
 mod progress;
 mod proposals;
 mod quorum;
@@ -102,6 +101,7 @@ mod snapshots;
 mod stuck;
 mod terms;
 mod transfer;
+mod unsynced_appends;
 mod voter_check;
 
 #[cfg(test)]
@@ -123,11 +123,11 @@ use log::Log;
 pub use membership::Change;
 use membership_history::MembershipHistory;
 pub use message::{AppendOutcome, Command, Envelope, LeaderError, LeaderResponse, Message, Request};
-use pending_syncs::PendingSyncs;
 use proposals::Proposals;
 pub(crate) use quorum::is_quorum;
 use reads::Reads;
 use snapshots::IncomingSnapshot;
+use unsynced_appends::UnsyncedAppends;
 
 use crate::base::model::entry::{Entry, EntryId, HardState, LogAppend, Membership};
 use crate::base::model::ids::{BootId, LogIndex, MemberId, Term, Timestamp};
@@ -157,7 +157,7 @@ pub struct Raft {
     /// The sequence number of the last log append that contained the hard state.
     hard_state_write: u64,
     log: Log,
-    writes: PendingSyncs,
+    writes: UnsyncedAppends,
     /// The commit index. It lies between the last applied entry and the last entry of the log.
     committed: LogIndex,
     applied: EntryId,
@@ -258,7 +258,7 @@ impl Raft {
             is_hard_state_dirty: true,
             hard_state_write: 0,
             log: Log::new(before, terms, last),
-            writes: PendingSyncs::new(last.index),
+            writes: UnsyncedAppends::new(last.index),
             committed,
             applied,
             last_snapshot: before,

@@ -182,12 +182,12 @@ impl ClusterEngine {
     pub(super) fn submit(
         &self,
         command: &Command,
-        ticket: WriteReservations,
+        reservations: WriteReservations,
         deadline: Deadline,
         help: CallerWork,
     ) -> Queued {
         let (responder, result) = Responder::new();
-        self.queue_write(command, responder.holding(ticket), deadline, help).map(|()| result)
+        self.queue_write(command, responder.holding(reservations), deadline, help).map(|()| result)
     }
 
     fn queue_write(

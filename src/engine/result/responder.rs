@@ -17,7 +17,7 @@ pub(in crate::engine) struct Responder<R: ResultIfDropped> {
     opener: Option<Opener>,
     /// The memory that is reserved for the write. It is released before the result is sent, so that it is
     /// available for the caller's next write.
-    ticket: WriteReservations,
+    reservations: WriteReservations,
 }
 
 /// Provides the result that a caller receives if its request is dropped unanswered, for example when the
@@ -42,12 +42,15 @@ impl<R: ResultIfDropped> Responder<R> {
     /// shared by its whole batch of writes, pass the `opener` that releases that latch when dropped.
     pub(in crate::engine) fn with_opener(opener: Option<Opener>) -> (Self, Arc<Oneshot<R>>) {
         let oneshot = Oneshot::new();
-        (Self { oneshot: Some(Arc::clone(&oneshot)), opener, ticket: WriteReservations::default() }, oneshot)
+        (
+            Self { oneshot: Some(Arc::clone(&oneshot)), opener, reservations: WriteReservations::default() },
+            oneshot,
+        )
     }
 
     /// Attaches the memory reservations of a write, so that they are held until its result is sent.
-    pub(in crate::engine) fn holding(mut self, ticket: WriteReservations) -> Self {
-        self.ticket = ticket;
+    pub(in crate::engine) fn holding(mut self, reservations: WriteReservations) -> Self {
+        self.reservations = reservations;
         self
     }
 
@@ -61,7 +64,7 @@ impl<R: ResultIfDropped> Responder<R> {
     }
 
     pub(in crate::engine) fn send(mut self, result: R) {
-        self.ticket = WriteReservations::default();
+        self.reservations = WriteReservations::default();
         if let Some(oneshot) = self.oneshot.take() {
             oneshot.send(result);
         }

@@ -125,9 +125,9 @@ impl StandaloneEngine {
         pending::wait(&result)
     }
 
-    pub(super) fn submit(&self, command: Command, ticket: WriteReservations) -> Queued {
+    pub(super) fn submit(&self, command: Command, reservations: WriteReservations) -> Queued {
         let mut write = QueuedWrite::new(command);
-        let result = write.attach_responder(None, ticket);
+        let result = write.attach_responder(None, reservations);
         self.push(write)?;
         Ok(result)
     }
@@ -138,19 +138,19 @@ impl StandaloneEngine {
     pub(super) fn write_or_submit<T: Outcome>(
         &self,
         command: Command,
-        ticket: WriteReservations,
+        reservations: WriteReservations,
     ) -> Pending<T> {
         if self.is_quick.load(Ordering::Relaxed)
             && let Some(mut writer) = self.queue.try_lock_writer()
             && !writer.replica.is_blocked()
             && self.queue.is_empty(&mut writer) == Ok(true)
         {
-            return match self.write_here(writer, command, ticket) {
+            return match self.write_here(writer, command, reservations) {
                 DirectWrite::Done(answer) => Pending::ready(answer),
                 DirectWrite::Waiting(result) => Pending::new(Ok(result), &self.shared.callbacks),
             };
         }
-        Pending::new(self.submit(command, ticket), &self.shared.callbacks)
+        Pending::new(self.submit(command, reservations), &self.shared.callbacks)
     }
 
     fn push(&self, write: QueuedWrite) -> Result<(), Closed> {

@@ -30,7 +30,9 @@ use crate::engine::result::pending::{WriteAnswer, WriteResult};
 use crate::engine::result::responder::Responder;
 use crate::engine::{Durability, StandaloneEngine, SyncTimes};
 use crate::error::Error;
-use crate::state::replica::{self, ApplyObserver, ClockReading, Input, Output, Outputs, Proposal, Replica};
+use crate::state::replica::{
+    self, ApplyObserver, CallerCommand, ClockReading, Input, Output, Outputs, Replica,
+};
 use crate::state::tree::{Command, Effect, TreeError, v3};
 use crate::state::watch::CatchUp;
 
@@ -54,7 +56,7 @@ pub(super) struct Writer {
     now: ClockReading,
     /// How long to wait before retrying, if the next attempt to expire keys fails.
     expiry_pause: Duration,
-    callers: WaitingCallers,
+    callers: BatchCallers,
     outputs: VecDeque<Output>,
     /// Once this is set, all writes fail with it. That happens when the log fails or is closed, or if the
     /// directory was opened read-only.
@@ -97,10 +99,10 @@ impl QueuedWrite {
     pub(super) fn attach_responder(
         &mut self,
         opener: Option<Opener>,
-        ticket: WriteReservations,
+        reservations: WriteReservations,
     ) -> Arc<Oneshot<WriteAnswer>> {
         let (responder, result) = Responder::with_opener(opener);
-        self.responder = Some(responder.holding(ticket));
+        self.responder = Some(responder.holding(reservations));
         result
     }
 }
@@ -108,7 +110,7 @@ impl QueuedWrite {
 /// The callers whose writes have been passed to the replica and have not completed. Each is identified by a
 /// token, a sequence number that the replica returns with the result.
 #[derive(Default)]
-struct WaitingCallers {
+struct BatchCallers {
     /// The token (sequence number) of the caller at the front of `callers`.
     first: u64,
     /// The callers of pending writes, in the order of their sequence numbers, starting at `first`. A slot
@@ -125,7 +127,7 @@ struct Caller {
     responder: Option<Responder<WriteAnswer>>,
 }
 
-impl WaitingCallers {
+impl BatchCallers {
     /// Registers the caller of a write. Returns the token that identifies the caller, and the encoded
     /// command.
     fn add(&mut self, write: QueuedWrite) -> (u64, Arc<[u8]>) {
@@ -161,7 +163,7 @@ impl WaitingCallers {
 
     /// Returns the result of this thread's own write. If the write waits for space in the log, returns the
     /// channel that will have the result.
-    fn take_own_result(&mut self, ticket: WriteReservations) -> DirectWrite {
+    fn take_own_result(&mut self, reservations: WriteReservations) -> DirectWrite {
         if let Some(answer) = self.own_result.take() {
             return DirectWrite::Done(answer);
         }
@@ -170,7 +172,7 @@ impl WaitingCallers {
         let (responder, result) = Responder::new();
         let own = self.callers.iter_mut().flatten().find(|caller| caller.responder.is_none());
         let own = own.expect("a write has a result, or it waits for one");
-        own.responder = Some(responder.holding(ticket));
+        own.responder = Some(responder.holding(reservations));
         DirectWrite::Waiting(result)
     }
 }
@@ -180,7 +182,7 @@ impl WaitingCallers {
 /// dropped.
 struct StepOutputs<'a> {
     engine: &'a StandaloneEngine,
-    callers: &'a mut WaitingCallers,
+    callers: &'a mut BatchCallers,
     outputs: &'a mut VecDeque<Output>,
     openers: Vec<Opener>,
 }
@@ -226,7 +228,7 @@ impl Writer {
             replica,
             now,
             expiry_pause: EXPIRY_PAUSE_MIN,
-            callers: WaitingCallers::default(),
+            callers: BatchCallers::default(),
             outputs: VecDeque::new(),
             failure: None,
             threads: None,
@@ -270,13 +272,13 @@ impl StandaloneEngine {
         &self,
         mut writer: MutexGuard<'_, Writer>,
         command: Command,
-        ticket: WriteReservations,
+        reservations: WriteReservations,
     ) -> DirectWrite {
         // A store in memory can skip the encoding. Only the log needs it, because the tree receives the
         // original command.
         let payload = if writer.replica.has_log() { codec::encode_shared(&command) } else { Arc::default() };
         self.write_batch(&mut writer, iter::once(QueuedWrite { command, payload, responder: None }));
-        writer.callers.take_own_result(ticket)
+        writer.callers.take_own_result(reservations)
     }
 
     /// Writes `batch` with one sync.
@@ -288,7 +290,7 @@ impl StandaloneEngine {
         let callers = &mut writer.callers;
         let mut proposals = batch.map(|write| {
             let (token, command) = callers.add(write);
-            Proposal { token, command, timeout: Duration::MAX }
+            CallerCommand { token, command, timeout: Duration::MAX }
         });
         if let Err(refusal) = begun {
             let refused: Vec<_> = proposals.map(|proposal| proposal.token).collect();
@@ -297,7 +299,7 @@ impl StandaloneEngine {
             }
             self.finish(writer);
         } else if proposals.len() == 1
-            && let Some(Proposal { token, command, .. }) = proposals.next()
+            && let Some(CallerCommand { token, command, .. }) = proposals.next()
         {
             // For a single write, use `Input::Propose` instead of `Input::ProposeAll`, which avoids
             // allocating a `Vec`.

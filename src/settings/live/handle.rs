@@ -67,7 +67,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// Returns the source of the value at a path such as `limits/rate`.
     ///
     /// ```
-    /// # use spinney::Origin;
+    /// # use spinney::settings::Origin;
     /// let store = spinney::Store::in_memory();
     /// let index = store.set("/app/rate", 7)?.index();
     /// let app = store.settings::<std::collections::BTreeMap<String, u32>>("/app").start().wait()?;

@@ -157,7 +157,7 @@ impl Applier {
 
             // Update the tree's indexes and timers. That takes long after a large directory was deleted, so
             // let readers in between.
-            while tree.process_edits(STEPS_PER_LOCK) == 0 {
+            while tree.update_derived(STEPS_PER_LOCK) == 0 {
                 drop(tree);
                 tree = state.tree.write_again();
             }

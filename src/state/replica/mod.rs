@@ -191,7 +191,7 @@ pub enum Input {
         command: Arc<[u8]>,
     },
     /// Run these commands of callers in order, each within its timeout. They are written and sent together.
-    ProposeAll(Vec<Proposal>),
+    ProposeAll(Vec<CallerCommand>),
     /// Start a linearizable read.
     Read {
         /// Identifies the request. The [`Output::Answer`] carries the same token.
@@ -226,7 +226,7 @@ pub enum Input {
 
 /// Command of a caller that waits for the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proposal {
+pub struct CallerCommand {
     /// Identifies the request. The [`Output::Answer`] carries the same token.
     pub token: u64,
     /// Encoded command of the tree.

@@ -9,7 +9,7 @@ use super::background::SyncJob;
 use super::clock::ClockReading;
 use super::lag_file::LagFile;
 use super::pending_changes::PendingChange;
-use super::{CallerAnswer, Input, Output, Outputs, Proposal, Replica};
+use super::{CallerAnswer, CallerCommand, Input, Output, Outputs, Replica};
 use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::consensus::raft::{self, Envelope, LeaderResponse, Message};
@@ -62,7 +62,7 @@ impl Replica {
                 self.propose(now, [(Some(token), command.into())], outputs);
             }
             Input::ProposeAll(all) => {
-                let limited = all.into_iter().map(|Proposal { token, command, timeout }| {
+                let limited = all.into_iter().map(|CallerCommand { token, command, timeout }| {
                     (Some(token), raft::Proposal { command, deadline: Some(reading.deadline(timeout)) })
                 });
                 self.propose(now, limited.collect::<Vec<_>>(), outputs);

@@ -58,7 +58,7 @@ impl Tree {
             return None;
         }
 
-        self.process_edits(usize::MAX);
+        self.update_derived(usize::MAX);
         self.index = index;
         self.time = self.time.max(time);
         Some(effects)

@@ -5,12 +5,12 @@
 //! writes do not affect. A [`Command`] asks for a write, and each change that it causes is reported as an
 //! [`Effect`].
 //!
-//! Start reading at [`Tree::apply`]. The commands are defined in `command.rs`, and implemented in `put.rs`,
+//! Start reading at `Tree::run`, which runs one command. The commands are defined in `command.rs`, and implemented in `put.rs`,
 //! `delete.rs` and `transaction.rs`. `image.rs` serialises the tree, and `edit_log/` and `undo.rs`
 //! reconstruct earlier states. `grace.rs` extends registrations and v3 leases after an outage.
 //!
 //! ```text
-//!   apply(time, command) ──► expire nodes ──► run the command ──► changes, in order of their indexes
+//!   expire_due(time) ──► run(command) ──► update_derived ──► changes, in order of their indexes
 //!
 //!   nodes        root ─► directories ─► files         the keys; views share them
 //!   protected    registrations and v3 leases          their grace periods after an outage
@@ -26,7 +26,7 @@
 //!   period increments it by one. Only [`AdvanceIndex`] skips indexes.
 //! - A refused command changes nothing, not even the index. Nodes that expired before it stay expired.
 //! - `time` never goes back. A log entry with an earlier time is applied at the latest time seen so far.
-//! - Once [`Tree::process_edits`] has caught up, `path_index` contains exactly the tree's files, and `timers`
+//! - Once [`Tree::update_derived`] has caught up, `path_index` contains exactly the tree's files, and `timers`
 //!   exactly the nodes with a deadline. Until then both are stale, and reads walk down from the root instead.
 //!   A tree from [`Tree::without_path_index`] is read in the same way, until its index is built.
 //!
@@ -63,7 +63,7 @@ use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::base::node::Node;
 use grace::ProtectedFiles;
-use nodes::{LookupError, NodeEdit, Nodes};
+use nodes::{LookupError, NodeChange, Nodes};
 use path_index::PathIndex;
 use timers::Timers;
 
@@ -152,13 +152,13 @@ impl Tree {
     /// Builds the path index, unless the tree already has one.
     pub(crate) fn build_path_index(&mut self) {
         if self.path_index.is_none() {
-            self.process_edits(usize::MAX);
+            self.update_derived(usize::MAX);
             self.path_index = Some(PathIndex::of(self.root(), self.files));
         }
     }
 
     /// Creates a temporary tree on which to try out a command. Its path index and timers are not built, so
-    /// the caller must not call [`Tree::process_edits`] on it.
+    /// the caller must not call [`Tree::update_derived`] on it.
     fn scratch(root: Node, index: Index, time: Timestamp) -> Self {
         Self {
             nodes: Nodes::new(root),
@@ -193,12 +193,12 @@ impl Tree {
         effects: &mut Vec<Effect>,
     ) -> Result<usize, TreeError> {
         let outcome = self.apply_to_nodes(time, command, effects);
-        self.process_edits(usize::MAX);
+        self.update_derived(usize::MAX);
         outcome
     }
 
     /// Applies a command like [`Tree::apply`], but does not yet update the path index, the timers and the
-    /// size. The caller can do that in small steps with [`Tree::process_edits`]. Otherwise the next command
+    /// size. The caller can do that in small steps with [`Tree::update_derived`]. Otherwise the next command
     /// does it first.
     ///
     /// For a command of the v3 API, this function and [`Tree::apply`] discard the reply, even if it is an
@@ -273,7 +273,7 @@ impl Tree {
         self.time = self.time.max(time);
         let mut taken = Vec::new();
         loop {
-            budget = self.process_edits(budget);
+            budget = self.update_derived(budget);
             if budget == 0 {
                 return true;
             }
@@ -398,7 +398,7 @@ impl Tree {
     /// just after a large directory was removed. [`Tree::get`] works in every case.
     #[inline]
     pub fn file(&self, path: &str) -> Option<&Node> {
-        if self.nodes.has_no_edits() { self.path_index.as_ref()?.get(path) } else { None }
+        if self.nodes.has_no_changes() { self.path_index.as_ref()?.get(path) } else { None }
     }
 
     /// Returns the node at the canonical `path`.
@@ -433,17 +433,17 @@ impl Tree {
     ///
     /// A small budget lets the caller release the tree's lock between calls. Readers still see each change
     /// completely. Only the counts of files, timers and bytes lag behind.
-    pub fn process_edits(&mut self, mut budget: usize) -> usize {
+    pub fn update_derived(&mut self, mut budget: usize) -> usize {
         while budget > 0
-            && let Some(edit) = self.nodes.next_edit()
+            && let Some(change) = self.nodes.next_change()
         {
             let mut steps = 1;
-            match edit {
-                NodeEdit::Removed { node, children_done } => {
+            match change {
+                NodeChange::Removed { node, children_done } => {
                     steps = self.process_removal(&node, children_done, budget)
                 }
-                NodeEdit::Inserted(node) => self.track(&node),
-                NodeEdit::Replaced { old, new } => {
+                NodeChange::Inserted(node) => self.track(&node),
+                NodeChange::Replaced { old, new } => {
                     // The timer of a protected file may be earlier than its deadline, so it is always reset.
                     let was_protected = self.protected.remove(&old);
                     if was_protected || new.deadline() != old.deadline() {
@@ -456,8 +456,8 @@ impl Tree {
                         index.insert(new);
                     }
                 }
-                NodeEdit::DeadlineChanged(key, deadline) => self.timers.set(&key, deadline),
-                NodeEdit::Protected(file, protection) => self.track_protection(&file, protection),
+                NodeChange::DeadlineChanged(key, deadline) => self.timers.set(&key, deadline),
+                NodeChange::Protected(file, protection) => self.track_protection(&file, protection),
             }
             budget -= steps;
         }
@@ -473,18 +473,18 @@ impl Tree {
         }
         let Some(children) = node.entries().filter(|children| !children.is_empty()) else { return 1 };
 
-        // The remaining work goes to the front of the queue, because a later edit may create the same keys
+        // The remaining work goes to the front of the queue, because a later change may create the same keys
         // again.
         let steps = budget.min(children.len() - children_done);
         if children_done + steps < children.len() {
-            self.nodes.push_front_edit(NodeEdit::Removed {
+            self.nodes.push_front_change(NodeChange::Removed {
                 node: node.clone(),
                 children_done: children_done + steps,
             });
         }
         for child in children.iter_from(children_done).take(steps) {
             if child.is_dir() {
-                self.nodes.push_front_edit(NodeEdit::Removed { node: child.clone(), children_done: 0 });
+                self.nodes.push_front_change(NodeChange::Removed { node: child.clone(), children_done: 0 });
             } else {
                 self.untrack(child);
             }

@@ -9,18 +9,18 @@ use crate::base::model::key::{self, Key};
 use crate::base::model::stamp::Stamp;
 use crate::base::node::{Children, Content, Node};
 
-/// The root of the tree, with a queue of the edits that are not yet reflected in the path index and the
+/// The root of the tree, with a queue of the changes that are not yet reflected in the path index and the
 /// timers.
 ///
-/// The tree updates its path index and timers from the edits after a command has succeeded. A transaction
-/// that fails restores the old root and discards its edits.
+/// The tree updates its path index and timers from the changes after a command has succeeded. A transaction
+/// that fails restores the old root and discards its changes.
 pub(super) struct Nodes {
     root: Node,
-    edits: VecDeque<NodeEdit>,
+    changes: VecDeque<NodeChange>,
 }
 
 /// A change that has been made to the nodes, and must still be applied to the tree's path index and timers.
-pub(super) enum NodeEdit {
+pub(super) enum NodeChange {
     /// The node was inserted. If it is a directory, it was empty at that time.
     Inserted(Node),
     /// `node` was removed with everything below it. A large directory is processed in batches, and
@@ -46,37 +46,37 @@ pub(super) enum LookupError {
 
 impl Nodes {
     pub(super) fn new(root: Node) -> Self {
-        Self { root, edits: VecDeque::new() }
+        Self { root, changes: VecDeque::new() }
     }
 
     pub(super) fn root(&self) -> &Node {
         &self.root
     }
 
-    /// Restores an earlier root and discards all edits since then.
+    /// Restores an earlier root and discards all changes since then.
     pub(super) fn roll_back(&mut self, root: Node) {
         self.root = root;
-        self.discard_edits();
+        self.discard_changes();
     }
 
-    /// Whether the queue of edits is empty, which means that the tree's path index and timers are up to date.
-    pub(super) fn has_no_edits(&self) -> bool {
-        self.edits.is_empty()
+    /// Whether the queue of changes is empty, which means that the tree's path index and timers are up to date.
+    pub(super) fn has_no_changes(&self) -> bool {
+        self.changes.is_empty()
     }
 
-    /// Removes and returns the oldest edit.
-    pub(super) fn next_edit(&mut self) -> Option<NodeEdit> {
-        self.edits.pop_front()
+    /// Removes and returns the oldest change.
+    pub(super) fn next_change(&mut self) -> Option<NodeChange> {
+        self.changes.pop_front()
     }
 
-    /// Puts the unfinished part of an edit at the front of the queue, so that it is processed next.
-    pub(super) fn push_front_edit(&mut self, rest: NodeEdit) {
-        self.edits.push_front(rest);
+    /// Puts the unfinished part of a change at the front of the queue, so that it is processed next.
+    pub(super) fn push_front_change(&mut self, rest: NodeChange) {
+        self.changes.push_front(rest);
     }
 
-    /// Empties the queue of edits. The nodes themselves stay as they are.
-    pub(super) fn discard_edits(&mut self) {
-        self.edits.clear();
+    /// Empties the queue of changes. The nodes themselves stay as they are.
+    pub(super) fn discard_changes(&mut self) {
+        self.changes.clear();
     }
 
     /// Inserts `node`, and creates any missing parent directories with `index` as their creation index. The
@@ -93,7 +93,7 @@ impl Nodes {
             Some(directory) => children_of(directory).insert(node.clone()),
             None => children_of(self.create_parents(node.key(), make_directory)).insert(node.clone()),
         };
-        self.edits.push_back(NodeEdit::Inserted(node));
+        self.changes.push_back(NodeChange::Inserted(node));
     }
 
     /// Creates the missing directories above `child`, and returns its parent.
@@ -113,7 +113,7 @@ impl Nodes {
                 }
                 let key = missing.pop().expect("all directories below a missing one are missing");
                 let made = make_directory(key);
-                self.edits.push_back(NodeEdit::Inserted(made.clone()));
+                self.changes.push_back(NodeChange::Inserted(made.clone()));
                 children.insert(made);
             }
             directory = children.get_mut(name).expect("the directory exists or was just created");
@@ -125,10 +125,12 @@ impl Nodes {
     pub(super) fn replace(&mut self, node: Node) {
         let replaced = std::mem::replace(self.existing_mut(node.key()), node.clone());
         if node.is_dir() {
-            self.edits
-                .extend([NodeEdit::Removed { node: replaced, children_done: 0 }, NodeEdit::Inserted(node)]);
+            self.changes.extend([
+                NodeChange::Removed { node: replaced, children_done: 0 },
+                NodeChange::Inserted(node),
+            ]);
         } else {
-            self.edits.push_back(NodeEdit::Replaced { old: replaced, new: node });
+            self.changes.push_back(NodeChange::Replaced { old: replaced, new: node });
         }
     }
 
@@ -138,7 +140,7 @@ impl Nodes {
         let node = children_of(self.existing_mut(above))
             .remove(key::name(path))
             .expect("the caller has checked that the node exists");
-        self.edits.push_back(NodeEdit::Removed { node, children_done: 0 });
+        self.changes.push_back(NodeChange::Removed { node, children_done: 0 });
     }
 
     /// Sets the deadline of the directory at `path`. The directory must exist.
@@ -148,13 +150,13 @@ impl Nodes {
         // Read the deadline back, because a node stores the maximum timestamp as "no deadline".
         let deadline = directory.metadata.deadline();
         let key = directory.key.clone();
-        self.edits.push_back(NodeEdit::DeadlineChanged(key, deadline));
+        self.changes.push_back(NodeChange::DeadlineChanged(key, deadline));
     }
 
-    /// Records that `file` is to get a grace period after an outage. This is queued like any other edit, so that
+    /// Records that `file` is to get a grace period after an outage. This is queued like any other change, so that
     /// a rollback discards it.
     pub(super) fn protect(&mut self, file: Node, protection: Protection) {
-        self.edits.push_back(NodeEdit::Protected(file, protection));
+        self.changes.push_back(NodeChange::Protected(file, protection));
     }
 
     /// Sets the root's stamp, which stores the v3 revision.

@@ -28,7 +28,7 @@ pub(crate) fn preview(
     for operation in transaction.operations {
         let effect = scratch.run_operation(operation).map_err(|refused| refused.with_index(index))?;
         on_effect(effect);
-        scratch.nodes.discard_edits();
+        scratch.nodes.discard_changes();
     }
     Ok(scratch.root().clone())
 }

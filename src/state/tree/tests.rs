@@ -195,7 +195,7 @@ fn a_large_directory_disappears_at_once() {
         let transaction = Command::Transaction(Transaction { checks: Vec::new(), operations });
         tree.apply_to_nodes(time, transaction, &mut Vec::new()).unwrap();
         let mut pauses = 0;
-        while tree.process_edits(budget) == 0 {
+        while tree.update_derived(budget) == 0 {
             pauses += 1;
             let found = (0..100).filter(|n| tree.get(&format!("/d/{}/{n}", n % 10)).is_ok());
             assert_eq!(found.collect::<Vec<_>>(), [1]);

@@ -52,7 +52,7 @@ pub(crate) fn undo<'a>(root: Node, changes: impl Iterator<Item = &'a Effect>) ->
             None if current.is_ok() => remove_created(&mut nodes, key, index),
             None => {}
         }
-        nodes.discard_edits();
+        nodes.discard_changes();
     }
     Ok(nodes.root().clone())
 }

@@ -9,7 +9,7 @@ use spinney::internals::tree::{
 
 pub(super) fn run(tree: &mut Tree, command: impl Into<v3::Command>) -> Result<Reply, Error> {
     let reply = tree.apply_v3(Timestamp::new(0), command.into(), &mut Vec::new());
-    tree.process_edits(usize::MAX);
+    tree.update_derived(usize::MAX);
     reply
 }
 

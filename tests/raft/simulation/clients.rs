@@ -7,7 +7,7 @@ use std::time::Duration;
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, EntryId, Payload};
 use spinney::internals::raft::{ProposalError, Role};
-use spinney::internals::replica::{CallerAnswer, Input, Proposal};
+use spinney::internals::replica::{CallerAnswer, CallerCommand, Input};
 use spinney::internals::tree::{Command, v3};
 use spinney::{Change, Key, LogIndex};
 
@@ -214,7 +214,7 @@ impl World {
                     self.clients.limits.insert(Arc::clone(&encoded), self.now + timeout);
                 }
                 let timeout = Duration::from_micros(timeout);
-                Input::ProposeAll(vec![Proposal { token, command: Arc::clone(&encoded), timeout }])
+                Input::ProposeAll(vec![CallerCommand { token, command: Arc::clone(&encoded), timeout }])
             }
             _ => Input::Read { token },
         };

@@ -27,7 +27,7 @@ use crate::engine::clock::TIMEOUT_MAX;
 use crate::engine::result::pending::{WriteAnswer, WriteResult};
 use crate::engine::result::responder::{Responder, ResultIfDropped};
 use crate::error::Error;
-use crate::state::replica::{Input, Proposal};
+use crate::state::replica::{CallerCommand, Input};
 
 /// Reason why a request to the leader failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -250,7 +250,7 @@ impl PendingRequests {
             match &slot.request {
                 PendingRequest::Write { command, .. } => {
                     let timeout = slot.deadline.saturating_duration_since(now);
-                    proposals.push(Proposal { token, command: Arc::clone(command), timeout });
+                    proposals.push(CallerCommand { token, command: Arc::clone(command), timeout });
                 }
                 PendingRequest::Read { .. } | PendingRequest::CheckJoin { .. } => {
                     self.reads += 1;

@@ -242,16 +242,21 @@ impl MirrorEngine {
 
     /// Queues a request for the member. Returns a channel that receives the reply, converted to a
     /// [`WriteResult`].
-    pub(in crate::engine) fn queue(&self, ask: Ask, ticket: WriteReservations, deadline: Deadline) -> Queued {
+    pub(in crate::engine) fn queue(
+        &self,
+        ask: Ask,
+        reservations: WriteReservations,
+        deadline: Deadline,
+    ) -> Queued {
         let (responder, result) = Responder::new();
-        self.push(ask, deadline, ReplyTarget::Pending(responder.holding(ticket))).map(|()| result)
+        self.push(ask, deadline, ReplyTarget::Pending(responder.holding(reservations))).map(|()| result)
     }
 
     /// Queues a write.
     pub(in crate::engine) fn submit(
         &self,
         command: Command,
-        ticket: WriteReservations,
+        reservations: WriteReservations,
         deadline: Deadline,
     ) -> Queued {
         // An `Unchanged` condition contains a number of nodes that the caller has counted in the local tree.
@@ -264,7 +269,7 @@ impl MirrorEngine {
             }
         }
 
-        self.queue(Ask::Write(command), ticket, deadline)
+        self.queue(Ask::Write(command), reservations, deadline)
     }
 
     /// Tells the member which version of the settings in `directory` this process uses. `id` identifies the

@@ -155,11 +155,11 @@ impl Timeline {
         if index < self.known_since {
             return Some(index);
         }
-        self.next_edit(index).map(|edit| edit.previous.max(index))
+        self.next_change(index).map(|edit| edit.previous.max(index))
     }
 
     /// Returns the first known edit after `index`.
-    pub(crate) fn next_edit(&self, index: Index) -> Option<&DirectoryEdit> {
+    pub(crate) fn next_change(&self, index: Index) -> Option<&DirectoryEdit> {
         self.edits.get(self.edits_until(index))
     }
 
@@ -203,8 +203,8 @@ fn complete_since(history: &UndoableHistory) -> Index {
 /// Groups changes into one edit per transaction. Each change is paired with the index of its edit, or with
 /// `None` if the edit log does not contain it.
 fn group_into_edits(changes: &[(Arc<Change>, Option<Index>)]) -> Vec<DirectoryEdit> {
-    let groups = changes.chunk_by(|(one, one_edit), (next, next_edit)| match (one_edit, next_edit) {
-        (Some(one_edit), Some(next_edit)) => one_edit == next_edit,
+    let groups = changes.chunk_by(|(one, one_edit), (next, next_change)| match (one_edit, next_change) {
+        (Some(one_edit), Some(next_change)) => one_edit == next_change,
         // The watch history does not record where a transaction ends, so group by timestamp. This may merge
         // two writes from the same millisecond, but it never splits a transaction, which would produce a
         // state that never existed.

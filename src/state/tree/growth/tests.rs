@@ -7,7 +7,7 @@ use proptest::sample::select;
 use super::*;
 use crate::base::model::ids::Timestamp;
 use crate::base::model::key::{KEY_PARTS_MAX, Key};
-use crate::state::tree::nodes::NodeEdit;
+use crate::state::tree::nodes::NodeChange;
 use crate::state::tree::{Command, Condition, Delete, Operation, Transaction, Tree, Value};
 
 fn key() -> impl Strategy<Value = Key> {
@@ -64,11 +64,11 @@ fn measured_growth(mut tree: Tree, transaction: Transaction) -> usize {
     let command = Command::Transaction(transaction);
     tree.apply_to_nodes(Timestamp::default(), command, &mut Vec::new()).unwrap();
     let replaced_bytes = |old: &Node| if old.modified() <= index { old.bytes() } else { 0 };
-    let edits = std::iter::from_fn(|| tree.nodes.next_edit());
+    let edits = std::iter::from_fn(|| tree.nodes.next_change());
     let bytes_of = |edit| match edit {
-        NodeEdit::Inserted(new) => new.bytes(),
-        NodeEdit::Replaced { old, new } => new.bytes().saturating_sub(replaced_bytes(&old)),
-        NodeEdit::Removed { .. } | NodeEdit::DeadlineChanged(..) | NodeEdit::Protected(..) => 0,
+        NodeChange::Inserted(new) => new.bytes(),
+        NodeChange::Replaced { old, new } => new.bytes().saturating_sub(replaced_bytes(&old)),
+        NodeChange::Removed { .. } | NodeChange::DeadlineChanged(..) | NodeChange::Protected(..) => 0,
     };
     edits.map(bytes_of).sum()
 }

@@ -95,7 +95,7 @@ impl Tree {
     fn attached_files(&self, ids: impl IntoIterator<Item = LeaseId>) -> Vec<Node> {
         let mut files = Vec::new();
         for id in ids {
-            // The index of attachments is stale until `process_edits` has run, so check that each file still
+            // The index of attachments is stale until `update_derived` has run, so check that each file still
             // exists and still belongs to the lease.
             let current = self.attachments.paths(id).filter_map(|path| self.get(path).ok());
             files.extend(current.filter(|file| file.lease() == Some(id)));

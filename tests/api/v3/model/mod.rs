@@ -176,7 +176,7 @@ impl World {
         };
         let expected = self.flat.apply(self.now.get(), &action, &obstacle);
         let reply = self.tree.apply_v3(self.now, action.clone().into(), &mut effects);
-        self.tree.process_edits(usize::MAX);
+        self.tree.update_derived(usize::MAX);
         assert_eq!(reply.clone().map(|reply| Answer::of(&action, &reply)), expected, "{action:?}");
         match &reply {
             Ok(reply) => assert_eq!(reply.revision, self.flat.revision),

@@ -82,7 +82,7 @@ impl Model {
     fn give(&mut self, input: Input) {
         match input {
             Input::ProposeAll(proposals) => {
-                for Proposal { token, command, timeout } in proposals {
+                for CallerCommand { token, command, timeout } in proposals {
                     let position = usize::from(command[0]);
                     let write = &mut self.writes[position];
                     assert_eq!(self.now + timeout, write.deadline, "the deadline has moved");

@@ -1,5 +1,5 @@
 //! A program for version 0.4 of the library. It uses every public item that 0.4 (commit 17b6c70a) added to 0.3, so it
-//! stops compiling if the library loses one of them. `second_version.rs` and `third_version.rs` cover the older items.
+//! stops compiling if the library loses one of them. `v0_2.rs` and `v0_3.rs` cover the older items.
 //!
 //! Each function repeats the signature of its namesake in 0.4, and calls it. It therefore stands for all arguments
 //! that a program can pass. Nothing here runs.

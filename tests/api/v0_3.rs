@@ -1,5 +1,5 @@
 //! A program for version 0.3 of the library. It uses every public item that 0.3 (commit 367879d2) added to 0.2, so it
-//! stops compiling if the library loses one of them. `second_version.rs` covers the older items, and defines the macros.
+//! stops compiling if the library loses one of them. `v0_2.rs` covers the older items, and defines the macros.
 //!
 //! Each function repeats the signature of its namesake in 0.3, and calls it. It therefore stands for all arguments
 //! that a program can pass. Nothing here runs.

@@ -10,7 +10,7 @@ use crate::base::model::ids::LogIndex;
 
 /// Log appends that are not durable yet, oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct PendingSyncs {
+pub(super) struct UnsyncedAppends {
     pending: VecDeque<PendingSync>,
     next_sequence: u64,
     durable: LogIndex,
@@ -48,7 +48,7 @@ struct PendingSync {
     last: LogIndex,
 }
 
-impl PendingSyncs {
+impl UnsyncedAppends {
     pub(super) fn new(durable: LogIndex) -> Self {
         Self { pending: VecDeque::new(), next_sequence: 1, durable, times: SyncTicks::default() }
     }
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn confirmed_appends_are_durable() {
-        let mut writes = PendingSyncs::new(index(4));
+        let mut writes = UnsyncedAppends::new(index(4));
         assert_eq!((writes.push(None, index(5)), writes.push(None, index(7))), (1, 2));
         assert!(!writes.is_durable(1));
         assert!(writes.confirm(1));
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn two_syncs_in_a_row_stall_if_an_append_that_waits_for_both_would_time_out() {
         let stalls = |first, second, is_back_to_back| {
-            let mut writes = PendingSyncs::new(index(0));
+            let mut writes = UnsyncedAppends::new(index(0));
             writes.push(None, index(1));
             (0..first).for_each(|_| writes.tick());
             writes.push(None, index(2));
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_late_confirmation_does_not_cover_overwritten_entries() {
-        let mut writes = PendingSyncs::new(index(4));
+        let mut writes = UnsyncedAppends::new(index(4));
         writes.push(None, index(9));
         writes.push(Some(index(6)), index(9));
         assert_eq!(writes.durable(), index(4));
