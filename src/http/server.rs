@@ -328,7 +328,7 @@ impl Server {
         #[cfg_attr(not(feature = "tls"), allow(unused_mut))]
         let mut finders = vec![store.engine().problem_finder(move || super::auth::guest_warning(&checked))];
         #[cfg(feature = "tls")]
-        for tls in info.tls.iter().cloned() {
+        for tls in info.tls.clone() {
             finders.push(store.engine().problem_finder(move || tls.certificate_problem()));
         }
         ApiRouter::new(ApiContext::new(store, info, limits, finders), cors, hosts)

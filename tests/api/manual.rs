@@ -65,6 +65,24 @@ fn named_sources_and_tests_exist() {
     }
 }
 
+/// Checks each "`Type::function` in `file`".
+#[test]
+fn the_path_of_a_write_names_real_functions() {
+    let page = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
+    let parts: Vec<_> = page.split('`').collect();
+    let calls: Vec<_> =
+        parts.windows(3).filter(|parts| parts[1] == " in " && parts[0].contains("::")).collect();
+    assert!(calls.len() >= 10, "{calls:?}");
+    for call in calls {
+        let (owner, function) = call[0].split_once("::").unwrap();
+        let code = fs::read_to_string(root().join("src").join(call[2])).unwrap();
+        assert!(
+            code.contains(&format!("impl {owner} ")) && code.contains(&format!("fn {function}(")),
+            "{call:?}"
+        );
+    }
+}
+
 /// rustdoc hides lines that begin with `# `. GitHub and crates.io show them, and they do not compile.
 #[test]
 fn examples_can_be_copied() {
