@@ -117,14 +117,17 @@ impl CommandContext {
         }
 
         let Some(Credentials { user, password }) = self.user()? else { return Ok(()) };
-        if self.credentials_in_variables(&self.endpoints()?).is_some() {
+        let both = format!("{user}:{}", password.0);
+        if variable("ETCDCTL_USER").as_ref() == Some(&both)
+            || variable("ETCDCTL_PASSWORD").as_ref() == Some(&password.0)
+        {
             command.env_remove("ETCDCTL_USER").env_remove("ETCDCTL_PASSWORD");
         }
         if !with_password {
             return Ok(());
         }
         if variable("ETCDCTL_API").is_some_and(|version| version == "2") {
-            command.env("ETCDCTL_USERNAME", format!("{user}:{}", password.0));
+            command.env("ETCDCTL_USERNAME", both);
             return Ok(());
         }
 

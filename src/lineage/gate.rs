@@ -217,8 +217,8 @@ impl Gate {
                 // Let the request of a removed member through even if its log is behind, because Raft's
                 // answer tells it of its removal.
                 let is_removed = replica.raft().is_removed(*from);
-                // Raft would vote for this log, although it ends before entries that this member has applied. That takes an
-                // old copy of a disk. Such a leader would be refused, and be elected again and again.
+                // Raft would vote for this log, although it ends before entries that this member has applied. It can win
+                // only with old copies of disks, and would then be refused and elected again and again.
                 let would_be_refused = *last > replica.raft().last() && last.index < replica.applied().index;
                 peer.is_admitted
                     && (is_removed || !would_be_refused && !self.would_lose_entries(replica.raft(), *last))

@@ -42,6 +42,10 @@ fn a_backup_is_replaced_only_by_one_that_continues_its_data() {
     assert!(code == 0 && err.contains("the data of another store") && err.contains(text(&kept)), "{err}");
     assert!(text(&kept).starts_with(text(&file)));
     assert_eq!(fs::read(kept).unwrap(), only_good_one);
+
+    fs::write(&file, "something else").unwrap();
+    assert!(save(&empty).2.contains("is not a backup that can be read"));
+    assert_eq!(names(scratch.path()).len(), 3);
 }
 
 #[test]

@@ -21,7 +21,10 @@ pub(crate) fn adapt_variables(command: &mut Command, words: &[OsString]) {
     }
     command.env_remove("ETCDCTL_USERNAME");
     if has_flag(words, "--user") {
-        command.env_remove("ETCDCTL_USER").env_remove("ETCDCTL_PASSWORD");
+        command.env_remove("ETCDCTL_USER");
+    }
+    if has_flag(words, "--user") || has_flag(words, "--password") {
+        command.env_remove("ETCDCTL_PASSWORD");
     }
 }
 

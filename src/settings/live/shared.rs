@@ -274,7 +274,7 @@ impl SharedSettings {
         let is_active = stored.is_same(&self.current.info().node);
         if is_active
             && FieldRecord::read(&stored).is_none()
-            && first_values.past().is_certain
+            && first_values.past().may_store
             && let Some(plan) = self.reader.plan_first_values(&stored)
             && let Ok(Some(transaction)) = plan.transaction(store, &self.dir, &view)
         {

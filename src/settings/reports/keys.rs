@@ -44,6 +44,9 @@ const TRACES_MAX: usize = 10_000;
 /// The wildcard in a key pattern. It matches any entry of a map or list, as in `/app/users/*/password`.
 pub(crate) const ANY: &str = "*";
 
+/// The origin of a first value that is not stored.
+pub(crate) const FIRST_VALUE: &str = "first-value";
+
 /// Describes how one replica's settings type uses the keys of its directory.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct KeyReport {
@@ -237,7 +240,7 @@ impl<'a> KeyWalk<'a> {
         {
             let origin = source.map_or("default", |source| match source.layer() {
                 Layer::Environment => "environment",
-                Layer::Store if self.is_first_value(source.node.key()) => "first-value",
+                Layer::Store if self.is_first_value(source.node.key()) => FIRST_VALUE,
                 Layer::Store => "store",
                 Layer::EnvironmentDefault => "environment-default",
                 Layer::File => "file",

@@ -66,6 +66,24 @@ fn a_directory_that_was_used_without_a_record_gets_only_the_required_fields() {
 }
 
 #[test]
+fn running_settings_write_nothing_into_a_directory_that_is_being_refilled() {
+    #[derive(Serialize, Deserialize)]
+    struct Pool {
+        port: u16,
+        #[serde(default)]
+        hosts: Vec<u8>,
+    }
+    let store = any_store();
+    let pool =
+        store.settings("/app").first_values(Pool { port: 1, hosts: vec![1, 2] }).start().wait().unwrap();
+    store.remove("/app").recursive().send().unwrap();
+    for (key, value) in [("/app/port", 2), ("/app/port", 3), ("/app/hosts/0", 9)] {
+        pool.applied(store.set(key, value).unwrap().index()).wait().unwrap();
+    }
+    assert_eq!(pool.load().hosts, [9]);
+}
+
+#[test]
 fn a_renamed_or_moved_field_is_not_reset() {
     for old_key in ["/app/threads", "/app/pool/workers"] {
         let store = any_store();

@@ -27,6 +27,7 @@ const CASES: &[(&str, &str)] = &[
     ("a\n{% if not log_bin %}\ndisable-log-bin\n{% endif %}\nb\n", "a\ndisable-log-bin\nb\n"),
     ("{{ cores * 2 }} {{ offset + 1 }} {{ mode }} {{ version }}", "8 0 0644 1.10"),
     ("{{ hostname.split('.')[0].upper() }} {{ other | default('none') }}", "DB none"),
+    ("{{ env | default('prod') }} {{ 'set' if list is defined else 'unset' }}", "prod unset"),
     ("{% if hostname.endswith('.org') and other is not defined %}yes{% endif %}", "yes"),
     ("{% for rule in extra %}{{ rule }}{% else %}empty{% endfor %} {{ (extra + [1]) | length }}", "empty 1"),
     ("{% for name, value in options.items() %}{{ name }}{% endfor %}{{ options.get('a', 5) }}", "5"),

@@ -18,6 +18,7 @@ fn only_a_nested_wrapper_gets_the_password_unless_a_flag_passes_it() {
         "spinney -u hunter2:hunter2",
         "ETCDCTL_USERNAME=hunter2:hunter2 spinney ",
         "ETCDCTL_USER=hunter2:hunter2 spinney ",
+        "ETCDCTL_USER=hunter2:hunter2 ETCDCTL_USERNAME=hunter2:hunter2 spinney ",
         "ETCDCTL_USER=hunter2 ETCDCTL_PASSWORD=hunter2 spinney ",
         &format!("ETCDCTL_ENDPOINTS={url} spinney "),
     ] {

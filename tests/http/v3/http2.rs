@@ -230,7 +230,7 @@ fn a_watcher_that_stops_reading_loses_only_its_stream() {
     store.set("/large", "x".repeat(500_000)).unwrap();
     assert!(connection.until(RESET).is_some());
 
-    connection.send(WINDOW_UPDATE, 0, 0, &65_535_u32.to_be_bytes());
+    connection.send(WINDOW_UPDATE, 0, 0, &[0, 0, 0xff, 0xff]);
     std::thread::sleep(Duration::from_millis(2_500));
     connection.request(3, "GET", "test", "/version");
     assert!(connection.body().contains("etcdserver"));

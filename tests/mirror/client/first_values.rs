@@ -7,7 +7,14 @@ use spinney::{Origin, Store};
 
 use super::Member;
 use super::bad_input::{PASSWORD, member_with_users};
-use crate::support::directory;
+use crate::support::{directory, wait_until};
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Server {
+    port: u16,
+    #[serde(default)]
+    tls: bool,
+}
 
 /// Starts three settings below `dir` on a mirror that cannot write. Only `port` exists, with the value 80.
 fn assert_starts_without_writing(mirror: &Store, dir: &str) {
@@ -45,12 +52,6 @@ fn a_mirror_writes_first_values_only_if_it_has_the_right() {
     assert_eq!(all.load()["port"], 80);
 
     // Its own first run must not make the second one take the absence of a key for a choice.
-    #[derive(serde::Serialize, serde::Deserialize)]
-    struct Server {
-        port: u16,
-        #[serde(default)]
-        tls: bool,
-    }
     for _ in 0..2 {
         let server =
             reader.settings("/public").first_values(Server { port: 1, tls: true }).start().wait().unwrap();
@@ -62,6 +63,27 @@ fn a_mirror_writes_first_values_only_if_it_has_the_right() {
     let limits = BTreeMap::from([("free".to_owned(), 100)]);
     writer.settings("/app").first_values(limits).start().wait().unwrap();
     assert_eq!(member.store.get("/app/free").unwrap().parse(), Some(100));
+}
+
+#[test]
+fn the_first_values_of_a_reader_outlast_a_typo_and_the_start_of_a_writer() {
+    let member = member_with_users();
+    member.store.set("/public/port", 80).unwrap();
+    let start = |store: &Store| {
+        store.settings("/public").first_values(Server { port: 1, tls: true }).start().wait().unwrap()
+    };
+    let (reader, restarted) = (member.mirror("/public"), member.mirror("/public"));
+    let _running = start(&reader);
+    wait_until("the member has stored the report", || member.store.get("/_spinney/applied").is_ok());
+
+    member.store.set("/public/port", "eighty").unwrap();
+    let during_typo = start(&restarted);
+    assert!(during_typo.problem().is_some() && during_typo.load().tls);
+
+    member.store.set("/public/port", 81).unwrap();
+    let writer = member.connector().user("root", "secret").mirror("/public").connect().unwrap();
+    assert!(start(&writer).load().tls);
+    assert_eq!(member.store.get("/public/tls").unwrap().text(), Some("true"));
 }
 
 #[test]

@@ -91,26 +91,30 @@ fn finish(mut file: NamedTempFile, target: &Path, directory: &Path) -> Result<Ba
 /// Renames the backup at `target` if the `new` one does not continue its data. After the loss of all disks, for example, a
 /// nightly job would otherwise replace the only good backup with that of an empty store.
 fn keep_unless_continued(target: &Path, new: &BackupInfo, lineage: &Lineage) -> io::Result<()> {
-    let Ok(file) = File::open(target) else { return Ok(()) };
-    let Ok((summary, old_lineage)) = verify_backup(BufReader::new(file)) else { return Ok(()) };
-    let old = BackupInfo::from(summary);
-    let what = match lineage.relation_to(&old_lineage) {
-        Relation::Stranger => "the data of another store",
-        _ if new.index < old.index => "newer data than the server has",
-        _ => return Ok(()),
+    if !fs::metadata(target).is_ok_and(|metadata| metadata.len() > 0) {
+        return Ok(());
+    }
+    let old = File::open(target).ok().and_then(|file| verify_backup(BufReader::new(file)).ok());
+    let (what, time) = match old {
+        None => ("is not a backup that can be read".to_owned(), new.time),
+        Some((summary, old_lineage)) => {
+            let old = BackupInfo::from(summary);
+            let what = match lineage.relation_to(&old_lineage) {
+                Relation::Same | Relation::Unknown if new.index >= old.index => return Ok(()),
+                Relation::Same | Relation::Unknown => "newer data than the server",
+                Relation::Stranger => "the data of another store",
+                _ => "data from the other side of a restore or a recovery",
+            };
+            (format!("has {what} ({})", count(old.files, "key", "keys")), old.time)
+        }
     };
 
     let mut kept = target.as_os_str().to_owned();
-    kept.push(format!(".{}", old.time).replace(':', ""));
+    kept.push(format!(".{time}").replace(':', ""));
     fs::rename(target, &kept)?;
-    let keys = count(old.files, "key", "keys");
     // Continue if stderr is closed.
-    let _ = writeln!(
-        io::stderr(),
-        "warning: {} had {what} ({keys}), and is kept as {}",
-        target.display(),
-        kept.display()
-    );
+    let _ =
+        writeln!(io::stderr(), "warning: {} {what}, so it is kept as {}", target.display(), kept.display());
     Ok(())
 }
 

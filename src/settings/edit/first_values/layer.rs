@@ -17,15 +17,15 @@ pub(crate) struct Past {
     /// Whether the record was deleted or damaged, alone or with its directory. That may have been an accident, which
     /// must not reset the settings. So first values then only take the place of the type's defaults.
     pub(crate) is_lost: bool,
-    /// Whether `record` was worked out with a leader, so that it may be stored.
-    pub(crate) is_certain: bool,
+    /// Whether running settings may store `record` and the first values. If not, that is left to the next start.
+    pub(crate) may_store: bool,
     /// The index at which the directory was created, once it has been seen.
     pub(crate) created: Option<Index>,
 }
 
 impl Past {
     pub(crate) fn lost() -> Self {
-        Self { record: FieldRecord::unknown(), is_lost: true, is_certain: true, created: None }
+        Self { record: FieldRecord::unknown(), is_lost: true, may_store: true, created: None }
     }
 }
 
@@ -47,7 +47,8 @@ impl FirstValues {
             record.is_reconstructed = true;
             *past = Past { record, ..Past::lost() };
         } else if past.created.is_some_and(|created| created != stored.created()) {
-            *past = Past { is_certain: past.is_certain, ..Past::lost() };
+            // Somebody may still be filling the new directory.
+            *past = Past { may_store: false, ..Past::lost() };
         }
         if !directory::is_missing(stored) {
             past.created = Some(stored.created());

@@ -31,11 +31,6 @@ impl StartSearch<'_> {
             let view = self.store.view();
             self.find_out_past(own_record, first, &view).await?;
             let Err(error) = self.write_first_values(&view).await else { break };
-            if matches!(error.root_cause(), Error::Unauthorized { .. } | Error::ReadOnly { .. }) {
-                // Such a process leaves no record, so it must not take its own earlier runs for those of version 0.4.
-                let past = first.past();
-                first.set_past(Past { record: FieldRecord::unknown(), is_certain: false, ..past });
-            }
             if !matches!(error, Error::CompareFailed { .. } | Error::NotUpgraded { .. })
                 || self.store.latest().await.is_err()
             {
@@ -43,6 +38,12 @@ impl StartSearch<'_> {
             }
         }
 
+        // Only a stored record withholds first values. A process that cannot write one would otherwise take its own earlier
+        // runs for those of version 0.4.
+        let past = first.past();
+        if past.record.is_inherited() {
+            first.set_past(Past { record: FieldRecord::unknown(), may_store: false, ..past });
+        }
         first.observe(&self.current_content().0);
         self.run(own_record).await.map_err(|error| self.with_way_out(error, first))
     }
@@ -62,7 +63,7 @@ impl StartSearch<'_> {
                 self.cached.iter().for_each(|(_, content)| first.observe(content));
             } else if !self.has_lost_record(own_record, &stored).await? {
                 let record = self.reconstruct_record(first, &stored, view).await?;
-                first.set_past(Past { record, is_certain: true, ..Past::default() });
+                first.set_past(Past { record, may_store: true, ..Past::default() });
             }
         }
         first.observe(&stored);

@@ -2,13 +2,20 @@
 //! cannot read the current ones.
 
 use super::plan::{Starter, plan};
+use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::{FallbackPlan, FallbackQuestion, SavedState};
 use crate::base::node::Node;
 use crate::settings::reports::fleet::timeline::Timeline;
 use crate::settings::reports::fleet::{Fleet, copies};
+use crate::settings::reports::keys::{FIRST_VALUE, KeyReport};
 use crate::settings::reports::record::{self, StoredRecord};
+use crate::settings::reports::summary::Summary;
 use crate::store::Store;
+
+/// The reason in a question that asks only whether a directory was used without first values. Any plan answers that by its
+/// floor, so members of earlier versions need not know it.
+pub(super) const QUESTION_OF_USE: &str = "was this directory used?";
 
 /// Tells a mirror that cannot read its current settings which earlier versions of the settings directory it
 /// may start with.
@@ -27,6 +34,10 @@ pub(super) fn read_plan(
     starter: Starter,
     own_record: Option<&str>,
 ) -> FallbackPlan {
+    if question.problem.reason == QUESTION_OF_USE && uses_first_values(store, &question.directory) {
+        return FallbackPlan { floor: Some(Index::default()), awaits_reports: false, candidates: Vec::new() };
+    }
+
     // Mirrors' status reports wait in this member's memory before they are written to the store. Look in
     // memory first and in the store second. In the opposite order, a report written between the two steps
     // would be missed by both.
@@ -40,6 +51,16 @@ pub(super) fn read_plan(
     let mut plan = plan_with(store, question, starter, &fleet);
     plan.awaits_reports |= is_pending;
     plan
+}
+
+/// Whether a replica has reported that it reads a first value of `dir` from memory.
+fn uses_first_values(store: &Store, dir: &Key) -> bool {
+    let has_one = |bytes: &[u8]| {
+        KeyReport::decode_all(bytes).any(|report| report.origins.values().any(|origin| origin == FIRST_VALUE))
+    };
+    let summaries = Summary::read_all(store, dir);
+    summaries.iter().flat_map(|(_, summary)| &summary.keys).any(|(_, bytes)| has_one(bytes))
+        || record::read_all(store, dir).iter().any(|stored| has_one(stored.record.keys()))
 }
 
 /// Lists the earlier versions of the settings that a process may start with when the current ones are

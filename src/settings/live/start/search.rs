@@ -89,19 +89,19 @@ impl StartSearch<'_> {
         }
     }
 
-    /// Whether any replica has run with this directory since it was `created`, even one that has stopped. `index` is the
-    /// store's index.
+    /// Whether any replica has run with this directory since it was `created`, even one that has stopped, and without
+    /// first values. `index` is the store's index.
     pub(super) async fn was_used(&self, index: Index, created: Index) -> Result<bool, Error> {
-        // Every plan contains the floor, whatever the problem is.
-        let problem = Problem { key: self.dir.clone(), index, reason: String::new() };
+        let problem = Problem { key: self.dir.clone(), index, reason: on_member::QUESTION_OF_USE.to_owned() };
         let question = FallbackQuestion { directory: self.dir.clone(), problem, cached: Vec::new() };
         let shows_use = |plan: FallbackPlan| plan.floor >= Some(created) || plan.awaits_reports;
 
         #[cfg(feature = "connect")]
         if let Some(mirror) = self.store.engine().mirror() {
             return match mirror.fallback_plan(question).await {
+                Ok(plan) if plan.floor.is_some() => Ok(shows_use(plan)),
                 Ok(plan) => {
-                    Ok(shows_use(plan) || self.cached.iter().any(|(cached, _)| cached.active >= created))
+                    Ok(plan.awaits_reports || self.cached.iter().any(|(cached, _)| cached.active >= created))
                 }
                 // A member of version 0.3 forgets the mirrors that have stopped.
                 Err(Error::NotUpgraded { .. }) => Ok(true),

@@ -40,6 +40,11 @@ pub(super) struct Template {
     variables: Option<String>,
 }
 
+/// Whether `name` is followed by an opening parenthesis anywhere in `source`.
+fn is_called(name: &str, source: &str) -> bool {
+    source.split(name).skip(1).any(|rest| rest.trim_start().starts_with('('))
+}
+
 impl Template {
     pub(super) fn load(path: &Path, variables: Option<&str>) -> Result<Self, CommandFailure> {
         let name = path.display().to_string();
@@ -75,7 +80,8 @@ impl Template {
         let (name, template) = self.environment.templates().next().expect("`compile` has added one");
         let mut context: BTreeMap<_, _> = functions::all(keys).collect();
         if let Some(directory) = &self.variables {
-            // A variable hides a function, because names such as `env` and `hostname` are common.
+            // Names such as `env` and `hostname` are common for variables, which may also be missing.
+            context.retain(|name, _| is_called(&name.to_string(), template.source()));
             context.extend(variables::read(keys, directory).map_err(|error| failure(name, &error))?);
         }
         template.render(Value::from_pairs(context)).map_err(|error| failure(name, &error))
