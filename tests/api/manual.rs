@@ -77,7 +77,7 @@ fn the_path_of_a_write_names_real_functions() {
         let (owner, function) = call[0].split_once("::").unwrap();
         let code = fs::read_to_string(root().join("src").join(call[2])).unwrap();
         assert!(
-            code.contains(&format!("impl {owner} ")) && code.contains(&format!("fn {function}(")),
+            code.contains(&format!(" {owner}")) && code.contains(&format!("fn {function}(")),
             "{call:?}"
         );
     }

@@ -1,8 +1,9 @@
 //! A seeded simulation of what operators do to a cluster, under a supervisor that restarts whatever exits.
 //!
 //! Each machine runs the member that we ship, from its options to closing its directory. Only the clocks, the disks,
-//! the threads and the sockets are simulated. A world is `world`, one of its programs is `process`, and the network is
-//! `sockets` and `wires`. What happens to it is in `actions`, `mistakes`, `procedures` and `outages`.
+//! the threads and the sockets are simulated. The module `world` has the machines, `process` the program on
+//! one of them, and `sockets` and `wires` the network. What happens to them is in
+//! `actions`, `mistakes`, `procedures` and `outages`.
 //!
 //! `truth` records where the data of each directory came from. `checks` judges each step by that, and `settling` the
 //! state after the faults. The rules are:

@@ -9,8 +9,10 @@
 //!
 //!   faults ─► heal ─► recovery within a limit ─► faults that last (liveness) ─► heal ─► final checks
 //! ```
-//! One seed in eight runs a standalone store, with or without deferred syncs. Every fourth seed enables etcd's v3 API, and mixes its commands with the others. These seeds also register
-//! services, and `grace_laws` checks what outages do to registrations and leases.
+//! One seed in eight runs the replica of a standalone store, with or without deferred syncs.
+//!
+//! Every fourth seed enables etcd's v3 API, mixes its commands with the others, and registers services. `grace_laws`
+//! checks what outages do to those registrations and leases.
 //!
 //! There is one thread, and one clock that jumps from event to event. All random numbers come from the seed,
 //! so a seed that fails does so every time. [`run`] runs one seed, and [`shrink`] finds the faults that it
