@@ -199,7 +199,7 @@ impl Store {
 
     /// Rebuilds the node at `key` as it was after the change `index`, by undoing all later changes on a copy
     /// of the tree. Uses only local data.
-    fn earlier(&self, key: &Key, index: Index) -> Result<EarlierNode, Error> {
+    pub(crate) fn earlier(&self, key: &Key, index: Index) -> Result<EarlierNode, Error> {
         self.engine().check_mirrored(key)?;
         let (view, recorded) = self.view_with_history(Index::new(index.get().saturating_add(1)));
         if index > view.index() {

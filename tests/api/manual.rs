@@ -76,10 +76,7 @@ fn the_path_of_a_write_names_real_functions() {
     for call in calls {
         let (owner, function) = call[0].split_once("::").unwrap();
         let code = fs::read_to_string(root().join("src").join(call[2])).unwrap();
-        assert!(
-            code.contains(&format!(" {owner}")) && code.contains(&format!("fn {function}(")),
-            "{call:?}"
-        );
+        assert!(code.contains(&format!(" {owner}")) && code.contains(&format!("fn {function}(")), "{call:?}");
     }
 }
 

@@ -105,7 +105,7 @@ fn restorable_index(store: &Store, dir: &Key, active: Index) -> Option<Index> {
     if active < timeline.last_earlier_write {
         return None;
     }
-    timeline.next_change(active).map(|edit| edit.previous)
+    timeline.next_edit(active).map(|edit| edit.previous)
 }
 
 /// The range of changes that a client has written, and for which it asks whether the running programs have

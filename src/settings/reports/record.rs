@@ -111,9 +111,23 @@ impl Record {
 
     /// Rebuilds the settings directory `dir` from the values that a member saved in this status record. The
     /// record omits values that may be secret, so they are taken from the store's history, or else from its
-    /// current content. A key that is in neither is left out.
-    pub(crate) fn node(mut self, store: &Store, dir: &Key) -> Node {
-        let contents = [store.get_at(dir, self.index).ok().flatten(), store.get(dir).ok()];
+    /// current content. A key that is in neither is left out, because somebody has deleted it.
+    ///
+    /// Returns `None` if a value that the member has read went away with the whole directory, which is no such choice.
+    pub(crate) fn node(mut self, store: &Store, dir: &Key) -> Option<Node> {
+        let current = store.get(dir).ok().filter(|node| !node.is_dir() || node.created() <= self.index);
+        let contents = [store.get_at(dir, self.index).ok().flatten(), current];
+        let is_redacted =
+            |value: &Option<Value>| value.as_ref().is_some_and(|value| *value.0 == *REDACTED.as_bytes());
+        if contents.iter().all(Option::is_none)
+            && let Some(report) = KeyReport::decode_all(self.keys()).next()
+        {
+            let was_read = |key| report.origins.get(key).is_some_and(|origin| origin == "store");
+            if self.values.iter().any(|(key, value)| is_redacted(value) && was_read(key)) {
+                return None;
+            }
+        }
+
         let value_of = |key: &Key| {
             let path = key::below(key, dir).unwrap_or_default();
             let mut nodes = contents.iter().flatten().filter_map(|content| content.descendant(path));
@@ -121,13 +135,13 @@ impl Record {
         };
 
         self.values.retain_mut(|(key, value)| {
-            let is_redacted = value.as_ref().is_some_and(|value| *value.0 == *REDACTED.as_bytes());
-            if is_redacted {
-                *value = value_of(key);
+            if !is_redacted(value) {
+                return true;
             }
-            !is_redacted || value.is_some()
+            *value = value_of(key);
+            value.is_some()
         });
-        directory::build(dir, self.values, self.index)
+        Some(directory::build(dir, self.values, self.index))
     }
 
     /// Returns this status record, marked to say that the program which wrote it has stopped using the

@@ -90,5 +90,5 @@ pub(crate) fn load_saved(store: &Store, dir: &Key, saved: &SavedState) -> Option
     if record.index != saved.index || !record.has_values() {
         return None;
     }
-    Some(record.node(store, dir))
+    record.node(store, dir)
 }

@@ -158,14 +158,20 @@ fn states_down_to(
 fn is_in_use(index: Index, question: &FallbackQuestion, fleet: &Fleet, timeline: &Timeline) -> bool {
     let recorded = fleet.saved.iter().filter(|saved| saved.record.is_some()).map(|saved| saved.index);
     let kept = question.cached.iter().filter(|cached| cached.refusal().is_some()).map(|cached| cached.active);
-    let state = timeline.state_number(index);
-    is_running_with(index, fleet, timeline)
-        || recorded.chain(kept).any(|used| timeline.state_number(used) == state)
+    let running = fleet.groups_that_are(&[Presence::Running]).map(|group| group.standing.active);
+    running
+        .chain(recorded)
+        .chain(kept)
+        .any(|used| timeline.state_number(used) == timeline.state_number(index))
 }
 
+/// Whether a running replica is known to use the state at `index`.
 fn is_running_with(index: Index, fleet: &Fleet, timeline: &Timeline) -> bool {
-    let mut running = fleet.groups_that_are(&[Presence::Running]);
-    running.any(|group| timeline.state_number(group.standing.active) == timeline.state_number(index))
+    // All states that the timeline has forgotten have the number 0.
+    let state = timeline.state_number(index);
+    let is_same = |active| active == index || state != 0 && timeline.state_number(active) == state;
+    fleet.copies_in_use.contains(&index)
+        || fleet.groups_that_are(&[Presence::Running]).any(|group| is_same(group.standing.active))
 }
 
 /// Lists the earlier versions of the settings that a mirror may start with when the current ones are invalid

@@ -52,6 +52,8 @@ pub(crate) struct Fleet {
     pub(crate) saved: Vec<SavedState>,
     /// Those of `saved` in which the directory had no keys.
     pub(crate) empty: Vec<SavedState>,
+    /// The last index of each copy with which a replica runs.
+    pub(crate) copies_in_use: Vec<Index>,
     /// True if, for some mirrors, it is unknown which edit they have applied and whether they validate
     /// writes. This happens if their member runs version 0.3, or if its mirrors have more distinct statuses
     /// than fit into its report.
@@ -118,9 +120,8 @@ impl Fleet {
     ) -> Self {
         let mut fleet =
             Self { mark: mark::read(view, dir), are_marks_full: mark::are_full(view), ..Self::default() };
-        for copy in copies::list(view, dir) {
-            fleet.saved.push(SavedState { index: copy.until, record: None });
-        }
+        let copies = copies::list(view, dir);
+        fleet.saved.extend(copies.iter().map(|copy| SavedState { index: copy.until, record: None }));
 
         for node in view.list(record::directory_of(dir)).unwrap_or_default() {
             if let Some(stored) = StoredRecord::decode(&node) {
@@ -135,7 +136,13 @@ impl Fleet {
         // Ignore processes that claim to have applied settings at an index that the store has not reached.
         // Such claims can exist because a member of version 0.3 stores whatever index a mirror sends.
         fleet.groups.retain(|(_, group)| group.standing.active <= view.index());
+        fleet.copies_in_use =
+            copies.iter().filter(|copy| fleet.runs_with(**copy)).map(|copy| copy.until).collect();
         fleet
+    }
+
+    fn runs_with(&self, copy: copies::Period) -> bool {
+        self.groups_that_are(&[Presence::Running]).any(|group| copy.contains(group.standing.active))
     }
 
     fn add_member(&mut self, presence: Presence, StoredRecord { node, record, .. }: StoredRecord) {
@@ -192,9 +199,7 @@ impl Fleet {
             // Keep this copy of earlier settings only for processes that are running. A dead member's status
             // record stays forever, and would otherwise keep the copy, with its old secrets, on disk forever
             // too.
-            let mut groups = self.groups_that_are(&[Presence::Running]);
-            let is_kept = groups.any(|group| copy.contains(group.standing.active));
-            if floor > copy.until && !is_kept {
+            if floor > copy.until && !self.runs_with(copy) {
                 copies::discard(store, dir, copy.until);
             }
         }

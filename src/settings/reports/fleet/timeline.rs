@@ -123,7 +123,11 @@ impl Timeline {
         let edits = group_into_edits(&Vec::from_iter(changes.into_values()));
 
         let current = view.root().descendant(dir);
-        let last_earlier_write = last_write_until(known_since, current, &edits);
+        // The change that deletes a directory does not contain the nodes below it.
+        let mut changes = edits.iter().flat_map(|edit| &edit.changes);
+        let has_lost_nodes = changes.any(|change| change.action.is_removal() && change.node.is_dir());
+        let earlier = if has_lost_nodes { store.earlier(dir, known_since).ok().flatten() } else { None };
+        let last_earlier_write = last_write_until(known_since, earlier.as_ref().or(current), &edits);
         Self { known_since, last_earlier_write, created: last_creation(dir, current, &edits), edits }
     }
 
@@ -155,11 +159,11 @@ impl Timeline {
         if index < self.known_since {
             return Some(index);
         }
-        self.next_change(index).map(|edit| edit.previous.max(index))
+        self.next_edit(index).map(|edit| edit.previous.max(index))
     }
 
     /// Returns the first known edit after `index`.
-    pub(crate) fn next_change(&self, index: Index) -> Option<&DirectoryEdit> {
+    pub(crate) fn next_edit(&self, index: Index) -> Option<&DirectoryEdit> {
         self.edits.get(self.edits_until(index))
     }
 
@@ -173,9 +177,11 @@ fn last_creation(dir: &Key, current: Option<&Node>, edits: &[DirectoryEdit]) -> 
     if let Some(current) = current.filter(|current| current.is_dir()) {
         return current.created();
     }
-    // A file is created by each `set`, and a deleted directory has left no node.
+    // A file is created by each `set`, and a deleted directory is left only in its deletion.
     let pair = edits.windows(2).rfind(|pair| pair[0].deletes(dir) && !pair[1].deletes(dir));
-    pair.map(|pair| pair[1].index).unwrap_or_default()
+    let replaced = edits.iter().flat_map(|edit| &edit.changes).filter_map(|change| change.prev_node.as_ref());
+    let deleted = replaced.filter(|node| node.is_dir() && dir.is_within(node.key()));
+    deleted.map(Node::created).chain(pair.map(|pair| pair[1].index)).max().unwrap_or_default()
 }
 
 /// Returns a filter for the changes that affect the settings in `dir`: all changes at or below it, except to
@@ -203,8 +209,8 @@ fn complete_since(history: &UndoableHistory) -> Index {
 /// Groups changes into one edit per transaction. Each change is paired with the index of its edit, or with
 /// `None` if the edit log does not contain it.
 fn group_into_edits(changes: &[(Arc<Change>, Option<Index>)]) -> Vec<DirectoryEdit> {
-    let groups = changes.chunk_by(|(one, one_edit), (next, next_change)| match (one_edit, next_change) {
-        (Some(one_edit), Some(next_change)) => one_edit == next_change,
+    let groups = changes.chunk_by(|(one, one_edit), (next, next_edit)| match (one_edit, next_edit) {
+        (Some(one_edit), Some(next_edit)) => one_edit == next_edit,
         // The watch history does not record where a transaction ends, so group by timestamp. This may merge
         // two writes from the same millisecond, but it never splits a transaction, which would produce a
         // state that never existed.

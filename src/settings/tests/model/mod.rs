@@ -70,6 +70,27 @@ const SITUATIONS: &[&str] = &[
 /// Number of seeds that have to reach all [`SITUATIONS`].
 const SEEDS_FOR_ALL_SITUATIONS: u64 = 15;
 
+/// Returns the situations that the run has reached.
+fn run_seed(seed: u64, programs: &Programs) -> BTreeSet<&'static str> {
+    let mut world = World::new(seed, programs);
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        run(&mut world);
+        first_values::run(&mut world);
+    }));
+    assert!(result.is_ok(), "{}\nrepeat it with SPINNEY_SEED={seed} SPINNEY_SEEDS=1", world.log.join("\n"));
+    world.reached
+}
+
+/// In these seeds, a directory is deleted after the history has forgotten how it came about.
+#[test]
+#[ignore = "long"]
+fn rare_deletions_keep_the_invariants() {
+    let programs = Programs::new();
+    for seed in [1_250_404, 1_251_067, 1_252_010] {
+        run_seed(seed, &programs);
+    }
+}
+
 fn a_fleet_keeps_the_invariants(default_seeds: u64) {
     let variable = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let first = variable("SPINNEY_SEED").unwrap_or(0);
@@ -78,17 +99,7 @@ fn a_fleet_keeps_the_invariants(default_seeds: u64) {
     let programs = Programs::new();
     let mut reached = BTreeSet::new();
     for seed in first..first + seeds {
-        let mut world = World::new(seed, &programs);
-        let result = catch_unwind(AssertUnwindSafe(|| {
-            run(&mut world);
-            first_values::run(&mut world);
-        }));
-        assert!(
-            result.is_ok(),
-            "{}\nrepeat it with SPINNEY_SEED={seed} SPINNEY_SEEDS=1",
-            world.log.join("\n")
-        );
-        reached.extend(world.reached);
+        reached.extend(run_seed(seed, &programs));
     }
     if seeds >= SEEDS_FOR_ALL_SITUATIONS {
         let missed: Vec<_> = SITUATIONS.iter().filter(|situation| !reached.contains(**situation)).collect();
