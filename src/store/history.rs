@@ -197,9 +197,14 @@ impl Store {
         found.map(|earlier| earlier.node)
     }
 
+    /// Like [`Store::node_at`], but never asks a member. Returns `None` as well if the history is too short.
+    pub(crate) fn local_node_at(&self, key: &Key, index: Index) -> Option<Node> {
+        self.earlier(key, index).ok()?.node
+    }
+
     /// Rebuilds the node at `key` as it was after the change `index`, by undoing all later changes on a copy
     /// of the tree. Uses only local data.
-    pub(crate) fn earlier(&self, key: &Key, index: Index) -> Result<EarlierNode, Error> {
+    fn earlier(&self, key: &Key, index: Index) -> Result<EarlierNode, Error> {
         self.engine().check_mirrored(key)?;
         let (view, recorded) = self.view_with_history(Index::new(index.get().saturating_add(1)));
         if index > view.index() {

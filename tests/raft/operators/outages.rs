@@ -105,6 +105,10 @@ impl World {
         let healthy = self.ask_for_health(members);
         // A member is right to call itself healthy if the next write succeeds.
         self.keep_writing(&healthy, HEALTH_READ_TICKS);
+        if !healthy.iter().all(|at| self.has_written_since(*at, began)) {
+            // On slow disks, those writes are still under way.
+            self.pass(HEALTH_TICKS);
+        }
 
         let (writers, failing): (Vec<_>, Vec<_>) =
             members.iter().partition(|at| self.has_written_since(**at, began));

@@ -74,6 +74,10 @@ fn floor(question: &FallbackQuestion, fleet: &Fleet, timeline: &Timeline) -> Opt
     // This starting process finds the current settings invalid, and no other process is known to refuse them
     // for the same reason. So it may fall back only as far as the newest settings that any process has ever
     // applied.
+    newest_applied(question, fleet)
+}
+
+fn newest_applied(question: &FallbackQuestion, fleet: &Fleet) -> Option<Index> {
     let cached = question.cached.iter().map(|standing| standing.active);
     fleet.applied_indexes().chain(cached).max()
 }
@@ -127,12 +131,12 @@ fn states_down_to(
     }
 
     // A directory that was made again may belong to somebody else, so the values of the deleted one stay out of reach
-    // unless they are still in use. The same goes for a deleted directory that nobody has used. A mirror checks its
-    // cache itself, because only it knows the content.
+    // unless they are still in use. The same goes for a deleted directory that nobody has used. While the directory
+    // exists, a mirror checks its cache itself, because only it knows whether that is empty.
     let is_deleted = timeline.edits.last().is_some_and(|edit| edit.deletes(&question.directory));
-    let is_unused = is_deleted && floor < timeline.created;
+    let is_unused = is_deleted && newest_applied(question, fleet) < Some(timeline.created);
     states.retain(|(index, source)| match source {
-        StateSource::Cache(_) => true,
+        StateSource::Cache(_) if !is_deleted => true,
         StateSource::Saved(saved) if fleet.empty.contains(saved) => true,
         _ => *index >= timeline.created && !is_unused || is_running_with(*index, fleet, timeline),
     });

@@ -126,7 +126,7 @@ impl Timeline {
         // The change that deletes a directory does not contain the nodes below it.
         let mut changes = edits.iter().flat_map(|edit| &edit.changes);
         let has_lost_nodes = changes.any(|change| change.action.is_removal() && change.node.is_dir());
-        let earlier = if has_lost_nodes { store.earlier(dir, known_since).ok().flatten() } else { None };
+        let earlier = if has_lost_nodes { store.local_node_at(dir, known_since) } else { None };
         let last_earlier_write = last_write_until(known_since, earlier.as_ref().or(current), &edits);
         Self { known_since, last_earlier_write, created: last_creation(dir, current, &edits), edits }
     }

@@ -81,12 +81,12 @@ fn run_seed(seed: u64, programs: &Programs) -> BTreeSet<&'static str> {
     world.reached
 }
 
-/// In these seeds, a directory is deleted after the history has forgotten how it came about.
+/// In these seeds, a directory is deleted more than once, or after the history has forgotten its beginning.
 #[test]
 #[ignore = "long"]
 fn rare_deletions_keep_the_invariants() {
     let programs = Programs::new();
-    for seed in [1_250_404, 1_251_067, 1_252_010] {
+    for seed in [1_250_404, 1_251_067, 1_252_010, 1_260_457, 1_260_625] {
         run_seed(seed, &programs);
     }
 }
