@@ -56,6 +56,21 @@ fn a_token_in_use_outlasts_its_lifetime() {
 }
 
 #[test]
+fn a_store_that_stays_open_to_guests_has_a_warning_while_it_is_served() {
+    let (store, running, address) = serve_with(|_| {});
+    manage(address, "users/root", json!({"user": "root", "password": "root"}));
+    assert_eq!(store.status().warnings, [""; 0]);
+
+    manage(address, "enable", json!({}));
+    assert!(store.status().warnings[0].starts_with("anyone can still change all keys"));
+    let metrics = crate::support::http_client::Client::new(address).unwrap().call("GET", "/metrics", None);
+    assert!(metrics.unwrap().text().contains("\nspinney_warnings 1\n"));
+
+    drop(running);
+    crate::support::wait_until("the warning ends", || store.status().warnings.is_empty());
+}
+
+#[test]
 fn a_whole_number_may_have_a_fraction_of_zero() {
     let (_store, _running, address) = serve_with(|_| {});
     let grant = |ttl: f64| Client::json(address).call("lease/grant", json!({"TTL": ttl}));

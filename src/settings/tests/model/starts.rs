@@ -151,12 +151,16 @@ impl World<'_> {
         Some(active)
     }
 
-    /// Whether the store says that a replica other than the `starting` member runs with `state`.
+    /// Whether the store says that a replica other than the `starting` member runs with all values of `state`. That may
+    /// be a later state than the replica's, because the deletion of a key leaves no trace once the history has dropped it.
     fn is_reported_as_running(&self, state: usize, starting: usize) -> bool {
+        let entries = |state: usize| directory::entries(&self.states[state].1);
+        let has_all =
+            |used: usize| used <= state && entries(state).iter().all(|it| entries(used).contains(it));
         self.replicas.iter().enumerate().any(|(number, replica)| {
             let seems_to_run = replica.server.is_some() || replica.process.is_some() && number != starting;
             let reported = replica.committed.as_ref().map(|report| self.state_at(report.standing.active));
-            seems_to_run && reported == Some(state)
+            seems_to_run && reported.is_some_and(has_all)
         })
     }
 
