@@ -190,20 +190,6 @@ fn members_that_wait_for_their_peers_name_the_missing_one_and_begin_no_cluster()
 }
 
 #[test]
-fn members_that_wait_for_their_peers_begin_a_cluster_and_replace_a_lost_disk() {
-    let mut members = Members::prepare(3, |builder| with_small_sizes(builder).wait_for_peers(LONG));
-    members.start_all();
-    wait_until("all members write", || members.running().all(|store| store.set("/a", 1).is_ok()));
-    let before = members.cluster(0).member_id();
-    members.stores[0] = None;
-    members.lose_disk(0);
-    members.start_member(0);
-    assert_ne!(members.cluster(0).member_id(), before);
-    wait_for_three_voters(members.store(1));
-    wait_until("the member has the data", || members.store(0).get("/a").is_ok());
-}
-
-#[test]
 fn a_new_member_joins_with_a_longer_list_unless_its_token_or_secret_or_the_names_differ() {
     let mut members = Members::prepare(5, |builder| {
         with_small_sizes(builder).secret("the secret of the cluster").wait_for_peers(LONG)

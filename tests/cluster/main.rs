@@ -6,7 +6,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-mod copies;
 mod edits;
 mod faults;
 mod founding;
@@ -19,7 +18,6 @@ mod members;
 mod membership;
 mod net;
 mod old_directory;
-mod old_writes;
 mod recover;
 mod settings;
 mod slow_links;

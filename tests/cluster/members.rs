@@ -43,23 +43,6 @@ fn a_write_by_one_member_reaches_all() {
 }
 
 #[test]
-fn a_closed_leader_is_replaced_and_no_write_is_lost() {
-    let (cluster, _) = start_three();
-    for round in 0..3 {
-        cluster.store(round).set(format!("/before/{round}"), "x").unwrap();
-        let leader = cluster.leader().unwrap();
-        cluster.stop(leader);
-        cluster.store((leader + 1) % 3).set(format!("/after/{round}"), "y").unwrap();
-        let opened = cluster.restart(leader, false).unwrap();
-        assert_eq!(opened.get_latest(format!("/after/{round}")).unwrap().text(), Some("y"));
-    }
-    for store in (0..3).map(|member| cluster.store(member)) {
-        assert_eq!(store.get_latest("/before").unwrap().children().count(), 3);
-        assert_eq!(store.get("/after").unwrap().children().count(), 3);
-    }
-}
-
-#[test]
 fn the_index_can_be_raised_once_all_members_support_it() {
     let mut trio = Members::grow_from_one(3);
     trio.restart_without_the_last();

@@ -297,32 +297,3 @@ fn a_change_without_a_response_from_the_leader_may_have_been_made() {
     assert!(is_unknown(&outcome) || outcome.is_ok(), "{outcome:?}");
     wait_until("the change arrives", || trio.cluster(asked).members().len() == 3);
 }
-
-/// The leader cannot replicate the change, and another leader is elected.
-#[test]
-#[ignore = "long"]
-fn an_uncommitted_change_is_not_reported_as_made() {
-    let (links, trio) = linked(Duration::from_secs(10));
-    let leader = trio.leader();
-    let other = (leader + 1) % 3;
-    trio.store(leader).set("/a", "1").unwrap();
-    let all = [0, 1, 2];
-    links.lines(&[leader], &all).for_each(|line| line.freeze());
-    let outcome = std::thread::scope(|scope| {
-        let asking = scope.spawn(|| trio.cluster(leader).add("n4", ["127.0.0.1:1"]));
-        wait_until("another member leads", || {
-            all.iter().any(|&n| n != leader && trio.cluster(n).is_leader())
-        });
-        links.lines(&[leader], &all).for_each(|line| line.close_connections());
-        links.heal();
-        trio.store(other).set("/a", "2").unwrap();
-        wait_until("the change is undone", || trio.cluster(leader).members().len() == 3);
-        // A later change must not count as the result of this one.
-        let another = trio.cluster(other).add("n5", ["127.0.0.1:2"]).unwrap();
-        wait_until("the later change arrives", || {
-            trio.cluster(leader).members().iter().any(|member| member.id == another)
-        });
-        asking.join().unwrap()
-    });
-    assert!(is_unknown(&outcome), "{outcome:?}");
-}

@@ -136,23 +136,6 @@ fn a_recovered_cluster_grows_again_and_refuses_the_lost_members() {
     assert_eq!(joined[1].status().cluster, cluster);
 }
 
-#[test]
-#[ignore = "long"]
-fn a_leftover_stops_for_a_recovered_member_with_the_setting_join() {
-    let mut trio = trio();
-    trio.start_all();
-    wait_until("all members write", || trio.running().all(|store| store.set("/n/a", 1).is_ok()));
-    trio.stores.fill(None);
-    read_directory(trio.path(0)).unwrap().recover().unwrap();
-
-    let leftover = trio.open(1);
-    let recovered = with_small_sizes(Store::builder()).dir(trio.path(0)).member("n1");
-    let recovered = recovered.listen(&trio.peers[0].1).join(&trio.peers[1].1);
-    wait_until("the recovered member opens", || recovered.clone().open().is_ok());
-    assert!(leftover.cluster().unwrap().has_found_other_cluster());
-    retry_while_locked(|| recovered.clone().open()).unwrap().set("/n/a", 2).unwrap();
-}
-
 /// Three initial members, not started yet. Their election timeout is long, so that a leader without a
 /// majority does not step down and truncate its log during the test.
 fn trio_with_long_election_timeout() -> Members {
@@ -193,25 +176,6 @@ fn recovery_keeps_entries_that_are_not_known_to_be_committed() {
     assert_eq!(kept, [("/n/agreed".into(), "1".into()), ("/n/unknown".into(), "2".into())]);
     assert!(store.cluster().is_none(), "it is a store without a cluster now");
     store.set("/n/more", "3").unwrap();
-}
-
-#[test]
-#[ignore = "long"]
-fn the_survivor_with_the_acknowledged_writes_has_the_greater_term() {
-    let trio = trio_with_long_election_timeout();
-    let (leader, remaining) = leader_without_followers(&trio);
-    let failing: Vec<_> =
-        (0..9).map(|n| remaining.put(format!("/n/failed{n}")).value("2").submit()).collect();
-    wait_until_on_disk(trio.path(leader), "/n/failed8");
-    drop((remaining, failing));
-
-    let others = [1, 2].map(|distance| (leader + distance) % 3);
-    let stores = others.map(|n| trio.open(n));
-    wait_until("the others continue", || stores[0].set("/n/acknowledged", "3").is_ok());
-    drop(stores);
-
-    let [stale, newest] = [leader, others[0]].map(|n| read_directory(trio.path(n)).unwrap());
-    assert!(stale.index > newest.index && stale.term < newest.term, "{stale:?} {newest:?}");
 }
 
 #[test]

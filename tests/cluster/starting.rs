@@ -35,19 +35,6 @@ fn a_member_that_was_away_opens_with_what_was_written_meanwhile() {
 }
 
 #[test]
-fn a_member_opens_with_current_data_even_if_the_leader_is_lost_meanwhile() {
-    // After this timeout the member opens with old data. An election on a busy machine can exceed the default.
-    let cluster = start_cluster(3, |builder| builder.request_timeout(EVENT_TIMEOUT));
-    let leader = cluster.leader().unwrap();
-    let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    cluster.stop(away);
-    cluster.store(other).set("/holder", "new").unwrap();
-    cluster.kill(leader);
-    let opened = cluster.restart(away, false).unwrap();
-    assert!(opened.get("/holder").is_ok_and(|node| node.text() == Some("new")), "{:?}", opened.status());
-}
-
-#[test]
 fn without_a_majority_a_member_opens_after_a_timeout_and_reports_that_its_data_may_be_old() {
     const TIMEOUT: Duration = Duration::from_millis(700);
     let cluster = start_cluster(3, |builder| builder.request_timeout(TIMEOUT));

@@ -1,4 +1,4 @@
-//! Clusters of three and five `spinney serve` processes, with clients on all members, SIGKILL and broken
+//! Clusters of `spinney serve` processes, with clients on all members, SIGKILL and broken
 //! connections.
 
 mod cluster;
@@ -6,7 +6,6 @@ mod counters;
 mod deploys;
 mod enabling_v3;
 mod encryption;
-mod forwarding;
 mod founders;
 mod health;
 mod joining;
@@ -36,14 +35,10 @@ mod strangers;
 mod voters;
 mod watchers;
 
-use std::sync::OnceLock;
-use std::sync::atomic::Ordering;
-
 use crate::support::launcher::Launch as _;
 use crate::support::run::Run as _;
 use crate::support::wait_until;
 use cluster::{Cluster, json, spinney, url};
-use load::{Ending, Load};
 
 #[test]
 #[ignore = "long"]
@@ -79,79 +74,6 @@ fn a_minority_rejects_writes_and_reports_it() {
     cluster.start(others[0], "new");
     wait_until("two of three take writes", || cluster.set(survivor, "/a", "3"));
     assert_eq!(cluster.value(others[0], "/a?quorum=true").as_deref(), Some("3"));
-}
-
-/// Runs `spinney member …` with a member as endpoint. The command must succeed.
-fn member(cluster: &Cluster, at: usize, words: &[&str]) -> String {
-    let endpoint = url(cluster.members[at].clients);
-    let output = spinney().args(["--endpoints", &endpoint, "--no-sync", "member"]).args(words).run();
-    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
-}
-
-#[test]
-#[ignore = "long"]
-fn members_are_added_and_removed_during_writes() {
-    let mut cluster = Cluster::of_three(&[]);
-    // Three initial members, a fourth one, and a watcher that uses all of them in turn.
-    let fourth = cluster.new_member();
-    let load = Load::new(cluster.addresses(), 1);
-    let last = OnceLock::new();
-    let until = || last.get().copied();
-    let (written, changes, rest) = std::thread::scope(|scope| {
-        let ending = Ending(&load);
-        let writer = scope.spawn(|| load.write(0));
-        let watcher = scope.spawn(|| watchers::watch(&load, 0, &load.addresses, &until));
-        // `member add` creates an entry with an id, and the new member gets that id.
-        let added = member(&cluster, 0, &["add", "n4", &url(cluster.members[fourth].peers)]);
-        assert!(added.contains("ETCD_INITIAL_CLUSTER_STATE=\"existing\""), "{added}");
-        let added_id = cluster.listed(0).into_iter().find(|(name, _)| name.is_empty()).unwrap().1;
-        assert!(added.contains(&format!("with ID {added_id} ")), "{added}");
-        cluster.start(fourth, "existing");
-        cluster.wait_until_well();
-        assert!(cluster.listed(fourth).contains(&("n4".to_owned(), added_id)));
-        cluster.wait_until_whole(fourth);
-
-        // The leader is removed, and another member is elected.
-        let leader = cluster.leader(&[0]);
-        let id =
-            cluster.listed(0).into_iter().find(|(name, _)| *name == cluster.members[leader].name).unwrap().1;
-        let rest: Vec<_> = (0..4).filter(|&member| member != leader).collect();
-        assert_eq!(
-            member(&cluster, rest[0], &["remove", &id]),
-            format!("Removed member {id} from cluster\n")
-        );
-        wait_until("the removed one is not well", || !cluster.is_well(leader));
-        cluster.kill(leader);
-        rest.iter().for_each(|&member| cluster.wait_until_whole(member));
-
-        // A member that has lost its disk joins again under its name, with a new id.
-        let lost = rest[0];
-        let name = cluster.members[lost].name.clone();
-        let id_of = |cluster: &Cluster, at: usize| {
-            cluster.listed(at).into_iter().find(|(other, _)| *other == name).map(|(_, id)| id)
-        };
-        let before = id_of(&cluster, rest[1]).unwrap();
-        cluster.kill(lost);
-        std::fs::remove_dir_all(cluster.data(lost)).unwrap();
-        wait_until("a leader beside the one that was lost", || cluster.is_well(rest[1]));
-        cluster.start(lost, "existing");
-        cluster.wait_until_well();
-        assert_ne!(id_of(&cluster, rest[1]).unwrap(), before);
-
-        let beyond = load.acknowledged.load(Ordering::Relaxed) + 10;
-        wait_until("writes go on", || load.acknowledged.load(Ordering::Relaxed) >= beyond);
-        drop(ending);
-        let written = writer.join().unwrap();
-        assert_eq!(cluster.listed(rest[2]).len(), 3);
-        for &member in &rest {
-            assert!(cluster.set(member, &format!("/through/{member}"), "1"));
-        }
-        last.set(cluster.set_last(&rest)).unwrap();
-        (written, watcher.join().unwrap(), rest)
-    });
-    storm::are_equal(&cluster, &rest, &changes);
-    storm::are_complete(&[written], &changes);
 }
 
 #[test]

@@ -405,6 +405,7 @@ fn a_member_was_removed_and_its_stop_reason_is_damaged() {
     let mut cluster = running_cluster();
     super::removal::remove(&cluster, 0, 2);
     exit_message(&mut cluster, 2, "has been removed from the cluster");
+    refusal(&mut cluster, 2, "has been removed from the cluster");
     fs::write(cluster.data(2).join("stop-reason"), [0xff; 9]).unwrap();
     refusal(&mut cluster, 2, "has stopped for good, but the reason in");
     replace(&mut cluster, 2, "/first");
@@ -419,6 +420,7 @@ fn force_new_cluster_stayed_in_the_unit_file() {
     stop(&mut cluster, &[0, 1, 2]);
     cluster.start_with(0, "new", &["--force-new-cluster"]);
     wait_for_key(&cluster, 0, "/first");
+    assert_eq!(cluster.said(0).matches("--force-new-cluster: lost: n").count(), 2, "{}", cluster.said(0));
     replace(&mut cluster, 1, "/first");
     cluster.wait_until_whole(1);
 

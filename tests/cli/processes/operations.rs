@@ -175,14 +175,21 @@ impl Operations<'_> {
 
     fn grow(&mut self) {
         for member in self.members.len()..MEMBERS {
+            let name = self.cluster.members[member].name.clone();
+            let peers = url(self.cluster.members[member].peers);
             // The command is optional.
-            if member % 2 == 1 {
-                let peers = url(self.cluster.members[member].peers);
-                self.run(self.members[0], &["member", "add", &self.cluster.members[member].name, &peers]);
-            }
+            let added =
+                (member % 2 == 1).then(|| self.run(self.members[0], &["member", "add", &name, &peers]));
             self.start(member);
             self.members.push(member);
             self.wait_until_healthy();
+            if let Some(added) = added {
+                let (_, id) = self.cluster.listed(member).into_iter().find(|(it, _)| *it == name).unwrap();
+                assert!(
+                    added.contains(&format!("with ID {id} ")) && added.contains("=\"existing\""),
+                    "{added}"
+                );
+            }
         }
     }
 

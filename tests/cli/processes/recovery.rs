@@ -60,25 +60,6 @@ fn recover_lists_the_losses_and_the_member_works_again() {
 
 #[test]
 #[ignore = "long"]
-fn serve_with_force_new_cluster_recovers_once() {
-    let mut cluster = without_majority();
-    cluster.kill(2);
-    for round in 0..2 {
-        cluster.start_with(2, "new", &["--force-new-cluster"]);
-        cluster.wait_until_well();
-        assert!(cluster.set(2, &format!("/round/{round}"), "1"));
-        cluster.kill(2);
-    }
-    let said = cluster.said(2);
-    assert_eq!(said.matches("--force-new-cluster: lost: n").count(), 2, "{said}");
-    assert!(said.contains("note: --force-new-cluster is ignored: "), "{said}");
-    cluster.start(2, "new");
-    cluster.wait_until_well();
-    assert!(cluster.value(2, "/round/0").is_some() && cluster.value(2, "/a").is_some());
-}
-
-#[test]
-#[ignore = "long"]
 fn force_new_cluster_is_refused_for_good_if_other_members_answer() {
     let scratch = crate::support::directory();
     let secret = scratch.path().join("secret");

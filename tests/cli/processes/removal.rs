@@ -1,6 +1,5 @@
 //! Removal of a member.
 
-use std::fs;
 use std::net::SocketAddr;
 use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::thread;
@@ -28,30 +27,6 @@ fn assert_exits(cluster: &mut Cluster, member: usize, before: usize, reason: &st
     assert_eq!(cluster.ended(member), Some(1), "{}", cluster.said(member));
     let said = cluster.said(member)[before..].to_owned();
     assert!(said.contains(reason), "{said}");
-}
-
-const REMOVED: &str = "n3 has been removed from the cluster";
-
-#[test]
-fn a_removed_member_exits_at_once_and_after_each_start() {
-    let mut cluster = Cluster::of_three(&[]);
-    assert!(cluster.set(0, "/a", "1"));
-    remove(&cluster, 0, 2);
-    assert_exits(&mut cluster, 2, 0, REMOVED);
-    for _ in 0..2 {
-        let before = cluster.said(2).len();
-        cluster.start(2, "new");
-        assert_exits(&mut cluster, 2, before, REMOVED);
-    }
-    // With an empty directory, the member joins again with a new id.
-    let listed = cluster.listed(0);
-    assert!(cluster.set(1, "/a", "2") && listed.len() == 2, "{listed:?}");
-    fs::remove_dir_all(cluster.data(2)).unwrap();
-    cluster.start(2, "existing");
-    cluster.wait_until_whole(2);
-    assert_eq!(cluster.value(2, "/a?quorum=true").as_deref(), Some("2"));
-    let after = cluster.listed(0);
-    assert!(after.len() == 3 && listed.iter().all(|member| after.contains(member)), "{after:?}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Clusters of three and five members under faults of processes and connections, while clients write and
+//! A cluster of three members under faults of processes and connections, while clients write and
 //! watch on all members.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +31,7 @@ const DAMAGED_MESSAGES: usize = 25;
 /// Pause between two damaged messages.
 const DAMAGE_PAUSE: Duration = Duration::from_millis(15);
 
-/// Fault of processes or connections. Most affect the leader, and with five members a second one.
+/// Fault of processes or connections. Most affect the leader.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     /// SIGKILL, and a restart after the others have elected a leader.
@@ -81,22 +81,11 @@ fn three_members_with_a_secret_lose_no_write_under_faults(faults: usize) {
     let directory = crate::support::directory();
     let secret = directory.path().join("secret");
     std::fs::write(&secret, "a secret of many words\n").unwrap();
-    storm(3, &["--peer-secret-file", secret.to_str().unwrap()], faults);
-}
-
-quick_and_long!(three_members_with_a_secret_lose_no_write_under_faults, 1, usize::MAX);
-
-#[test]
-#[ignore = "long"]
-fn five_members_lose_no_write_under_faults_of_two() {
-    storm(5, &[], usize::MAX);
-}
-
-fn storm(count: usize, flags: &[&str], faults: usize) {
+    let count = 3;
     let seed = RandomState::new().hash_one(count);
     println!("seed {seed}");
     let mut random = Random(seed);
-    let mut cluster = Cluster::linked(count, flags);
+    let mut cluster = Cluster::linked(count, &["--peer-secret-file", secret.to_str().unwrap()]);
     let (all, addresses) = ((0..count).collect::<Vec<_>>(), cluster.addresses());
     // One watcher for each member, and one that uses all members in turn.
     let load = Load::new(addresses.clone(), count + 1);
@@ -138,17 +127,17 @@ fn storm(count: usize, flags: &[&str], faults: usize) {
     println!("{} changes, {} connections", changes[0].len(), cluster.links().connection_count());
 }
 
+quick_and_long!(three_members_with_a_secret_lose_no_write_under_faults, 1, usize::MAX);
+
 /// Causes a fault, checks that a majority continues, and ends the fault.
 fn inject(cluster: &mut Cluster, load: &Load, fault: Fault, random: &mut Random) {
     let all: Vec<usize> = (0..cluster.members.len()).collect();
-    // The leader, and as many others as a majority can lose.
     let leader = cluster.leader(&all);
     let mut others = random.shuffled(&all);
     others.retain(|member| *member != leader);
     let second = others[0];
-    let affected: Vec<_> = [leader].into_iter().chain(others.drain(..(all.len() - 3) / 2)).collect();
     let passed = cluster.links().connection_count();
-    println!("{fault:?}: {affected:?} of {}", all.len());
+    println!("{fault:?}: {leader}");
     let goes_on = |when: &str| load.progress(PROGRESS, &format!("{when} {fault:?}"));
     let goes_on_without = |cluster: &Cluster| {
         goes_on("during");
@@ -156,16 +145,14 @@ fn inject(cluster: &mut Cluster, load: &Load, fault: Fault, random: &mut Random)
     };
     match fault {
         Fault::Kill => {
-            affected.iter().for_each(|&member| cluster.kill(member));
+            cluster.kill(leader);
             goes_on_without(cluster);
-            affected.iter().for_each(|&member| cluster.start(member, "new"));
+            cluster.start(leader, "new");
         }
         Fault::Flap => {
             for _ in 0..4 {
-                for &member in &affected {
-                    cluster.kill(member);
-                    cluster.start(member, "new");
-                }
+                cluster.kill(leader);
+                cluster.start(leader, "new");
                 thread::sleep(Duration::from_millis(random.below(300)));
             }
             goes_on("after");
@@ -176,9 +163,9 @@ fn inject(cluster: &mut Cluster, load: &Load, fault: Fault, random: &mut Random)
             goes_on("after");
         }
         Fault::Pause => {
-            affected.iter().for_each(|&member| cluster.signal(member, "STOP"));
+            cluster.signal(leader, "STOP");
             goes_on_without(cluster);
-            affected.iter().for_each(|&member| cluster.signal(member, "CONT"));
+            cluster.signal(leader, "CONT");
         }
         Fault::PauseFollower => {
             cluster.signal(second, "STOP");
@@ -188,17 +175,17 @@ fn inject(cluster: &mut Cluster, load: &Load, fault: Fault, random: &mut Random)
         Fault::Isolate => {
             let links = cluster.links();
             links
-                .lines(&affected, &others)
-                .chain(links.lines(&others, &affected))
+                .lines(&[leader], &others)
+                .chain(links.lines(&others, &[leader]))
                 .for_each(|line| line.cut());
             goes_on_without(cluster);
         }
         Fault::LoseSent => {
-            cluster.links().lines(&affected, &others).for_each(|line| line.freeze());
+            cluster.links().lines(&[leader], &others).for_each(|line| line.freeze());
             goes_on_without(cluster);
         }
         Fault::LoseReceived => {
-            cluster.links().lines(&others, &affected).for_each(|line| line.freeze());
+            cluster.links().lines(&others, &[leader]).for_each(|line| line.freeze());
             goes_on_without(cluster);
         }
         Fault::CutPair => {

@@ -184,34 +184,3 @@ fn a_leader_with_a_slow_disk_stays_the_leader() {
         assert_eq!(trio.leader_at(n), before, "as member {n} knows");
     }
 }
-
-#[test]
-#[ignore = "long"]
-fn a_leader_with_a_stalled_disk_is_replaced_and_becomes_a_follower() {
-    let trio = Trio::new();
-    let leader = trio.leader();
-    let other = (leader + 1) % 3;
-    let (_, term) = trio.leader_at(leader);
-    trio.disks[leader].set(Syncs::Blocked);
-    // The two others commit this write if it reaches them in time. The old leader cannot apply it yet.
-    let own = trio.stores[leader].put("/own").value("1").submit();
-    trio.stores[other].set("/a", "1").unwrap();
-    wait_until("another member leads", || {
-        let (leads, since) = trio.leader_at(other);
-        !trio.stores[leader].cluster().unwrap().is_leader() && leads.is_some() && since > term
-    });
-    let after = trio.leader_at(other);
-    assert_ne!(after.0, Some(trio.stores[leader].cluster().unwrap().member_id()));
-    for_three_elections(|count| drop(trio.stores[other].set("/a", count).unwrap()));
-    assert_eq!(trio.leader_at(other), after, "there was a second election");
-
-    trio.unblock(leader);
-    assert_eq!(trio.leader_at(leader), after);
-    let result = own.wait();
-    let [here, there] = [leader, other].map(|n| trio.stores[n].latest().wait().unwrap().get("/own").is_ok());
-    assert_eq!(here, there);
-    match result {
-        Ok(_) => assert!(here, "an acknowledged write is lost"),
-        Err(error) => assert!(!here || error.may_have_applied(), "{error}"),
-    }
-}

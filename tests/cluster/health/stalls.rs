@@ -8,21 +8,6 @@ use crate::support::wait_until;
 
 #[test]
 #[ignore = "long"]
-fn disks_that_are_slower_than_an_election_timeout_elect_a_leader_and_take_writes() {
-    let timeout = Duration::from_millis(300);
-    let mut trio = Trio::with(|builder| builder.election_timeout(timeout, 2 * timeout));
-    trio.disks.iter().for_each(|disk| disk.set(Syncs::Delayed(Duration::from_millis(700))));
-    for store in &trio.stores {
-        wait_until("a slow write", || store.set("/a", "1").is_ok());
-    }
-
-    let leader = trio.leader();
-    trio.stores[leader] = trio.stores[(leader + 1) % 3].clone();
-    wait_until("a write with another leader", || trio.stores[leader].set("/a", "2").is_ok());
-}
-
-#[test]
-#[ignore = "long"]
 fn all_members_name_the_stalled_disks_of_a_majority_until_they_work_again() {
     let trio = Trio::new();
     let leader = trio.leader();

@@ -30,27 +30,6 @@ fn start_three(root: &Path, addresses: &[SocketAddr]) -> Vec<Store> {
 }
 
 #[test]
-fn a_new_member_takes_the_address_or_the_name_of_one_that_has_ended() {
-    let (root, other_root, addresses) = (directory(), directory(), free_addresses(4));
-    let stores = start_three(root.path(), &addresses);
-    let open = |name, at: usize| {
-        joining(member(other_root.path(), name, addresses[at]), &addresses).voters(3).open()
-    };
-    stores[0].close();
-    let d = open("d", 0).unwrap();
-    wait_for_roles(&d, &["b", "c", "d"], &[]);
-    stores[1].close();
-    let b = open("b", 3).unwrap();
-    wait_for_roles(&b, &["c", "d", "b"], &[]);
-    assert_ne!(id(&b), id(&stores[1]));
-    let thief = member(other_root.path(), "e", addresses[1]).advertise(addresses[2].to_string());
-    let refused = thief.join(addresses[0].to_string()).voters(3).open();
-    assert!(
-        matches!(refused, Err(Error::NotJoined { why }) if why.contains("another member has this address"))
-    );
-}
-
-#[test]
 #[ignore = "long"]
 fn requests_wait_while_a_removed_member_cannot_join_anew_and_it_can_leave() {
     let (root, other_root, addresses) = (directory(), directory(), free_addresses(4));

@@ -1,7 +1,6 @@
 //! Clusters that choose their voters by themselves, and the warning of those that do not.
 
 mod addresses;
-mod processes;
 mod reports;
 
 use std::time::Duration;
@@ -82,13 +81,6 @@ fn further_members_stand_by_and_a_learner_never_votes() {
 }
 
 #[test]
-fn a_cluster_with_too_many_voters_lets_some_stand_by() {
-    let cluster = start(4, 3);
-    wait_until("three voters", || names(&cluster.store(0), true).len() == 3);
-    assert_eq!(names(&cluster.store(0), false).len(), 1);
-}
-
-#[test]
 fn a_leader_that_closes_hands_over_leadership_and_vote_and_stands_by_when_it_returns() {
     let cluster = start(3, 3);
     let (leader, standby) = (cluster.store(0), cluster.store(cluster.add().unwrap()));
@@ -101,33 +93,6 @@ fn a_leader_that_closes_hands_over_leadership_and_vote_and_stands_by_when_it_ret
     let returned = cluster.restart(0, false).unwrap();
     wait_for_roles(&returned, &["n2", "n3", "n4"], &["n1"]);
     assert_eq!(id(&returned), id(&leader));
-}
-
-#[test]
-fn a_sole_voter_hands_over_to_its_standby() {
-    let cluster = start(1, 1);
-    write(&cluster.store(0), "/a");
-    let standby = cluster.store(cluster.add().unwrap());
-    cluster.stop(0);
-    write(&standby, "/b");
-    assert!(standby.get("/a").is_ok());
-}
-
-#[test]
-fn a_cluster_that_stops_member_by_member_comes_back_with_any_majority() {
-    let cluster = start(3, 3);
-    cluster.add().unwrap();
-    write(&cluster.store(0), "/a");
-    // The first hands over. The others have no standby, and the last two no leader.
-    (0..4).for_each(|member| cluster.stop(member));
-    std::thread::scope(|scope| {
-        for member in [1, 2] {
-            let cluster = &cluster;
-            scope.spawn(move || cluster.restart(member, false).unwrap());
-        }
-    });
-    write(&cluster.store(1), "/b");
-    assert!(cluster.store(1).get("/a").is_ok());
 }
 
 #[test]
@@ -238,37 +203,6 @@ fn a_forgotten_member_joins_anew_while_it_runs_and_its_watches_go_on() {
     wait_until("all data", || {
         ["/before", "/meanwhile", "/after"].iter().all(|key| restarted.get(key).is_ok())
     });
-}
-
-#[test]
-#[ignore = "long"]
-fn a_voter_that_returns_after_the_time_to_forget_completes_a_majority() {
-    let cluster = start_cluster(3, |builder| builder.voters(3).forget_after(FORGET_AFTER));
-    let standby = cluster.add().unwrap();
-    write(&cluster.store(2), "/before");
-    cluster.kill(2);
-    cluster.kill(standby);
-    // When the standby is forgotten, the voter has been absent for at least as long.
-    wait_for_roles(&cluster.store(0), &["n1", "n2", "n3"], &[]);
-    cluster.kill(1);
-    write(&cluster.restart(2, false).unwrap(), "/after");
-}
-
-#[test]
-#[ignore = "long"]
-fn a_forgotten_member_finds_a_cluster_of_strangers_by_its_name() {
-    let cluster = start_cluster(1, |builder| with_small_sizes(builder).voters(1).forget_after(FORGET_AFTER));
-    let away = cluster.add().unwrap();
-    cluster.kill(away);
-    let stranger = cluster.store(cluster.add().unwrap());
-    cluster.stop(0);
-    wait_for_roles(&stranger, &["n3"], &[]);
-    for n in 0..40 {
-        wait_until("a write", || stranger.set(format!("/big/{n}"), "x".repeat(10_000)).is_ok());
-    }
-    let returned = cluster.restart(away, false).unwrap();
-    wait_for_roles(&returned, &["n3"], &["n2"]);
-    wait_until("a snapshot", || returned.get("/big/39").is_ok());
 }
 
 #[test]

@@ -193,7 +193,7 @@ impl World {
         }
         self.truth.reached.insert(Mark::Stopped(kind));
         let is_final = match kind {
-            StopKind::Removed => !self.chooses_voters,
+            StopKind::Removed => self.voter_count.is_none(),
             StopKind::LostData | StopKind::Superseded | StopKind::Forked => true,
             _ => text.contains(REFUSED_RESTORE),
         };

@@ -3,7 +3,7 @@
 //! Each machine runs the member that we ship, from its options to closing its directory. Only the clocks, the disks,
 //! the threads and the sockets are simulated. The module `world` has the machines, `process` the program on
 //! one of them, and `sockets` and `wires` the network. What happens to them is in
-//! `actions`, `mistakes`, `procedures` and `outages`.
+//! `actions`, `mistakes`, `procedures`, `outages` and `deploys`.
 //!
 //! `truth` records where the data of each directory came from. `checks` judges each step by that, and `settling` the
 //! state after the faults. The rules are:
@@ -25,13 +25,16 @@
 //! 10. A majority of voters with sound disks and links takes writes, however long the faults of the others last.
 //! 11. A member through which all writes fail is unhealthy. After the faults it is healthy, without a write.
 //! 12. A recovery by the manual keeps each acknowledged write that one of the survivors has.
-//! 13. Calls keep their word: `open` returns current data, a write returns in time, and one that is refused stays so.
+//! 13. Calls keep their word: `open` returns current data, and a write returns in time. It survives the death of
+//!     the leader, and one that has failed undoes no later one.
+//! 14. With the option `voters`, votes move to running members, and only those that stay away for long are forgotten.
 //!
 //! To repeat a failure, set `SPINNEY_SEED` and `SPINNEY_SEEDS=1`. A failed run prints its events. With
 //! `--nocapture`, each test prints what its seeds have covered.
 
 mod actions;
 mod checks;
+mod deploys;
 mod mistakes;
 mod outages;
 mod procedures;
@@ -110,6 +113,11 @@ fn a_sound_majority_serves_and_health_tells_the_truth(count: u64) {
     sweep(count, outages::run, outages::AILMENTS, &[Mark::Unhealthy, Mark::RecoveredByTerm]);
 }
 quick_and_long!(a_sound_majority_serves_and_health_tells_the_truth, super::QUICK_SEEDS, 40);
+
+fn replicas_replace_each_other(count: u64) {
+    sweep(count, deploys::run, deploys::STEPS, &[Mark::HandedOverVote, Mark::Rejoined]);
+}
+quick_and_long!(replicas_replace_each_other, super::QUICK_SEEDS, 40);
 
 /// In this seed, two old copies elect a leader that commits nothing. The third member kept voting for it, and refusing it.
 #[test]

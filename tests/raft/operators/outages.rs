@@ -80,10 +80,7 @@ impl World {
     }
 
     pub(super) fn voters(&self, serving: &[usize]) -> Vec<usize> {
-        let votes = |at: &usize| {
-            self.awake(*at).unwrap().replica(|it| it.raft().membership().is_voter(it.raft().id()))
-        };
-        serving.iter().copied().filter(|at| votes(at) == Some(true)).collect()
+        serving.iter().copied().filter(|at| self.membership(*at).is_voter(self.member_at(*at))).collect()
     }
 
     fn afflict(&mut self, at: usize, ailment: Ailment) {

@@ -74,18 +74,18 @@ pub(super) fn run(seed: u64) -> World {
 impl World {
     fn follow(&mut self, procedure: Procedure, serving: &[usize]) {
         let at = *self.random.pick(serving);
-        let member = self.facts(at).identity.unwrap().member;
+        let member = self.member_at(at);
         let others: Vec<_> = serving.iter().copied().filter(|other| *other != at).collect();
         let asked = if others.is_empty() { at } else { *self.random.pick(&others) };
         let is_unused = |at: &usize| !serving.contains(at) && !self.machines[*at].is_parked;
         let unused: Vec<_> = (0..MACHINES).filter(is_unused).collect();
-        let voters = self.awake(at).unwrap().replica(|it| it.raft().membership().voters.len()).unwrap();
+        let voters = self.membership(at).voters.len();
         let is_possible = match procedure {
             Grow | AddAndStart => !unused.is_empty(),
             GrowUnderNewLeader => unused.len() >= 2 && voters >= 3,
             Replace | RemoveWhileOff | Demote => voters >= 3,
             Leave => serving.len() > 3,
-            Promote => !self.chooses_voters,
+            Promote => self.voter_count.is_none(),
             SwitchOn | Restart => true,
         };
         if !is_possible {
@@ -125,7 +125,7 @@ impl World {
     }
 
     /// Starts a member with an empty directory, which joins through the machine `asked`.
-    fn install(&mut self, at: usize, asked: usize) {
+    pub(super) fn install(&mut self, at: usize, asked: usize) {
         self.replace_directory(at, Directory::default());
         self.machines[at].options = Options::joining_at(at, vec![asked]);
         self.machines[at].is_installed = true;

@@ -4,7 +4,7 @@ use spinney::internals::lineage::StopKind;
 
 use super::process::Outcome;
 use super::truth::{Facts, Mark};
-use super::world::{Exit, INITIAL_MEMBERS, MACHINES, World, machine_at};
+use super::world::{Exit, MACHINES, World, machine_at};
 
 /// Number of ticks that a linearizable read may take in a settled cluster.
 const READ_TICKS: u64 = 30;
@@ -120,6 +120,7 @@ impl World {
                 !read.writes.iter().any(|write| self.truth.refused.contains(write)),
                 "rule 13: {read:?} has a refused write"
             );
+            self.check_no_write_is_late(&read);
             // The first leader can answer a read just before it applies the stamp.
             if read.history.is_none() {
                 return Err(format!("rule 3: the cluster of m{at} has no stamp to tell it from strangers"));
@@ -127,19 +128,16 @@ impl World {
 
             let member = read.identity.unwrap().member;
             assert_eq!(self.store(at).unwrap().status().member, member, "m{at} shows another id");
-            let votes = self.awake(at).unwrap().replica(|it| it.raft().membership().voters.contains(&member));
-            match (self.truth.demoted.get(&member), votes) {
-                (Some(true), Some(true)) => return Err(format!("rule 8: m{at} was demoted, but votes")),
-                (None, Some(false)) if !self.chooses_voters => {
+            match (self.truth.demoted.get(&member), self.membership(at).voters.contains(&member)) {
+                (Some(true), true) => return Err(format!("rule 8: m{at} was demoted, but votes")),
+                (None, false) if self.voter_count.is_none() => {
                     return Err(format!("rule 9: m{at} gets no vote"));
                 }
                 _ => {}
             }
         }
 
-        if self.chooses_voters
-            && readers.len() >= INITIAL_MEMBERS
-            && self.voters(readers).len() < INITIAL_MEMBERS
+        if self.voter_count.is_some_and(|count| readers.len() >= count && self.voters(readers).len() < count)
         {
             return Err("rule 9: a standby gets no vote".to_owned());
         }
@@ -154,6 +152,18 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Checks that no write follows one that began after its timeout.
+    fn check_no_write_is_late(&self, facts: &Facts) {
+        let mut newest = 0;
+        for began in facts.writes.iter().map(|write| write / MACHINES as u64) {
+            assert!(
+                newest <= began + self.request_ticks(),
+                "rule 13: {facts:?} has a late write of tick {began}"
+            );
+            newest = newest.max(began);
+        }
     }
 
     fn facts_are_empty(&self, at: usize) -> bool {

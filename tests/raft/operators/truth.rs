@@ -85,6 +85,7 @@ pub(super) enum Mark {
     TookReservedId,
     Demoted,
     Left,
+    HandedOverVote,
     /// A leader was cut off before it could commit a change of the members.
     CutOffDuringChange,
     /// A member has said that writes through it fail.

@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use spinney::internals::entry::EntryId;
+use spinney::internals::entry::{EntryId, Membership};
 use spinney::internals::lineage::StopKind;
 use spinney::internals::member::{SteppedMember, Surroundings, simulate};
 use spinney::internals::replica::{ReplicaConfig, StartMode, UnopenedReplica};
@@ -19,6 +19,9 @@ use crate::simulation::random::Random;
 pub(super) const INITIAL_MEMBERS: usize = 3;
 pub(super) const SPARE: usize = 4;
 pub(super) const MACHINES: usize = 5;
+
+/// The option `forget_after`, in the runs that set it.
+pub(super) const FORGET_TICKS: u64 = 300;
 
 pub(super) const TICK: Duration = Duration::from_millis(10);
 pub(super) const SEGMENT_BYTES: u32 = 64 << 10;
@@ -132,8 +135,9 @@ pub(super) struct World {
     /// Copies of all directories, from several moments.
     pub(super) old_copies: Vec<[Directory; MACHINES]>,
     pub(super) backups: Vec<(History, Vec<u8>)>,
-    /// Whether all members have the option `voters`.
-    pub(super) chooses_voters: bool,
+    /// The option `voters` of all members.
+    pub(super) voter_count: Option<usize>,
+    pub(super) forgets_soon: bool,
     pub(super) waits_for_peers: bool,
     pub(super) has_default_timeouts: bool,
     pub(super) are_clients_idle: bool,
@@ -142,7 +146,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = Random::stream(seed, "operators");
-        let chooses_voters = random.one_in(2);
+        let voter_count = random.one_in(2).then_some(INITIAL_MEMBERS);
         let waits_for_peers = random.one_in(2);
         let installed = INITIAL_MEMBERS + usize::from(random.one_in(2));
         let machines = std::array::from_fn(|at| Machine {
@@ -151,7 +155,7 @@ impl World {
             ..Machine::default()
         });
         let mut truth = Truth::default();
-        truth.log(format!("seed {seed}, voters: {chooses_voters}, wait_for_peers: {waits_for_peers}"));
+        truth.log(format!("seed {seed}, voters: {voter_count:?}, wait_for_peers: {waits_for_peers}"));
         Self {
             seed,
             random,
@@ -160,7 +164,8 @@ impl World {
             sessions: 0,
             old_copies: Vec::new(),
             backups: Vec::new(),
-            chooses_voters,
+            voter_count,
+            forgets_soon: false,
             waits_for_peers,
             has_default_timeouts: false,
             are_clients_idle: false,
@@ -186,8 +191,11 @@ impl World {
                 .election_timeout(10 * TICK, 20 * TICK)
                 .request_timeout(self.request_ticks() as u32 * TICK);
         }
-        if self.chooses_voters {
-            builder = builder.voters(INITIAL_MEMBERS);
+        if let Some(count) = self.voter_count {
+            builder = builder.voters(count);
+        }
+        if self.forgets_soon {
+            builder = builder.forget_after(FORGET_TICKS as u32 * TICK);
         }
         if *is_alone {
             return builder;
@@ -235,6 +243,15 @@ impl World {
     /// Returns the state of the process on a machine, which must exist.
     pub(super) fn facts(&self, at: usize) -> Facts {
         self.machines[at].process.as_ref().unwrap().sockets.0.lock().facts.clone()
+    }
+
+    pub(super) fn member_at(&self, at: usize) -> MemberId {
+        self.facts(at).identity.unwrap().member
+    }
+
+    /// Returns the newest membership that a running member knows.
+    pub(super) fn membership(&self, at: usize) -> Membership {
+        self.awake(at).unwrap().replica(|it| it.raft().membership().clone()).unwrap()
     }
 
     /// Reads the state with which a member would start on a machine.
@@ -328,8 +345,13 @@ impl World {
         }
     }
 
+    /// Returns the number of a write that begins now. It tells the tick and the machine.
+    pub(super) fn next_write(&self, at: usize) -> u64 {
+        self.truth.now * MACHINES as u64 + at as u64
+    }
+
     pub(super) fn write(&mut self, at: usize) {
-        let number = self.truth.now * MACHINES as u64 + at as u64;
+        let number = self.next_write(at);
         // Each write needs its own key.
         if std::mem::replace(&mut self.machines[at].last_write, number) == number {
             return;
@@ -358,9 +380,11 @@ impl World {
         }
         if let Some(process) = &machine.process {
             // A member that has stopped still answers its peers until its program exits.
-            if let (Some(kind), Some(_)) = (process.stop, &process.store)
+            if let (Some(kind), Some(store)) = (process.stop, &process.store)
                 && self.random.one_in(5)
             {
+                // Programs empty the directory if this is true.
+                assert_eq!(store.cluster().unwrap().has_lost_data(), kind == StopKind::LostData);
                 self.exit(at, Exit::Stopped(kind));
             }
         } else if machine.is_installed && machine.restart_at <= self.truth.now {

@@ -7,7 +7,7 @@ use spinney::internals::raft::{Change, LeaderError, LeaderResponse, Request, Sto
 use spinney::internals::replica::{Input, StartMode};
 use spinney::{LogIndex, MemberId, Term};
 
-use super::machine::{Condition, Machine};
+use super::machine::Condition;
 use super::network::Place;
 use super::options::contact;
 use super::plan::{Fault, MS, Plan, SECOND};
@@ -57,10 +57,7 @@ impl World {
 
     /// Sends the next request to a random member. Some requests come in bursts.
     pub(super) fn administer(&mut self) {
-        let is_busy = self.is_healed
-            || [Fault::Membership, Fault::Transfer, Fault::Replacement]
-                .iter()
-                .any(|fault| self.plan.has(*fault));
+        let is_busy = self.is_healed || self.plan.has(Fault::Membership) || self.plan.has(Fault::Transfer);
         let pause = 50 * MS + self.admin.random.exponential(if is_busy { 200 * MS } else { SECOND });
         self.after(pause, Event::Admin);
         let up: Vec<Place> =
@@ -91,24 +88,7 @@ impl World {
         // Members with lost disks are removed first. Until then, all others may be needed.
         let is_member =
             |member: &&MemberId| membership.contains(**member) || self.admin.membership.contains(**member);
-        if let Some(config) = self.plan.voters {
-            let is_up = |machine: &&Machine| machine.is_up() && membership.contains(machine.member());
-            let is_short = self.machines.iter().filter(is_up).count() < config.count + 2;
-            if is_short
-                && !self.is_healed
-                && self.machines.len() < MACHINES_MAX
-                && !self.admin.random.one_in(4)
-            {
-                return one(Change::Add(contact(MemberId::new(100_000 + self.admin.next_token))));
-            }
-            // No standby will come any more, and without one a lost voter may keep its vote for ever.
-            if self.is_healed
-                && membership.learners.is_empty()
-                && let Some(lost) = self.admin.lost_members.iter().find(is_member)
-            {
-                return one(Change::Remove(*lost));
-            }
-        } else if let Some(lost) = self.admin.lost_members.iter().find(is_member) {
+        if let Some(lost) = self.admin.lost_members.iter().find(is_member) {
             return one(Change::Remove(*lost));
         }
         // No other member is removed while one may be lost that is not given up yet. Otherwise a quorum may
@@ -126,7 +106,7 @@ impl World {
             return Some(Request::Transfer(to));
         }
         // Even without this fault, a cluster that has lost a disk gets a new member.
-        let is_short = (voters.len() as u64) < self.plan.initial_members && self.plan.voters.is_none();
+        let is_short = (voters.len() as u64) < self.plan.initial_members;
         if !self.plan.has(Fault::Membership) && !is_short {
             return None;
         }
@@ -177,9 +157,7 @@ impl World {
         for member in membership.members().filter(|member| !before.contains(*member)) {
             self.coverage.reach("a learner was added");
             self.require(!self.places.contains_key(&member), || format!("the id {member} is used again"));
-            if !self.rejoin_as(member) {
-                self.add_machine(member, StartMode::Join);
-            }
+            self.add_machine(member, StartMode::Join);
         }
         for member in before.members() {
             if !before.is_voter(member) && membership.is_voter(member) {

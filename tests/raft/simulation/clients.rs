@@ -102,6 +102,10 @@ impl Clients {
         self.calls.len()
     }
 
+    pub(super) fn waits_at(&self, place: Place) -> bool {
+        self.calls.values().any(|call| call.place == place)
+    }
+
     fn record(&mut self, register: u64, called: u64, call: Call) -> InHistory {
         let history = self.histories.entry(register).or_default();
         history.push(Operation { called, answered: None, call });

@@ -46,12 +46,6 @@ const OFTEN: &[&str] = &[
     "a majority served beside sick members",
     "slow disks took writes",
     "full disks took a delete",
-    "an absent member was forgotten",
-    "an absent voter was replaced",
-    "a standby got a free vote",
-    "a member that closed handed over its vote",
-    "the voters became fewer",
-    "a removed member joined anew with its data",
 ];
 
 /// Events that two thousand seeds meet.

@@ -43,10 +43,7 @@ type Writers = BTreeMap<Place, Writer>;
 impl World {
     /// Runs the phase that the plan has, on a cluster that has recovered. Returns whether there was one.
     pub(super) fn run_lasting_faults(&mut self) -> bool {
-        // Automatic voters would change what a majority is.
-        let Some((leader, membership)) = self.settled().filter(|_| self.plan.voters.is_none()) else {
-            return false;
-        };
+        let Some((leader, membership)) = self.settled() else { return false };
         let mut voters: Vec<Place> = membership.voters.iter().map(|member| self.places[member]).collect();
         if !voters.iter().all(|place| self.is_reliable(*place)) {
             return false;

@@ -85,8 +85,6 @@ pub struct Machine {
     pub condition: Condition,
     /// Running process, if there is one.
     pub replica: Option<Replica>,
-    /// Automatic voters of the process, if the run has them.
-    pub policy: Option<super::replacement::Policy>,
     /// Number of processes so far.
     pub process: u64,
     /// Newest process and connection of each peer, by their frames.
@@ -156,7 +154,6 @@ impl Machine {
             kept: Kept::default(),
             condition: if is_initial_member { Condition::Unverified } else { Condition::Sound },
             replica: None,
-            policy: None,
             process: 0,
             newest: BTreeMap::new(),
             last_old_connection: 0,
@@ -282,7 +279,7 @@ impl Machine {
 
     fn end(&mut self) {
         self.kept = Kept::on(&self.disk.durable());
-        (self.replica, self.policy) = (None, None);
+        self.replica = None;
         self.has_followed = false;
         self.watchers.clear();
     }

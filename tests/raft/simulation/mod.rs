@@ -4,7 +4,7 @@
 //! ```text
 //!   seed ─► Plan ─► World ─┬─ Machine: Replica (core, log, snapshots, tree, deduplication, watchers)
 //!                          │     SimulatedDisk, clocks, process
-//!                          ├─ Network, Clients, Admin, and faults: nemesis, leader_faults, replacement
+//!                          ├─ Network, Clients, Admin, and faults: nemesis, leader_faults
 //!                          └─ checkers: ReferenceLog, invariants, promise_checker, linear, watch_checker
 //!
 //!   faults ─► heal ─► recovery within a limit ─► faults that last (liveness) ─► heal ─► final checks
@@ -44,7 +44,6 @@ pub(crate) mod random;
 mod rare_events;
 mod recovery_phase;
 mod reference_log;
-mod replacement;
 pub mod report;
 #[cfg(test)]
 mod scenarios;

@@ -48,7 +48,6 @@ impl World {
             Fault::OldDisk => self.put_disk_back(),
             Fault::Burst => self.burst(),
             Fault::DiskLoss => self.lose_disk(),
-            Fault::Replacement => self.replace_member(),
             _ => return,
         };
         if made {

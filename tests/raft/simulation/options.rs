@@ -73,9 +73,7 @@ pub(super) fn of(plan: &Plan) -> ReplicaConfig {
         chunk_bytes: pick(&[64 * u64::from(scale), 500, 10_000], 4_000),
         ..raft::RaftConfig::default()
     };
-    let retention_ticks = plan.voters.map_or(u32::MAX, |voters| voters.replace_ticks as u32);
-    let raft =
-        raft::RaftConfig { election_ticks_max: raft.election_ticks_min * 2, lease, retention_ticks, ..raft };
+    let raft = raft::RaftConfig { election_ticks_max: raft.election_ticks_min * 2, lease, ..raft };
     let short = plan.has(Fault::Compaction);
     ReplicaConfig {
         raft,

@@ -8,8 +8,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use spinney::internals::voters::VotersConfig;
-
 use super::random::Random;
 
 /// Virtual time in microseconds.
@@ -106,8 +104,6 @@ faults! {
     Membership = "membership" in "admin",
     /// The leadership is transferred.
     Transfer = "transfer" in "admin",
-    /// Replicas close, leave or are killed for good, new ones join, and the cluster chooses its voters by itself.
-    Replacement = "replacement" in "admin",
     /// Options have extreme values: for example, one entry in a message.
     Degenerate = "degenerate" in "options",
     /// The log is very short, so that members that are behind need snapshots.
@@ -224,8 +220,6 @@ pub struct Plan {
     pub restarts: bool,
     /// Whether clients continue during the recovery.
     pub is_busy: bool,
-    /// Options of automatic voters, with [`Fault::Replacement`].
-    pub voters: Option<VotersConfig>,
     /// Whether the disks fill up before the logs have had time to grow.
     pub is_young: bool,
     /// Whether the only member is a standalone store.
@@ -244,9 +238,6 @@ impl Plan {
         // Each class has its own random stream, so a new class does not change the others.
         let is_drawn = |fault: &&Fault| Random::stream(seed, fault.name()).chance(odds);
         let mut drawn: BTreeSet<Fault> = Fault::ALL.iter().filter(is_drawn).copied().collect();
-        let voters = voters_of(seed);
-        drawn.retain(|fault| *fault != Fault::Replacement);
-        drawn.extend(voters.map(|_| Fault::Replacement));
 
         let is_standalone = Random::stream(seed, "standalone").one_in(8);
         let defers_syncs = is_standalone && Random::stream(seed, "durability").one_in(2);
@@ -268,7 +259,6 @@ impl Plan {
             is_young,
             is_standalone,
             defers_syncs,
-            voters: voters.filter(|_| faults.0.contains(&Fault::Replacement)),
             faults,
             initial_members: if is_standalone { 1 } else { initial_members },
             clients,
@@ -303,13 +293,4 @@ impl Plan {
     pub fn has(&self, fault: Fault) -> bool {
         self.faults.0.contains(&fault)
     }
-}
-
-/// Returns the options of automatic voters, for one seed in five. They replace the administrator's part, which the other
-/// seeds test.
-fn voters_of(seed: u64) -> Option<VotersConfig> {
-    let mut random = Random::stream(seed, "voters");
-    let (count, replace_ticks) = (*random.pick(&[1, 3, 3, 3, 5]), *random.pick(&[5, 50, 200]));
-    let forget_ticks = replace_ticks + *random.pick(&[0, 100, 1_000]);
-    seed.is_multiple_of(5).then_some(VotersConfig { count, replace_ticks, forget_ticks })
 }

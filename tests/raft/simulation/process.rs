@@ -12,7 +12,6 @@ use super::options;
 use super::plan::{Fault, MS, SECOND, Time};
 use super::random::Random;
 use super::rare_events::InputKind;
-use super::replacement::Policy;
 use super::world::{CLUSTER, Event, World};
 
 /// Maximum time until both ends notice that their connection is broken.
@@ -78,7 +77,6 @@ impl World {
                 self.step(place, Input::Tick);
                 self.begin_deferred_sync(place);
                 self.check_no_false_alarm(place);
-                self.tick_voters(place);
             }
         }
     }
@@ -145,12 +143,11 @@ impl World {
         if machine.condition == Condition::Damaged {
             machine.condition = Condition::Sound;
         }
-        machine.policy = self.plan.voters.map(Policy::new);
         self.begin_process(place);
     }
 
     /// Gives a new process its connections and its first tick.
-    pub(super) fn begin_process(&mut self, place: Place) {
+    fn begin_process(&mut self, place: Place) {
         let (process, tick) = (self.machines[place.0].process, self.machines[place.0].tick());
         self.after(tick, Event::Tick { place, process });
         let replica = self.machines[place.0].replica.as_ref();

@@ -66,34 +66,9 @@ impl World {
         while !holds(self) {
             self.run_until(self.now + 50 * MS);
             let waited = self.now - began;
-            if waited > RECOVERY_MAX / 2 {
-                self.stop_forgotten_members();
-            }
             self.require(waited < limit, || {
                 format!("not {what} after {} s: {}", waited / SECOND, self.describe_members())
             });
-        }
-    }
-
-    /// Stops removed members that no member can tell of their removal, because all members that they know are
-    /// removed, too. In a real cluster, an administrator stops them. A learner that has just been added looks
-    /// the same for a moment.
-    pub(super) fn stop_forgotten_members(&mut self) {
-        let Some((_, membership)) = self.settled() else { return };
-        // A machine that has joined anew no longer answers under its former id.
-        let is_up = |member: &MemberId| self.machines.iter().any(|it| it.member() == *member && it.is_up());
-        let is_forgotten = |machine: &&Machine| {
-            let known = machine.replica.as_ref().map(|replica| replica.raft().membership());
-            machine.is_up()
-                && !membership.contains(machine.member())
-                && known.is_some_and(|known| {
-                    !known.members().any(|peer| peer != machine.member() && is_up(&peer))
-                })
-        };
-        let forgotten: Vec<Place> = self.machines.iter().filter(is_forgotten).map(|it| it.place).collect();
-        for place in forgotten {
-            self.machines[place.0].stopped = true;
-            self.die(place, false);
         }
     }
 
@@ -176,9 +151,7 @@ impl World {
         let Some(first) = &self.machines[leader.0].replica else { return false };
         let last = first.raft().last();
         !membership.is_joint()
-            && self.has_right_voters()
             && first.applied() == last
-            && self.clients.waiting() == 0
             && self.admin.lost_members.iter().all(|member| !membership.contains(*member))
             && membership.members().all(|member| {
                 let machine = self.places.get(&member).map(|place| &self.machines[place.0]);
@@ -186,6 +159,7 @@ impl World {
                     machine.condition == Condition::Sound
                         && machine.paused_until <= self.now
                         && machine.sync_since.is_none()
+                        && !self.clients.waits_at(machine.place)
                         && machine.replica.as_ref().is_some_and(|replica| {
                             replica.applied() == last
                                 && replica.raft().leader() == Some(self.machines[leader.0].member())

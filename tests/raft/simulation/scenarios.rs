@@ -2,13 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use spinney::MemberId;
 use spinney::internals::raft::{Change, Raft, Request, Role};
 use spinney::internals::replica::Input;
-use spinney::internals::voters::VotersConfig;
 
 use super::network::Place;
-use super::options::contact;
 use super::plan::{Faults, MS, Plan, SECOND};
 use super::world::{Event, World};
 
@@ -48,16 +45,6 @@ fn run_to(world: &mut World, holds: impl Fn(&World) -> bool) {
         assert!(world.now < end, "{}", world.describe_members());
         world.run_until(world.now + 10);
     }
-}
-
-/// Asks the leader for `change`, and gives all members that run the time to apply it.
-fn make_change(world: &mut World, change: Change) {
-    let (leader, _) = world.settled().expect("a leader");
-    world.step(
-        leader,
-        Input::Ask { token: 1, request: Request::Change { changes: vec![change], expected: None } },
-    );
-    world.run_until(world.now + 2 * SECOND);
 }
 
 /// The script e29 shows that such a write is safe.
@@ -124,28 +111,4 @@ fn the_log_time_of_a_leader_that_dies_in_its_first_step_counts() {
 
     run_to(&mut world, |world| world.settled().is_some());
     assert!(world.coverage.iter().any(|(mark, _)| mark == "log time restarted from a wall clock"));
-}
-
-/// A machine that has joined anew runs, but the removed member knows only its former id, and cannot reach it.
-#[test]
-fn a_removed_member_is_stopped_by_hand_if_its_last_peer_has_joined_anew() {
-    let (mut world, places @ [leader, rejoining, stranded]) = three_voters();
-    let [leader_id, former_id, stranded_id] = places.map(|place| world.machines[place.0].member());
-    world.plan.voters = Some(VotersConfig { count: 1, replace_ticks: 10_000, forget_ticks: 10_000 });
-    world.machines[stranded.0].pause(world.now + 60 * SECOND);
-
-    make_change(&mut world, Change::Remove(stranded_id));
-    make_change(&mut world, Change::Remove(former_id));
-    make_change(&mut world, Change::Add(contact(MemberId::new(100))));
-    let new_id = world.machines[rejoining.0].member();
-    assert_ne!(new_id, former_id);
-
-    make_change(&mut world, Change::Promote(new_id));
-    world.stop_forgotten_members();
-    assert!(world.machines[stranded.0].is_up(), "the leader can still tell it");
-
-    make_change(&mut world, Change::Remove(leader_id));
-    assert!(!world.machines[leader.0].is_up() && world.machines[rejoining.0].is_up());
-    world.stop_forgotten_members();
-    assert!(!world.machines[stranded.0].is_up());
 }

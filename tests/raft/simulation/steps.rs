@@ -33,12 +33,6 @@ impl World {
             self.coverage.reach("a damaged frame was refused");
             return self.break_link(frame.from, place);
         };
-        if envelope.to != self.machines[place.0].member()
-            || envelope.from != self.machines[frame.from.0].member()
-        {
-            // One of the two has joined anew, which has ended the connection.
-            return;
-        }
         let (leader, term) = (frame.from, envelope.term);
         let is_from_leader = is_leader_message(&envelope);
         self.has_granted_lease = false;
@@ -254,7 +248,10 @@ impl World {
     pub(super) fn send(&mut self, from: Place, process: u64, envelope: &Envelope, extras: Option<Extras>) {
         let Some(&to) = self.places.get(&envelope.to) else { return };
         self.report.messages += 1;
-        self.message_counts.note(&envelope.message);
+        // A removed replica calls its former peers for ever if all of them have ended. A whole member finds their successors.
+        if self.machines[to.0].is_up() {
+            self.message_counts.note(&envelope.message);
+        }
         self.fresh_answers.note_sent(envelope);
         self.check_statement(from, envelope);
         for (time, frame) in self.network.send(self.now, from, to, process, frame_of(envelope, extras)) {
