@@ -317,6 +317,8 @@ pub mod traffic {
 /// can change with any version.
 #[doc(hidden)]
 pub mod internals {
+    /// Map of members.
+    pub use crate::base::collections::SmallMap;
     /// Encoding of stored and sent data.
     pub mod codec {
         pub use crate::base::model::codec::*;

@@ -3,10 +3,10 @@
 //!
 //! The input is a list of steps: a byte with the kind of the step, two bytes with a length, and the message.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spinney::internals::SmallMap;
 use spinney::internals::codec;
 use spinney::internals::entry::Membership;
 use spinney::internals::joining::{JoinMessage, JoinQuestion, JoinResponse};
@@ -26,7 +26,7 @@ pub(crate) fn run(bytes: &[u8]) {
     let mut asked = Member::open(StartMode::Found(founders(1)));
     let mut asker = Member::open(StartMode::Bootstrap(founders(3)));
     (0..1000).for_each(|_| asked.step(Input::Tick));
-    let mut answers = BTreeMap::new();
+    let mut answers = SmallMap::new();
     let mut rest = bytes;
     while let Some((&[what, low, high], after)) = rest.split_first_chunk() {
         let length = usize::from(u16::from_le_bytes([low, high]));

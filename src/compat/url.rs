@@ -5,6 +5,8 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
+use crate::base::collections::sort;
+
 /// Whether `text` is a valid scheme.
 pub(crate) fn is_scheme(text: &str) -> bool {
     let is_part = |byte: u8| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte);
@@ -96,7 +98,7 @@ pub(crate) fn escape_query(text: &[u8]) -> String {
 /// Encodes `pairs` as a query or a form, sorted by name.
 pub(crate) fn encode_form(pairs: &[(&str, &[u8])]) -> String {
     let mut pairs = pairs.to_vec();
-    pairs.sort_by_key(|(name, _)| *name);
+    sort::by_key(&mut pairs, |(name, _)| *name);
     let pairs = pairs.iter().map(|(name, value)| format!("{name}={}", escape_query(value)));
     pairs.collect::<Vec<_>>().join("&")
 }

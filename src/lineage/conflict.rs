@@ -1,10 +1,9 @@
 //! Finds out whether the data of two members conflicts. It first compares their lineages (the creation,
 //! restores and recoveries that led to the data), and if those agree, their logs.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::{ClusterId, Index, LogIndex, Term};
 use crate::base::model::lineage::{Lineage, Relation};
@@ -95,7 +94,7 @@ impl DataSummary {
     /// are not committed, because Raft assumes that entries with the same term and index are equal, and would
     /// never repair them.
     fn has_term_with_two_leaders(&self, other: &Self) -> bool {
-        let own: BTreeMap<_, _> = self.terms.iter().map(|first| (first.id.term, first)).collect();
+        let own: SmallMap<_, _> = self.terms.iter().map(|first| (first.id.term, first)).collect();
         other.terms.iter().any(|theirs| own.get(&theirs.id.term).is_some_and(|own| *own != theirs))
     }
 

@@ -1,7 +1,5 @@
 //! [`decide`]: what a member does next, given what it has heard from others.
 
-use std::collections::BTreeMap;
-
 use super::founders::{founder_replies, shows_existing_cluster};
 use super::phase::Phase;
 use super::reply::{OwnState, Reply};
@@ -9,6 +7,7 @@ use super::retirement::{Retirement, retirement_for};
 use super::stop_reason::{StopKind, StopReason};
 use super::targets::JoinConfig;
 use super::wait_reason::WaitReason;
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::MemberId;
 use crate::consensus::raft::InitialMemberReply;
 
@@ -17,7 +16,7 @@ use crate::consensus::raft::InitialMemberReply;
 pub enum Decision {
     /// Start as one of the members that form the cluster, and pass these replies of the others to Raft. Raft
     /// takes part once the replies show that this member cannot have lost a vote or an entry that matters.
-    Bootstrap(BTreeMap<MemberId, InitialMemberReply>),
+    Bootstrap(SmallMap<MemberId, InitialMemberReply>),
     /// Ask the members at these addresses to add this one as a new member.
     Join(Vec<String>),
     /// Take part in the cluster normally, using the data in the data directory.
@@ -139,7 +138,7 @@ fn why_no_leader(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Wait
     };
 
     let mut missing = Vec::new();
-    for (&member, known) in &own.members {
+    for (&member, known) in own.members.iter() {
         if known.is_voter && member != own.member && (!known.is_connected || is_empty(member)) {
             missing.push(known.name.clone());
         }

@@ -4,12 +4,11 @@
 //!
 //! `consensus/raft/bootstrap.rs` explains why such a member must ask, and when the replies are enough.
 
-use std::collections::BTreeMap;
-
 use super::profile::Profile;
 use super::reply::{Reply, Response};
 use super::retirement::is_meant_as_one_cluster;
 use super::targets::JoinConfig;
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::LogPosition;
 use crate::base::model::ids::{ClusterId, MemberId};
 use crate::consensus::raft::InitialMemberReply;
@@ -76,8 +75,8 @@ pub fn founder_replies(
     own: &Profile,
     config: &JoinConfig,
     replies: &[Reply],
-) -> BTreeMap<MemberId, InitialMemberReply> {
-    let mut by_founder = BTreeMap::new();
+) -> SmallMap<MemberId, InitialMemberReply> {
+    let mut by_founder = SmallMap::new();
     for reply in replies {
         let Some(founder) = reply.target().and_then(|target| target.founder) else { continue };
         let mut new = match &reply.response {
@@ -99,7 +98,7 @@ pub fn founder_replies(
         if new == InitialMemberReply::Unreachable && (config.waits_for_peers || !own.is_listening()) {
             new = InitialMemberReply::NoPosition;
         }
-        let known = by_founder.entry(founder).or_insert(new);
+        let known = by_founder.get_or_insert_with(founder, || new);
         if weight(new) > weight(*known) {
             *known = new;
         }

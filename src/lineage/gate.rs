@@ -8,12 +8,11 @@
 //! connection was opened: members that lag may elect a leader that lacks committed entries. Ordinary
 //! replication messages trigger no comparison, so they cost only a map lookup.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 use super::conflict::{DataSummary, log_proves_divergence};
 use super::profile::Profile;
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::{MemberId, Term};
 use crate::consensus::raft::{Envelope, Message, Raft, RaftConfig, Role};
@@ -41,7 +40,7 @@ pub struct Greeting {
 /// local data.
 #[derive(Clone, Debug)]
 pub struct Gate {
-    peers: BTreeMap<MemberId, GatePeer>,
+    peers: SmallMap<MemberId, GatePeer>,
     /// The last leader, with its term, whose log was found compatible with the local log. Its messages pass
     /// without another comparison.
     checked_leader: Option<(MemberId, Term)>,
@@ -85,7 +84,7 @@ impl Gate {
     #[must_use]
     pub fn new(config: &RaftConfig) -> Self {
         let head_start_ticks = HEAD_START_TIMEOUTS * u64::from(config.election_ticks_max);
-        Self { peers: BTreeMap::new(), checked_leader: None, now: 0, head_start_ticks }
+        Self { peers: SmallMap::new(), checked_leader: None, now: 0, head_start_ticks }
     }
 
     /// Handles a new connection, which replaces any earlier one with that member.

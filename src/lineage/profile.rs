@@ -1,13 +1,12 @@
 //! [`Profile`]: what a member tells the others about itself. Its encoding is part of the protocol between
 //! members.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 use super::conflict::{Conflict, DataSummary};
 use super::phase::{Phase, RunningTime};
 use super::targets::JoinConfig;
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::{BootId, ClusterId, MemberId};
 use crate::base::model::lineage::Lineage;
 use crate::consensus::raft::InitialMemberReply;
@@ -53,7 +52,7 @@ pub struct Profile {
     pub has_membership_changed: bool,
     /// The members of the sender's cluster, including the sender. In a [`Greeting`](super::Greeting), only
     /// the sender and the receiver are listed.
-    pub members: BTreeMap<MemberId, KnownMember>,
+    pub members: SmallMap<MemberId, KnownMember>,
 }
 
 /// What one member knows about another.
@@ -85,7 +84,7 @@ impl Profile {
     ) -> Self {
         let raft = replica.raft();
         let membership = raft.membership();
-        let mut members = BTreeMap::new();
+        let mut members = SmallMap::new();
         for (&member, contact) in &membership.contacts {
             let known = KnownMember {
                 name: contact.name.clone(),
@@ -156,9 +155,9 @@ impl Profile {
 
     /// Returns the addresses of this member, and of those that it is connected to.
     #[must_use]
-    pub fn running_members(&self) -> BTreeMap<MemberId, Vec<String>> {
+    pub fn running_members(&self) -> SmallMap<MemberId, Vec<String>> {
         let connected = self.members.iter().filter(|(_, known)| known.is_connected);
-        let mut running: BTreeMap<_, _> =
+        let mut running: SmallMap<_, _> =
             connected.map(|(member, known)| (*member, known.addresses.clone())).collect();
         if self.is_listening() {
             // Prefer the addresses at which the member really listens. If it has moved, the membership may

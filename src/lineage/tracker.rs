@@ -1,11 +1,10 @@
 //! [`PhaseTracker`]: what a member remembers between two decisions, and for how long.
 
-use std::collections::BTreeMap;
-
 use super::phase::{LEADERLESS_TIMEOUTS, Phase, RivalClaim, RunningTime};
 use super::profile::Profile;
 use super::reply::Reply;
 use super::second_cluster::SecondCluster;
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::{BootId, ClusterId, Index};
 use crate::consensus::raft::RaftConfig;
 use crate::state::replica::Replica;
@@ -27,9 +26,9 @@ pub struct PhaseTracker {
     /// When another member of this cluster last said that it has a leader.
     leader_reported_at: Option<u64>,
     /// The processes that currently claim to serve conflicting data.
-    rivals: BTreeMap<BootId, Rival>,
+    rivals: SmallMap<BootId, Rival>,
     /// The clusters that serve beside this one, each with the tick at which it was last heard.
-    second_clusters: BTreeMap<ClusterId, (SecondCluster, u64)>,
+    second_clusters: SmallMap<ClusterId, (SecondCluster, u64)>,
 }
 
 /// A process that claims to serve data which conflicts with the local data.
@@ -50,8 +49,8 @@ impl PhaseTracker {
             is_starting: true,
             leader_seen_at: None,
             leader_reported_at: None,
-            rivals: BTreeMap::new(),
-            second_clusters: BTreeMap::new(),
+            rivals: SmallMap::new(),
+            second_clusters: SmallMap::new(),
         }
     }
 

@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::queue::{self, Contender};
+use crate::base::collections::sort;
 use crate::base::model::ids::{Index, Timestamp, millis};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
@@ -103,7 +104,7 @@ pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<LockListEntry> {
 
     // In v3, the oldest key holds the lock. An election is the same queue, but its candidates publish a value.
     let mut v3_queue: Vec<_> = node.children().filter(|file| is_v3_contender(file)).collect();
-    v3_queue.sort_by_key(|file| file.stamp().create_revision);
+    sort::by_key(&mut v3_queue, |file| file.stamp().create_revision);
     for (position, file) in v3_queue.into_iter().enumerate() {
         entries.push(LockListEntry {
             key: node.key().clone(),

@@ -8,7 +8,7 @@
 //! The wakers of callers are woken and dropped outside the mutex, because a waker may own a lease, and
 //! dropping a lease locks the mutex.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -53,12 +53,12 @@ struct RenewerState<W> {
     ledger: Ledger,
     /// The submitted writes whose results have not arrived yet.
     writes: Vec<(WriteId, W)>,
-    calls: BTreeMap<CallId, CallState>,
+    calls: HashMap<CallId, CallState>,
     /// The tasks that wait for a loss or a new key, indexed by the lease and the number of their
     /// [`Listener`].
     listeners: BTreeMap<(LeaseId, u64), Waker>,
     /// The threads that run blocking work under a lock, except those that have closed the store.
-    work_threads: BTreeMap<LeaseId, ThreadId>,
+    work_threads: HashMap<LeaseId, ThreadId>,
     /// The id that was assigned last. Leases, calls and listeners share this counter.
     last_id: u64,
     /// Wakes the background thread. It does nothing until that thread has started.
@@ -78,9 +78,9 @@ impl<B: Backend> Renewer<B> {
         let state = RenewerState {
             ledger: Ledger::new(transaction_bytes),
             writes: Vec::new(),
-            calls: BTreeMap::new(),
+            calls: HashMap::new(),
             listeners: BTreeMap::new(),
-            work_threads: BTreeMap::new(),
+            work_threads: HashMap::new(),
             last_id: 0,
             thread: Waker::noop().clone(),
             to_wake: Vec::new(),

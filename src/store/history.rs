@@ -11,6 +11,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use super::{Store, View, Waiter, block_on, parse, parts};
+use crate::base::collections::sort;
 use crate::base::model::codec;
 use crate::base::model::edit::Edit;
 use crate::base::model::event::Change;
@@ -218,7 +219,7 @@ impl Store {
             // The watch history omits refreshes. Take those that gave a permanent key a TTL from the edit log.
             let mut changes = self.engine().state().edits().refreshes(key, index, view.index());
             changes.extend(recorded.changes);
-            changes.sort_by_key(|effect| effect.change.index());
+            sort::by_key(&mut changes, |effect| effect.change.index());
             match undo(view.root().clone(), changes.iter().rev()) {
                 Ok(root) => {
                     return Ok(EarlierNode { node: root.descendant(key).cloned(), includes_ttl_files: true });

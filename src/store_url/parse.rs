@@ -3,10 +3,10 @@
 //! The syntax is strict on purpose. For example, `dir:data&join=web:2380` is refused, although it could name a
 //! directory, because a replica would otherwise run on an empty store instead of its cluster.
 
-use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
 use super::url::{GivenValue, StoreUrl, URL_VARIABLE, url_options, variable_of};
+use crate::base::collections::SmallMap;
 use crate::base::model::spelling::{edit_distance, nearest};
 use crate::base::options::*;
 use crate::error::{Error, excerpt};
@@ -35,7 +35,7 @@ pub(super) fn from_text(text: &str) -> Result<StoreUrl, Error> {
 }
 
 /// Parses the URL and the options in `variables`, which are the whole environment of the process.
-pub(super) fn from_variables(variables: &BTreeMap<OsString, OsString>) -> Result<StoreUrl, Error> {
+pub(super) fn from_variables(variables: &SmallMap<OsString, OsString>) -> Result<StoreUrl, Error> {
     let invalid = |reason| Error::InvalidSetting { setting: URL_VARIABLE, reason };
     let read = |name: &str| match variables.get(OsStr::new(name)).map(|value| value.to_str()) {
         Some(None) => Err(invalid(format!("cannot be used, because the variable {name} is not valid UTF-8"))),
@@ -69,7 +69,7 @@ pub(super) fn from_variables(variables: &BTreeMap<OsString, OsString>) -> Result
 
 /// Refuses a variable that seems to be meant for the store, but would have no effect. Others, such as the
 /// `SPINNEY_LOCK_TOKEN` that `spinney lock` passes to its command, are ignored.
-fn check_variable_names(variables: &BTreeMap<OsString, OsString>) -> Result<(), String> {
+fn check_variable_names(variables: &SmallMap<OsString, OsString>) -> Result<(), String> {
     let mut known: Vec<_> = url_options().map(|option| variable_of(option.name)).collect();
     known.push(URL_VARIABLE.to_owned());
 
@@ -113,7 +113,7 @@ fn parse_url(label: &'static str, text: &str) -> Result<StoreUrl, Error> {
 
     let (location, query) = text.split_once('?').unwrap_or((text, ""));
     let (mode, target) = parse_location(location.trim()).map_err(invalid)?;
-    let mut url = StoreUrl { label, mode, target, values: BTreeMap::new() };
+    let mut url = StoreUrl { label, mode, target, values: SmallMap::new() };
 
     // White space around an option is allowed, so that a manifest can fold a long URL into several lines.
     for part in query.split('&').map(str::trim).filter(|part| !part.is_empty()) {

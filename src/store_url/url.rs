@@ -1,8 +1,8 @@
 //! [`StoreUrl`]: a parsed URL, with the values of its options.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::base::collections::SmallMap;
 use crate::base::model::duration;
 use crate::base::options::{NAME, OPTIONS, OptionValue, PEERS, StoreMode, StoreOption, is_name, items};
 use crate::error::Error;
@@ -47,7 +47,7 @@ pub(super) struct StoreUrl {
     pub(super) mode: StoreMode,
     /// The data directory, or a mirror's list of servers. It is empty for a store in memory.
     pub(super) target: String,
-    pub(super) values: BTreeMap<&'static str, GivenValue>,
+    pub(super) values: SmallMap<&'static str, GivenValue>,
 }
 
 impl StoreUrl {
@@ -96,7 +96,7 @@ impl StoreUrl {
             (StoreMode::Mirror, host) => format!("{}-{process_id}", host.unwrap_or("mirror")),
             _ => return,
         };
-        self.values.entry(NAME.name).or_insert(GivenValue { text, is_from_variable: false });
+        self.values.get_or_insert_with(NAME.name, || GivenValue { text, is_from_variable: false });
     }
 
     /// Returns an error about an option. If a variable has set the option, the error names that variable.

@@ -12,19 +12,18 @@
 //! [`AppliedProposals::admit`] before each command, and [`AppliedProposals::set_membership`] for each
 //! membership change.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 use super::entry::{Membership, ProposalId};
 use super::ids::{BootId, MemberId};
+use crate::base::collections::SmallMap;
 
 /// Records the sequence number of each member's last applied proposal, in order to detect duplicates.
 ///
 /// Equal on all members that have applied the same entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AppliedProposals {
-    rows: BTreeMap<MemberId, LastApplied>,
+    rows: SmallMap<MemberId, LastApplied>,
 }
 
 /// The last applied proposal of one member: which run of its process made it, and its sequence number.
@@ -70,7 +69,7 @@ impl AppliedProposals {
     pub fn set_membership(&mut self, membership: &Membership) {
         self.rows.retain(|member, _| membership.contains(*member));
         for member in membership.members() {
-            self.rows.entry(member).or_default();
+            self.rows.get_or_default(member);
         }
     }
 

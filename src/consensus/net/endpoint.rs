@@ -1,6 +1,6 @@
 //! The endpoint: listens for other members, dials them, and sends and receives messages.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,6 +23,7 @@ use super::queue::Priority;
 use super::secret::Secret;
 use super::session;
 use super::stats::{PeerStats, Rejection, Stats};
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::MemberId;
 
 /// Capacity of the channel in which the endpoint delivers its events. The memory of the messages in these
@@ -103,18 +104,18 @@ impl Endpoint {
     /// [`NetConfig::unlisted_members_max`] members may connect without being listed, because the caller may
     /// not know yet that they were added to the cluster. If only the addresses of a peer change, its
     /// connection stays open, and the new addresses are used for the next one.
-    pub fn set_peers(&self, peers: &BTreeMap<MemberId, Vec<String>>) {
+    pub fn set_peers(&self, peers: &SmallMap<MemberId, Vec<String>>) {
         self.set_members(peers, &BTreeSet::new());
     }
 
     /// Like [`set_peers`](Self::set_peers), but also says which of the peers are `learners`. The endpoint
     /// stops dialling an unreachable learner after a few attempts, and only tries again in
     /// [`redial_learner`](Self::redial_learner).
-    pub fn set_members(&self, peers: &BTreeMap<MemberId, Vec<String>>, learners: &BTreeSet<MemberId>) {
+    pub fn set_members(&self, peers: &SmallMap<MemberId, Vec<String>>, learners: &BTreeSet<MemberId>) {
         let shared = &self.shared;
         let mut known = shared.peers.lock();
         for (&member, addresses) in peers.iter().filter(|(member, _)| **member != shared.local().member) {
-            let peer = known.entry(member).or_insert_with(|| Arc::new(Peer::new(member, &shared.config)));
+            let peer = known.get_or_insert_with(member, || Arc::new(Peer::new(member, &shared.config)));
             peer.is_listed.store(true, Ordering::Relaxed);
 
             // Voters are dialled without limit. A learner gets a fresh set of attempts when it is new or has
@@ -159,7 +160,8 @@ impl Endpoint {
         // Start after the learner that the previous call dialled, and wrap around.
         let last = MemberId::new(shared.last_redialled.load(Ordering::Relaxed));
         let later = known.iter().filter(|(member, _)| **member > last);
-        for (member, peer) in later.chain(known.range(..=last)) {
+        let earlier = known.iter().filter(|(member, _)| **member <= last);
+        for (member, peer) in later.chain(earlier) {
             let mut state = peer.connection(ConnectionKind::Messages).state.lock();
             let has_given_up = state.attempts_left == Some(0) && !state.has_dialler;
             if has_given_up && state.session.is_none() && !state.addresses.is_empty() && !shared.stop.is_set()
@@ -228,7 +230,7 @@ impl Endpoint {
     pub fn stats(&self) -> Stats {
         let mut stats = self.shared.counters.stats();
         stats.incoming_bytes = self.shared.budget.bytes_in_use();
-        for (&member, peer) in &*self.shared.peers.lock() {
+        for (&member, peer) in self.shared.peers.lock().iter() {
             let mut peer_stats = PeerStats::default();
             for kind in [ConnectionKind::Messages, ConnectionKind::BulkOut] {
                 let state = peer.connection(kind).state.lock();
@@ -506,7 +508,7 @@ fn peer_or_unlisted_member(shared: &EndpointState, member: MemberId) -> Result<A
 }
 
 /// Forgets the members that are not in the configured list of peers, and are no longer connected.
-fn forget_unlisted(known: &mut BTreeMap<MemberId, Arc<Peer>>) {
+fn forget_unlisted(known: &mut SmallMap<MemberId, Arc<Peer>>) {
     // The threads of a session hold references to their peer, so a count of 1 means that there is no session.
     // No session can start either, because the caller holds the lock on `known`.
     known.retain(|_, peer| !is_unlisted(peer) || Arc::strong_count(peer) > 1);

@@ -1,6 +1,5 @@
 //! The state that all threads of an endpoint share, including what is needed to shut those threads down.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
@@ -18,6 +17,7 @@ use super::peer::Peer;
 use super::rate_limiter::RateLimiter;
 use super::secret::Secret;
 use super::stats::Counters;
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::MemberId;
 use crate::base::os::threads::spawn;
 
@@ -28,7 +28,7 @@ pub(super) struct EndpointState {
     pub(super) config: NetConfig,
     /// The configured peers, and any other members that have connected to this one. No thread blocks while it
     /// holds this lock.
-    pub(super) peers: Mutex<BTreeMap<MemberId, Arc<Peer>>>,
+    pub(super) peers: Mutex<SmallMap<MemberId, Arc<Peer>>>,
     /// The id of the learner that `Endpoint::redial_learner` dialled most recently. The next call continues
     /// after it.
     pub(super) last_redialled: AtomicU64,
@@ -169,7 +169,7 @@ pub(super) struct Sockets {
 
 #[derive(Default)]
 struct SocketsState {
-    open: BTreeMap<u64, Arc<Connection>>,
+    open: SmallMap<u64, Arc<Connection>>,
     last_key: u64,
     closed: bool,
 }

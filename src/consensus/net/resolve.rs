@@ -4,7 +4,6 @@
 //! after that, so a retry can pick up the result. Once a result is cached, callers receive it immediately, and a
 //! stale result is refreshed in the background.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -14,6 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use super::error::NetError;
+use crate::base::collections::SmallMap;
 use crate::base::os::names::CachedName;
 use crate::base::os::threads::spawn;
 
@@ -23,7 +23,7 @@ pub struct Resolver(Arc<NameCache>);
 
 #[derive(Default)]
 struct NameCache {
-    lookups: Mutex<BTreeMap<String, CachedName>>,
+    lookups: Mutex<SmallMap<String, CachedName>>,
     /// Notified when a lookup has ended.
     ended: Condvar,
     /// In tests, a function that replaces the operating system's resolver.
@@ -60,7 +60,7 @@ impl Resolver {
         let unknown = |source| NetError::Io { action: "resolve the host name", source };
         let end = clock() + timeout;
         let mut lookups = self.0.lookups.lock();
-        let name = lookups.entry(address.to_owned()).or_default();
+        let name = lookups.get_or_default(address.to_owned());
         if name.needs_lookup(clock()) {
             self.start(address, clock).map_err(unknown)?;
             name.begin_lookup();
@@ -103,7 +103,7 @@ impl Resolver {
         let address = address.to_owned();
         let look_up = move || {
             let found = address.to_socket_addrs().map(Iterator::collect);
-            names.lookups.lock().entry(address).or_default().end_lookup(found, clock());
+            names.lookups.lock().get_or_default(address).end_lookup(found, clock());
             names.ended.notify_all();
         };
         spawn("spinney-resolve", look_up).map(drop)
@@ -150,7 +150,7 @@ mod tests {
     fn a_slow_lookup_goes_on_and_its_result_is_cached() {
         let resolver = Resolver::default();
         let slow = |change: &dyn Fn(&mut CachedName)| {
-            change(resolver.0.lookups.lock().entry("slow:1".to_owned()).or_default());
+            change(resolver.0.lookups.lock().get_or_default("slow:1".to_owned()));
             resolver.0.ended.notify_all();
         };
         slow(&CachedName::begin_lookup);

@@ -1,12 +1,12 @@
 //! Statistics of an endpoint.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
 use super::error::Refusal;
 use super::event::SessionId;
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::MemberId;
 
 /// Counters since the start of an endpoint, and its current state.
@@ -21,7 +21,7 @@ pub struct Stats {
     /// disconnected, or timed out.
     pub bad_handshakes: u64,
     /// Refused connections by reason.
-    pub refused: BTreeMap<Refusal, u64>,
+    pub refused: SmallMap<Refusal, u64>,
     /// Connections that this endpoint could not open.
     pub dial_failures: u64,
     /// Sessions that ended because of an invalid frame.
@@ -45,7 +45,7 @@ pub struct Stats {
     /// occurred.
     pub rejected: Vec<RejectedConnections>,
     /// The configured peers, and any other members that have connected to this one.
-    pub peers: BTreeMap<MemberId, PeerStats>,
+    pub peers: SmallMap<MemberId, PeerStats>,
 }
 
 /// Number of connections or messages that were rejected for one reason.
@@ -128,7 +128,7 @@ impl Counters {
     /// Returns the current counter values. The caller has to fill in `incoming_bytes` and `peers`.
     pub(super) fn stats(&self) -> Stats {
         let errors = self.errors.lock();
-        let mut refused = BTreeMap::new();
+        let mut refused = SmallMap::new();
         let mut bad_handshakes = 0;
         for known in &errors.rejected {
             match known.rejection {
@@ -152,7 +152,7 @@ impl Counters {
             incoming_bytes: 0,
             last_error: errors.last.clone(),
             rejected: errors.rejected.clone(),
-            peers: BTreeMap::new(),
+            peers: SmallMap::new(),
         }
     }
 }

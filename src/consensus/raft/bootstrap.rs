@@ -65,11 +65,10 @@
 //!
 //! `tests/raft/exhaustive` and the simulator test these rules by wiping disks in every state.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 use super::{COUNTER_MAX, Output, Raft, StopReason, is_initial_member};
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::{EntryId, HardState, LogPosition, Membership};
 use crate::base::model::ids::{MemberId, Term};
 
@@ -109,7 +108,7 @@ pub enum InitialMemberReply {
 pub(super) struct BootstrapCheck {
     /// The newest log position that each other initial member has reported, or `None` if it has reported none
     /// yet.
-    positions: BTreeMap<MemberId, Option<LogPosition>>,
+    positions: SmallMap<MemberId, Option<LogPosition>>,
     majority: usize,
     /// Once the check is decided, the sequence number of the log append that stores the result. The member
     /// takes part when that append is durable.
@@ -125,8 +124,8 @@ impl BootstrapCheck {
     }
 
     /// Records the positions of one round of replies.
-    fn record(&mut self, replies: &BTreeMap<MemberId, InitialMemberReply>) {
-        for (member, newest) in &mut self.positions {
+    fn record(&mut self, replies: &SmallMap<MemberId, InitialMemberReply>) {
+        for (member, newest) in self.positions.iter_mut() {
             if let Some(InitialMemberReply::Position(position)) = replies.get(member) {
                 *newest = Some(newest.unwrap_or_default().later_of_each(*position));
             }
@@ -140,7 +139,7 @@ impl BootstrapCheck {
     fn decide(
         &self,
         own: LogPosition,
-        replies: &BTreeMap<MemberId, InitialMemberReply>,
+        replies: &SmallMap<MemberId, InitialMemberReply>,
     ) -> Option<LogPosition> {
         let have_all_replied = self.positions.values().all(Option::is_some);
         let newest = self.newest().later_of_each(own);
@@ -191,7 +190,7 @@ impl Raft {
 
     fn bootstrap_positions(&self) -> impl Iterator<Item = (MemberId, Option<LogPosition>)> + '_ {
         let check = self.bootstrap_check.iter().filter(|check| !check.has_ended());
-        check.flat_map(|check| &check.positions).map(|(member, position)| (*member, *position))
+        check.flat_map(|check| check.positions.iter()).map(|(member, position)| (*member, *position))
     }
 
     /// Returns this member's reply to an initial member that runs its bootstrap check.
@@ -217,7 +216,7 @@ impl Raft {
     /// Handles one round of replies, and ends the bootstrap check if they decide it.
     pub(super) fn handle_initial_member_replies(
         &mut self,
-        mut replies: BTreeMap<MemberId, InitialMemberReply>,
+        mut replies: SmallMap<MemberId, InitialMemberReply>,
         outputs: &mut Vec<Output>,
     ) {
         let Some(check) = self.bootstrap_check.as_mut().filter(|check| !check.has_ended()) else { return };

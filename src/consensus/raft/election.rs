@@ -10,18 +10,19 @@
 //! timeout. So nobody begins another election while it waits for a disk: neither a member whose own term or vote
 //! is being synced, nor a candidate whose backers have not answered yet ([`Raft::awaits_votes`]).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::quorum::{VoteResult, is_quorum, tally};
 use super::{Lease, LogSpace, Message, Output, Raft, RaftConfig, RoleState};
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::{EntryId, HardState};
 use crate::base::model::ids::{BootId, MemberId, Term, Timestamp};
 use crate::base::model::random::Random;
 
 /// The answers that a candidate has received in an election or a pre-vote. `true` means that the vote was
 /// granted.
-pub(super) type Votes = BTreeMap<MemberId, bool>;
+pub(super) type Votes = SmallMap<MemberId, bool>;
 
 /// The state that only a candidate needs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -33,13 +33,13 @@
 //! other entries exist only on disk. The core asks the owner to apply them from there
 //! ([`Output::ApplyStored`]), or to read them for a peer ([`Output::Load`]).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::COUNTER_MAX;
 use super::bootstrap::InitialMemberReply;
 use super::message::{Envelope, LeaderError, LeaderResponse, Request};
 use super::terms::Terms;
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::{Entry, EntryId, HardState, LogAppend, Membership, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 
@@ -86,7 +86,7 @@ pub enum Input {
     /// This member started with an empty disk, and has asked the other initial members for their log
     /// positions (see [`Raft::bootstrap_peers`](super::Raft::bootstrap_peers)). These are the replies of one
     /// round, in which all of them were asked together.
-    BootstrapReplies(BTreeMap<MemberId, InitialMemberReply>),
+    BootstrapReplies(SmallMap<MemberId, InitialMemberReply>),
     /// The replicated log records a later start of this member than its own disk does. The disk must be an
     /// old copy, so the member stops.
     LaterBootFound,
@@ -371,7 +371,7 @@ pub struct InitialState {
     /// Terms of the entries in the log.
     pub(super) terms: Terms,
     /// Memberships by log position.
-    pub(super) memberships: BTreeMap<LogIndex, Membership>,
+    pub(super) memberships: SmallMap<LogIndex, Membership>,
     /// Last entry.
     pub(super) last: EntryId,
 }
@@ -471,6 +471,6 @@ impl InitialState {
     /// Returns the newest membership, committed or not.
     #[must_use]
     pub fn membership(&self) -> Membership {
-        self.memberships.last_key_value().map(|(_, membership)| membership.clone()).unwrap_or_default()
+        self.memberships.values().next_back().cloned().unwrap_or_default()
     }
 }

@@ -1,7 +1,5 @@
 //! The leader's state: becoming leader, appending entries, ticks, and stepping down.
 
-use std::collections::BTreeMap;
-
 use super::log::size_in_bytes;
 use super::progress::Progress;
 use super::proposals::AcceptedProposals;
@@ -9,6 +7,7 @@ use super::quorum::is_quorum;
 use super::reads::ReadRounds;
 use super::transfer::Transfer;
 use super::{Output, Raft, RoleState};
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload, ProposalId};
 use crate::base::model::ids::{LogIndex, MemberId, Timestamp};
 
@@ -20,10 +19,10 @@ pub(super) struct Leader {
     /// may be stale.
     pub(super) first: LogIndex,
     /// Replication progress of the other members.
-    pub(super) peers: BTreeMap<MemberId, Progress>,
+    pub(super) peers: SmallMap<MemberId, Progress>,
     pub(super) rounds: ReadRounds,
     /// For each member that forwards proposals, how far this leader has accepted them.
-    pub(super) accepted: BTreeMap<MemberId, AcceptedProposals>,
+    pub(super) accepted: SmallMap<MemberId, AcceptedProposals>,
     pub(super) transfer: Option<Transfer>,
     /// Ticks for which entries have been waiting without any being committed.
     pub(super) ticks_without_commit: u32,
@@ -47,7 +46,7 @@ impl Raft {
             first: last.index.next(),
             peers: peers.map(|peer| (peer, Progress::new(last.index))).collect(),
             rounds: ReadRounds::default(),
-            accepted: BTreeMap::new(),
+            accepted: SmallMap::new(),
             transfer: None,
             ticks_without_commit: 0,
             ticks_replaceable: 0,

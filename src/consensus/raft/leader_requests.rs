@@ -4,17 +4,16 @@
 //! Each request is answered once. Unlike a proposal, it is never retried. If the leader does not answer, the
 //! caller has to look at the membership to learn whether the request was executed.
 
-use std::collections::BTreeMap;
-
 use super::voter_check::WaitingChange;
 use super::{LeaderError, LeaderResponse, Message, Output, Raft, Request, RoleState};
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::{MemberId, Term, Timestamp};
 
 /// Requests that are not answered yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct LeaderRequests {
     /// Requests that this member has forwarded to the leader, by token.
-    forwarded: BTreeMap<u64, PendingRequest>,
+    forwarded: SmallMap<u64, PendingRequest>,
     /// Changes that this member, as the leader, holds back until the new voters have answered.
     pub(super) waiting_changes: Vec<WaitingChange>,
 }

@@ -228,9 +228,9 @@ impl Raft {
         let RoleState::Leader(leader) = &mut self.state else { return };
         let membership = self.memberships.current();
         for member in membership.members().filter(|&member| member != self.id) {
-            leader.peers.entry(member).or_insert_with(|| Progress::new(self.log.last().index));
+            leader.peers.get_or_insert_with(member, || Progress::new(self.log.last().index));
         }
-        for (&member, progress) in &mut leader.peers {
+        for (&member, progress) in leader.peers.iter_mut() {
             progress.is_removed = !membership.contains(member);
         }
     }

@@ -1,8 +1,7 @@
 //! Tracks the memberships in the log. A membership takes effect as soon as its entry is appended, so the
 //! previous one must be kept in case that entry is truncated.
 
-use std::collections::BTreeMap;
-
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::Membership;
 use crate::base::model::ids::LogIndex;
 
@@ -13,7 +12,7 @@ pub(super) struct MembershipHistory(Vec<(LogIndex, Membership)>);
 impl MembershipHistory {
     /// Creates the history. If `memberships` is empty, it starts with a membership without members at index
     /// 0.
-    pub(super) fn new(memberships: BTreeMap<LogIndex, Membership>) -> Self {
+    pub(super) fn new(memberships: SmallMap<LogIndex, Membership>) -> Self {
         let mut memberships: Vec<_> = memberships.into_iter().collect();
         if memberships.is_empty() {
             memberships.push((LogIndex::default(), Membership::default()));

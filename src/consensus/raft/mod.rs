@@ -107,7 +107,7 @@ mod voter_check;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bootstrap::BootstrapCheck;
 pub use bootstrap::InitialMemberReply;
@@ -129,6 +129,7 @@ use reads::Reads;
 use snapshots::IncomingSnapshot;
 use unsynced_appends::UnsyncedAppends;
 
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::{Entry, EntryId, HardState, LogAppend, Membership};
 use crate::base::model::ids::{BootId, LogIndex, MemberId, Term, Timestamp};
 use crate::base::model::random::Random;
@@ -173,7 +174,7 @@ pub struct Raft {
     requests: LeaderRequests,
     receiving: Option<IncomingSnapshot>,
     /// The members that are short of space for their log. All others have [enough](LogSpace::Enough).
-    spaces: BTreeMap<MemberId, LogSpace>,
+    spaces: SmallMap<MemberId, LogSpace>,
     /// The peers that are reported as stuck.
     stuck: BTreeSet<MemberId>,
     /// Set while an initial member that started with an empty disk asks its peers whether it may take part.
@@ -269,7 +270,7 @@ impl Raft {
             reads: Reads::default(),
             requests: LeaderRequests::default(),
             receiving: None,
-            spaces: BTreeMap::new(),
+            spaces: SmallMap::new(),
             stuck: BTreeSet::new(),
             bootstrap_check,
             is_stopped: false,

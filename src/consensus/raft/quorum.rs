@@ -38,15 +38,18 @@ pub(super) fn quorum_value<T: Copy + Ord + Default>(
             return reached(only);
         }
         let mut values: Vec<T> = voters.iter().map(|&member| reached(member)).collect();
-        values.sort_unstable_by(|a, b| b.cmp(a));
-        values[majority(values.len()) - 1]
+        values.sort_unstable();
+        values[values.len() - majority(values.len())]
     };
     voter_sets(membership).map(of_set).min().unwrap_or_default()
 }
 
 /// Whether the members for which `holds` is true are a quorum.
 pub(crate) fn is_quorum(membership: &Membership, holds: impl Fn(MemberId) -> bool) -> bool {
-    quorum_value(membership, holds)
+    let has_majority = |voters: &BTreeSet<MemberId>| {
+        voters.iter().filter(|member| holds(**member)).count() >= majority(voters.len())
+    };
+    voter_sets(membership).map(has_majority).min().unwrap_or(false)
 }
 
 /// Counts the votes. `vote` returns `None` for a member that has not voted. Votes of learners do not count.

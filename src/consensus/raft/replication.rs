@@ -49,7 +49,7 @@ impl Raft {
     /// Sends each member the entries that it lacks, within the limits for messages in flight.
     pub(super) fn replicate_to_all(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         let Some((leader, context)) = self.append_context(now) else { return };
-        for (&peer, progress) in &mut leader.peers {
+        for (&peer, progress) in leader.peers.iter_mut() {
             context.replicate(peer, progress, outputs);
         }
     }
@@ -58,7 +58,7 @@ impl Raft {
     /// entries.
     pub(super) fn send_heartbeats(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         let Some((leader, context)) = self.append_context(now) else { return };
-        for (&peer, progress) in &mut leader.peers {
+        for (&peer, progress) in leader.peers.iter_mut() {
             context.retry_if_stalled(peer, progress, outputs);
             context.send_urgent_heartbeat(peer, progress, outputs);
             context.send_heartbeat(peer, progress, outputs);
@@ -68,7 +68,7 @@ impl Raft {
     /// Sends each member one heartbeat, to confirm that a quorum still follows this leader.
     pub(super) fn confirm_leadership(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         let Some((leader, context)) = self.append_context(now) else { return };
-        for (&peer, progress) in &mut leader.peers {
+        for (&peer, progress) in leader.peers.iter_mut() {
             if !context.send_urgent_heartbeat(peer, progress, outputs) {
                 context.retry_if_stalled(peer, progress, outputs);
                 context.send_heartbeat(peer, progress, outputs);
@@ -80,7 +80,7 @@ impl Raft {
     /// with entries.
     pub(super) fn send_commit_index(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         let Some((leader, context)) = self.append_context(now) else { return };
-        for (&peer, progress) in &mut leader.peers {
+        for (&peer, progress) in leader.peers.iter_mut() {
             context.send_commit(peer, progress, outputs);
         }
     }

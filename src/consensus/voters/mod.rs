@@ -27,11 +27,11 @@
 mod choice;
 mod removals;
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::raft::{Change, LogSpace, Raft, Request, Role};
 pub use choice::ABSENT_STANDBYS_MAX;
@@ -74,10 +74,10 @@ pub struct Report {
     /// Whether the sender wants to be a voter.
     pub intent: Intent,
     /// For how many ticks each absent member has been absent, as counted by the sender.
-    pub absent: BTreeMap<MemberId, u64>,
+    pub absent: SmallMap<MemberId, u64>,
     /// The members that were removed on request rather than for being absent, with the log index of each
     /// removal.
-    pub removed: BTreeMap<MemberId, LogIndex>,
+    pub removed: SmallMap<MemberId, LogIndex>,
 }
 
 /// Tracks which members are present and which want to vote. Every member keeps this state, and the leader
@@ -87,8 +87,8 @@ pub struct Voters {
     config: VotersConfig,
     intent: Intent,
     /// The connected peers, each with its latest report. The value is `None` until the first report arrives.
-    peers: BTreeMap<MemberId, Option<Report>>,
-    absences: BTreeMap<MemberId, Absence>,
+    peers: SmallMap<MemberId, Option<Report>>,
+    absences: SmallMap<MemberId, Absence>,
     removals: Removals,
 }
 
@@ -111,8 +111,8 @@ impl Voters {
         Self {
             config,
             intent,
-            peers: BTreeMap::new(),
-            absences: BTreeMap::new(),
+            peers: SmallMap::new(),
+            absences: SmallMap::new(),
             removals: Removals::default(),
         }
     }
@@ -120,13 +120,15 @@ impl Voters {
     /// Records that `peer` has connected. The caller must then send it a [`report`](Self::report).
     pub fn connected(&mut self, peer: MemberId) {
         self.peers.insert(peer, None);
-        self.absences.entry(peer).and_modify(|absence| absence.has_closed = false);
+        if let Some(absence) = self.absences.get_mut(&peer) {
+            absence.has_closed = false;
+        }
     }
 
     /// Records that the connection to `peer` has ended.
     pub fn disconnected(&mut self, peer: MemberId) {
         if let Some(Some(report)) = self.peers.remove(&peer) {
-            self.absences.entry(peer).or_default().has_closed = report.intent != Intent::Vote;
+            self.absences.get_or_default(peer).has_closed = report.intent != Intent::Vote;
         }
     }
 
@@ -134,14 +136,16 @@ impl Voters {
     pub fn receive(&mut self, peer: MemberId, report: Report) {
         // Adopt the peer's absence counts right away, because it may disconnect before the next tick.
         for (&member, &ticks) in report.absent.iter().filter(|(member, _)| **member != peer) {
-            let absence = self.absences.entry(member).or_default();
+            let absence = self.absences.get_or_default(member);
             if !absence.was_seen {
                 absence.ticks = absence.ticks.max(ticks);
             }
         }
 
         self.removals.add(report.removed.clone());
-        self.peers.entry(peer).and_modify(|known| *known = Some(report));
+        if let Some(known) = self.peers.get_mut(&peer) {
+            *known = Some(report);
+        }
     }
 
     /// Looks for members that were just removed. Call this after each step of `raft`.
@@ -245,7 +249,7 @@ impl Voters {
             // because its messages go unanswered.
             let is_present = self.peers.contains_key(&member)
                 && (raft.role() != Role::Leader || raft.is_answered_by(member));
-            let absence = self.absences.entry(member).or_default();
+            let absence = self.absences.get_or_default(member);
             absence.was_seen |= is_present;
             absence.ticks = if is_present { 0 } else { absence.ticks.saturating_add(elapsed) };
         }

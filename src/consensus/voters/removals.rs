@@ -5,8 +5,9 @@
 //! removal was its own choice. So that leader reports a requested removal before it sends the entry, and
 //! every member passes the information on in its own reports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::Membership;
 use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::raft::{Raft, Role};
@@ -19,7 +20,7 @@ pub const REMOVALS_MAX: usize = 64;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Removals {
     /// For each member that was removed on request, the log index of the entry that removes it.
-    pub(super) requested: BTreeMap<MemberId, LogIndex>,
+    pub(super) requested: SmallMap<MemberId, LogIndex>,
     /// The absent member that this leader decided to remove at its last tick. That removal is automatic, so
     /// it must not be recorded as requested.
     pub(super) forgetting: Option<MemberId>,

@@ -1,7 +1,7 @@
 //! [`Host`]: the sockets and threads that a member gets from its machine. `system` has the real ones, and a simulation
 //! brings its own, as it does for the [`Disk`](crate::consensus::wal::Disk).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::Receiver;
 
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::MemberId;
 use crate::consensus::net::{
     Event, LocalIdentity, NetConfig, NetError, PeerTls, Priority, RefusedConnection, RejectedConnections,
@@ -66,7 +67,7 @@ pub trait Network: Send + Sync {
     fn send(&self, to: MemberId, priority: Priority, message: Vec<u8>) -> Result<(), SendError>;
 
     /// Sets the peers to dial, and disconnects those that are no longer among them.
-    fn set_members(&self, peers: &BTreeMap<MemberId, Vec<String>>, learners: &BTreeSet<MemberId>);
+    fn set_members(&self, peers: &SmallMap<MemberId, Vec<String>>, learners: &BTreeSet<MemberId>);
 
     /// Closes all connections, and continues under another identity.
     fn set_identity(&self, local: LocalIdentity);

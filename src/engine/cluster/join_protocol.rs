@@ -5,10 +5,9 @@
 //! encoded [`JoinResponse`]. A member that does not know the request's version answers with
 //! [`JoinResponse::Refused`], which has the same encoding in all versions.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::{LogPosition, MemberAddresses};
 use crate::base::model::ids::{ClusterId, Index, MemberId};
 use crate::lineage::Profile;
@@ -36,7 +35,7 @@ pub fn outsider_index(from: MemberId) -> Option<Index> {
 }
 
 /// Addresses at which members listen for their peers.
-pub type Addresses = BTreeMap<MemberId, Vec<String>>;
+pub type Addresses = SmallMap<MemberId, Vec<String>>;
 
 /// Request of a server that is not a member, or not yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

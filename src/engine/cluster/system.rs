@@ -1,6 +1,6 @@
 //! [`System`]: the [`Host`] with real sockets and threads. It decides nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use socket2::{Domain, Socket, Type};
 
 use super::host::{Host, Listener, Network, Question, Task};
 use super::wait::run_blocking;
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::MemberId;
 use crate::base::os::threads::spawn;
 use crate::consensus::net::{
@@ -122,7 +123,7 @@ impl Network for Endpoint {
         self.send(to, priority, message)
     }
 
-    fn set_members(&self, peers: &BTreeMap<MemberId, Vec<String>>, learners: &BTreeSet<MemberId>) {
+    fn set_members(&self, peers: &SmallMap<MemberId, Vec<String>>, learners: &BTreeSet<MemberId>) {
         self.set_members(peers, learners);
     }
 

@@ -3,9 +3,9 @@
 //! Without this, a program that takes one lock per user or per file would leave many empty directories
 //! behind.
 
-use std::collections::BTreeMap;
 use std::iter::successors;
 
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
@@ -19,7 +19,7 @@ const DIRECTORIES_MAX: usize = 1_024;
 /// A directory cannot be deleted while it contains another lock. It is remembered here so that releasing that
 /// other lock deletes it.
 #[derive(Debug, Default)]
-pub(super) struct LockDirectories(BTreeMap<Key, Index>);
+pub(super) struct LockDirectories(SmallMap<Key, Index>);
 
 impl LockDirectories {
     /// Returns the directories to delete when the key `contender` leaves a lock's queue, innermost first, and
@@ -45,9 +45,7 @@ impl LockDirectories {
             self.0.insert(key, node.created());
         }
 
-        while self.0.len() > DIRECTORIES_MAX {
-            self.0.pop_last();
-        }
+        self.0.truncate(DIRECTORIES_MAX);
         found
     }
 

@@ -13,12 +13,12 @@ use crate::locks::Loss;
 use crate::state::tree::Transaction;
 
 /// Identifies a lease. The ledger's caller assigns these ids in increasing order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub u64);
 
 /// Identifies a put or release whose result will be reported by [`Output::Done`]. The ledger's caller assigns
 /// these ids in increasing order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(pub u64);
 
 /// Identifies a write that was sent to the store, so that [`Input::Answer`] can refer to it.

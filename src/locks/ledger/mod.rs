@@ -48,7 +48,7 @@ mod release;
 mod time;
 mod write;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashSet};
 use std::mem;
 use std::time::Duration;
 
@@ -252,7 +252,7 @@ impl Ledger {
     /// they fall due together, which saves writes.
     fn tick(&mut self, now: &Now, outputs: &mut Vec<Output>) {
         let is_due = |account: &&Account| account.is_due(now.time) && account.can_share_renewal();
-        let due_ttls: BTreeSet<Duration> =
+        let due_ttls: HashSet<Duration> =
             self.accounts.values().filter(is_due).map(|account| account.ttl).collect();
         let limit = self.transaction_bytes.min(SHARED_RENEWAL_BYTES_MAX).saturating_sub(OVERHEAD_BYTES);
         let leases: Vec<LeaseId> = self.accounts.keys().copied().collect();

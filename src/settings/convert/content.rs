@@ -58,13 +58,20 @@ impl Content {
         match node.is_dir() {
             false => Self::untyped(node.value()),
             true if depth > DEPTH_MAX => Self::TooDeep,
-            true => Self::Directory(node.children().map(entry).collect()),
+            true => Self::directory(node.children().map(entry)),
         }
+    }
+
+    pub(crate) fn directory(children: impl IntoIterator<Item = (String, Self)>) -> Self {
+        // `collect` would compile a sort for each caller.
+        let mut directory = Children::new();
+        directory.extend(children);
+        Self::Directory(directory)
     }
 
     /// Returns a directory that stores `items` under the names `0`, `1`, `2` and so on.
     pub(crate) fn numbered(items: impl IntoIterator<Item = Self>) -> Self {
-        Self::Directory(items.into_iter().enumerate().map(|(n, item)| (n.to_string(), item)).collect())
+        Self::directory(items.into_iter().enumerate().map(|(n, item)| (n.to_string(), item)))
     }
 
     /// Builds an in-memory node with the key `dir` and this content. Children whose names do not form a valid
@@ -128,15 +135,16 @@ impl Content {
     /// Returns the children of a directory or list by name, leaving out a directory's missing values. List
     /// items are named by their position. Returns `None` if this is neither a directory nor a list.
     pub(crate) fn children(&self) -> Option<BTreeMap<String, &Self>> {
+        let mut found = BTreeMap::new();
         match self {
-            Self::Missing(_) | Self::Value(_) | Self::TooDeep => None,
-            Self::Directory(children) => Some(
-                children.iter().filter_map(|(name, child)| Some((name.clone(), child.existing()?))).collect(),
-            ),
+            Self::Missing(_) | Self::Value(_) | Self::TooDeep => return None,
+            Self::Directory(children) => found
+                .extend(children.iter().filter_map(|(name, child)| Some((name.clone(), child.existing()?)))),
             Self::List(items) => {
-                Some(items.iter().enumerate().map(|(n, item)| (n.to_string(), item)).collect())
+                found.extend(items.iter().enumerate().map(|(n, item)| (n.to_string(), item)))
             }
         }
+        Some(found)
     }
 
     /// Iterates over this content and all its descendants, each with its relative path, such as
@@ -171,7 +179,7 @@ impl Content {
     pub(crate) fn difference(&self, other: &Self) -> Option<String> {
         match (self, other) {
             (Self::Directory(left), Self::Directory(right)) => {
-                let names: BTreeSet<_> = left.keys().chain(right.keys()).collect();
+                let names: BTreeSet<_> = left.keys().chain(right.keys()).map(String::as_str).collect();
                 names.into_iter().find_map(|name| {
                     let below = match (left.get(name), right.get(name)) {
                         (Some(left), Some(right)) => left.difference(right)?,

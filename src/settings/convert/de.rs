@@ -20,6 +20,7 @@ use super::refusal::Needed;
 use super::scalar::Scalar;
 use super::source::{Layer, Layers, Source};
 use super::swallowed::{Experiment, SPOILED, identity};
+use crate::base::collections::sort;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
@@ -301,7 +302,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
 /// Sorts `children` by the priority of their source. A flattened enum takes the first key that names one of its
 /// variants, so this lets a variant in the store win over one in the settings file, for example.
 fn sort_by_priority(children: &mut [(&str, Source<'_>)]) {
-    children.sort_by_key(|(_, child)| child.layer());
+    sort::by_key(children, |(_, child)| child.layer());
 }
 
 /// Hands the children of a directory to serde, as map entries or list items.

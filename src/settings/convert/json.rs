@@ -199,7 +199,7 @@ impl Json {
                 let child = |(name, value): (String, Self)| {
                     Some((names::encode(&name).into_owned(), value.into_content()?))
                 };
-                Content::Directory(members.map(child).collect::<Option<_>>()?)
+                Content::directory(members.map(child).collect::<Option<Vec<_>>>()?)
             }
         })
     }

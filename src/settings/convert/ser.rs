@@ -190,7 +190,7 @@ fn in_variant(variant: Option<&str>, content: Content) -> Written {
     if content.existing().is_none() {
         return Err(WriteError::custom(format_args!("the variant `{name}` cannot contain `None`")));
     }
-    Ok(Content::Directory(Children::from([(names::encode(name).into_owned(), content)])))
+    Ok(Content::directory([(names::encode(name).into_owned(), content)]))
 }
 
 /// Prepends the name of the enum `variant`, if there is one, to the path in `error`.

@@ -248,7 +248,7 @@ impl EditPlan<'_> {
         // instead of renumbering them. The store may contain more items than the Rust type reads, for example
         // if a newer version of the program uses a longer tuple. Keep those too.
         items.extend(stored[before.len()..].iter().map(|(_, item)| (*item).clone()));
-        Ok(Content::Directory(stored.iter().map(|(name, _)| (*name).to_owned()).zip(items).collect()))
+        Ok(Content::directory(stored.iter().map(|(name, _)| (*name).to_owned()).zip(items)))
     }
 
     /// Returns the name of an environment variable that overrides `key`, an ancestor or a descendant.

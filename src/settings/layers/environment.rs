@@ -1,8 +1,9 @@
 //! Reads settings from environment variables, which either override the store or provide defaults for it.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 
+use crate::base::collections::SmallMap;
+use crate::base::collections::sort;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
@@ -19,7 +20,7 @@ pub(crate) struct Environment {
     /// The variables as a tree with lowercase names, whose root is the settings directory.
     pub(crate) node: Node,
     /// Maps each key to the original name of the variable that sets it.
-    names: BTreeMap<Key, String>,
+    names: SmallMap<Key, String>,
 }
 
 impl Environment {
@@ -34,7 +35,7 @@ impl Environment {
         variables: impl Iterator<Item = (OsString, OsString)>,
     ) -> Option<Self> {
         let mut values = Vec::new();
-        let mut names = BTreeMap::new();
+        let mut names = SmallMap::new();
         for (name, value) in variables.filter(|(_, value)| !value.is_empty()) {
             let Ok(name) = name.into_string() else { continue };
             if let Some(key) = variable_key(dir, prefix, &name) {
@@ -46,7 +47,7 @@ impl Environment {
             return None;
         }
 
-        values.sort_by(|(left, _), (right, _)| left.cmp(right));
+        sort::by(&mut values, |(left, _), (right, _)| left.cmp(right));
         Some(Self { node: directory::build(dir, values, Index::default()), names })
     }
 

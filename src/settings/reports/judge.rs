@@ -10,6 +10,7 @@ use super::keys::key_and_ancestors;
 use super::mirror_reporter;
 use super::record::RECORDS;
 use super::verdict::{Objection, Verdict};
+use crate::base::collections::sort;
 use crate::base::model::edit::Edit;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -215,7 +216,7 @@ fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, timeline: &Timeline) ->
     for ((key, reason, is_older), replicas) in reasons {
         verdict.refusals.push(Objection { key: key.clone(), reason: reason.clone(), replicas, is_older });
     }
-    verdict.refusals.sort_by_key(|objection| Reverse(objection.replicas));
+    sort::by_key(&mut verdict.refusals, |objection| Reverse(objection.replicas));
 
     // If this edit is refused and no process applied the settings just before it either, undoing it may
     // restore settings that are also invalid. So tell the client the index of the newest settings that were

@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::collections::SmallMap;
+use crate::base::collections::sort;
 use crate::base::model::codec;
 use crate::base::model::key::{self, Key};
 use crate::base::model::spelling::nearest;
@@ -57,7 +59,7 @@ pub(crate) struct KeyReport {
     /// The keys in the settings file and the environment that the type ignores, each with the most similar
     /// known key. They are serialized as part of `unknown`: see [`LocalKey::encode`].
     #[serde(skip)]
-    pub(crate) unknown_local: BTreeMap<LocalKey, Option<Key>>,
+    pub(crate) unknown_local: SmallMap<LocalKey, Option<Key>>,
     /// Patterns for the keys that the type reads as a [`Secret`](crate::settings::Secret), whether or not
     /// they currently exist. If there are too many to list or find, a single pattern covers the whole
     /// settings directory.
@@ -87,7 +89,7 @@ impl KeyReport {
         // Not all ignored keys may fit into the report. Put those from environment variables first, because a
         // shared settings file can contain many keys meant for other programs.
         let mut local_keys = Vec::from_iter(std::mem::take(&mut self.unknown_local));
-        local_keys.sort_by_key(|(local, _)| local.variable.is_none());
+        sort::by_key(&mut local_keys, |(local, _)| local.variable.is_none());
 
         let mut bytes = 0;
         for (local, nearest) in local_keys {
@@ -364,7 +366,7 @@ impl<'a> KeyWalk<'a> {
             let is_listed =
                 local.variable.is_some() && listed.keys().any(|other| other.variable == local.variable);
             if !is_listed {
-                listed.entry(local).or_insert_with(|| nearest.clone());
+                listed.get_or_insert_with(local, || nearest.clone());
             }
         }
     }

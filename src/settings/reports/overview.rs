@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::collections::sort;
 use crate::base::model::key::Key;
 use crate::settings::Applied;
 use crate::settings::layers::unknown::LocalKey;
@@ -62,7 +63,7 @@ impl Overview {
     pub(crate) fn read(store: &Store, dir: &Key) -> Self {
         let mut overview = Self { members: members::members(store, dir), ..Self::default() };
         let view = store.view();
-        overview.members.sort_by(|a, b| a.member.cmp(&b.member));
+        sort::by(&mut overview.members, |a, b| a.member.cmp(&b.member));
         for group in groups(store, dir) {
             overview.add_reports(&group.replicas, group.reports);
         }

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use super::fleet::mark;
 use super::keys::KeyReport;
+use crate::base::collections::sort;
 use crate::base::model::codec;
 use crate::base::model::event::Change;
 use crate::base::model::ids::{Index, MemberId};
@@ -339,7 +340,7 @@ pub(crate) fn read_all(store: &Store, dir: &Key) -> Vec<StoredRecord> {
     let local = store.engine().identity().member;
     let nodes = store.list(directory_of(dir)).unwrap_or_default();
     let mut records: Vec<_> = nodes.iter().filter_map(StoredRecord::decode).collect();
-    records.sort_by_key(|stored| (stored.member != local, std::cmp::Reverse(stored.record.index)));
+    sort::by_key(&mut records, |stored| (stored.member != local, std::cmp::Reverse(stored.record.index)));
     records
 }
 

@@ -14,6 +14,7 @@ use super::fleet::ReplicaGroup;
 use super::fleet::counts::Counts;
 use super::fleet::timeline::Timeline;
 use super::summary::{MirrorProblem, Summary};
+use crate::base::collections::sort;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::SettingsProgress;
@@ -129,7 +130,7 @@ pub(crate) enum SummaryWrite {
 /// renewed, starting with those that have waited longest.
 pub(crate) fn next_turns(tallies: &BTreeMap<Key, Tally>, now: Duration, count: usize) -> Vec<Key> {
     let mut due: Vec<_> = tallies.iter().filter(|(_, tally)| tally.due <= now).collect();
-    due.sort_by_key(|(_, tally)| tally.stepped);
+    sort::by_key(&mut due, |(_, tally)| tally.stepped);
     due.into_iter().take(count).map(|(dir, _)| dir.clone()).collect()
 }
 
@@ -292,7 +293,7 @@ impl Tally {
         }
 
         let mut groups = Vec::from_iter(groups.into_values());
-        groups.sort_by_key(|(count, _)| Reverse(*count));
+        sort::by_key(&mut groups, |(count, _)| Reverse(*count));
         let others = groups.iter().skip(GROUPS_MAX).map(|(count, _)| count).sum();
         let largest = groups.into_iter().take(GROUPS_MAX).map(|(count, state)| {
             let standing = SettingsProgress { active: state.index, problem: state.problem.clone() };
@@ -328,7 +329,7 @@ fn newest_problems<'a>(reports: impl Iterator<Item = &'a MirrorReport>) -> Vec<M
             problems.push((problem, report));
         }
     }
-    problems.sort_by_key(|(problem, report)| (Reverse(problem.index), report.index));
+    sort::by_key(&mut problems, |(problem, report)| (Reverse(problem.index), report.index));
 
     let newest = problems.into_iter().take(PROBLEMS_MAX).map(|(problem, report)| MirrorProblem {
         mirror: report.name.to_string(),
@@ -350,7 +351,7 @@ fn count_key_reports<'a>(reports: impl Iterator<Item = &'a MirrorReport>) -> Vec
         *count += 1;
     }
     let mut distinct = Vec::from_iter(by_address.into_values());
-    distinct.sort_by(|a, b| b.cmp(a));
+    sort::by(&mut distinct, |a, b| b.cmp(a));
 
     let mut counted = Vec::new();
     let mut total_bytes = 0;

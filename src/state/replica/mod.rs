@@ -89,7 +89,6 @@ pub(crate) mod tree_lock;
 mod waiting_callers;
 pub mod wire;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,6 +104,7 @@ pub use open::{OpenError, StartMode, UnopenedReplica};
 pub(crate) use open::{Recovered, recover};
 pub use state_machine::StateMachine;
 
+use crate::base::collections::SmallMap;
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::{Entry, EntryId, LogAppend};
 use crate::base::model::event::Change;
@@ -215,7 +215,7 @@ pub enum Input {
     /// A member with an empty disk asks the other initial members whether the cluster already exists. These
     /// are the replies from one round, in which all [`Raft::bootstrap_peers`](raft::Raft::bootstrap_peers)
     /// were asked.
-    BootstrapReplies(BTreeMap<MemberId, raft::InitialMemberReply>),
+    BootstrapReplies(SmallMap<MemberId, raft::InitialMemberReply>),
     /// Stop, because the data of this member conflicts with that of a peer.
     Retire,
     /// A [`SyncJob`] has ended. On success, this contains the sequence number of the last durable log append.
@@ -345,7 +345,7 @@ pub struct Replica {
     missing: Option<admission::MissingEntry>,
     space_watch: space_watch::SpaceWatch,
     /// The latest report of each peer that is short of log space or stalls. Peers that report no problem are left out.
-    reports: BTreeMap<MemberId, SpaceReport>,
+    reports: SmallMap<MemberId, SpaceReport>,
     /// The error with which the log has failed. Once it is set, nothing more is written.
     failure: Option<Arc<WalError>>,
     /// Buffer for the outputs of the Raft core. It is empty between steps, and only kept to reuse its

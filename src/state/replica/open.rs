@@ -1,6 +1,5 @@
 //! Opening a replica: on an empty disk, or from a snapshot and a log.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +13,7 @@ use super::snapshots::Snapshots;
 use super::state_machine::{AppliedState, StateMachine};
 use super::waiting_callers::WaitingCallers;
 use super::{Replica, ReplicaConfig};
+use crate::base::collections::SmallMap;
 use crate::base::model::codec::{self, DecodeError};
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::{Entry, EntryId, HardState, Membership};
@@ -228,7 +228,7 @@ impl Replica {
             blocked: BlockedProposals::default(),
             missing: None,
             space_watch: Default::default(),
-            reports: BTreeMap::new(),
+            reports: SmallMap::new(),
             raft,
             clock,
             wal: None,

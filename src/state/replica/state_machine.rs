@@ -1,6 +1,5 @@
 //! Replicated state machine: the tree, the applied proposals, and the watchers of this member.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -10,6 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::apply::{Applier, ApplyObserver, CommittedCommand, STEPS_PER_LOCK};
 use super::snapshot_content::{SnapshotContent, SnapshotMeta};
 use super::tree_lock::TreeLock;
+use crate::base::collections::SmallMap;
 use crate::base::model::codec::DecodeError;
 use crate::base::model::dedup::{AppliedProposals, DedupResult};
 use crate::base::model::edit::{Author, Signature};
@@ -235,7 +235,7 @@ pub(super) struct AppliedState {
     applier: Option<Box<Applier>>,
     /// Caches the signature that names a member as an author, so that all edits of that member share one
     /// allocation.
-    signatures: BTreeMap<Option<MemberId>, Arc<Signature>>,
+    signatures: SmallMap<Option<MemberId>, Arc<Signature>>,
     /// The author of edits if the member has no name: see
     /// [`ReplicaConfig::name`](super::ReplicaConfig::name).
     pub(super) name: Option<String>,
@@ -256,7 +256,7 @@ impl AppliedState {
             time,
             terms,
             applier: None,
-            signatures: BTreeMap::new(),
+            signatures: SmallMap::new(),
             name: None,
         }
     }
@@ -319,7 +319,7 @@ impl AppliedState {
     pub(super) fn proposer(&mut self, entry: &Entry) -> Arc<Signature> {
         let member = entry.proposal_id.map(|id| id.member);
         let contacts = &self.membership.contacts;
-        Arc::clone(self.signatures.entry(member).or_insert_with(|| {
+        Arc::clone(self.signatures.get_or_insert_with(member, || {
             let contact = match member {
                 Some(member) => contacts.get(&member),
                 // Proposals carry no id if the cluster has only one member, so that member is the author.

@@ -48,7 +48,7 @@ impl ParkedCursors {
         if let Some(group) = self.by_prefix.get_mut(prefix) {
             group.insert(interest.id, parked);
         } else {
-            self.by_prefix.insert(prefix.to_vec(), Group::from([(interest.id, parked)]));
+            self.by_prefix.entry(prefix.to_vec()).or_default().insert(interest.id, parked);
         }
     }
 

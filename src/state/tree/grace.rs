@@ -23,6 +23,7 @@ use foldhash::fast::RandomState;
 use serde::{Deserialize, Serialize};
 
 use super::{DueNode, Effect, Tree};
+use crate::base::collections::sort;
 use crate::base::model::event::Action;
 use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
@@ -94,7 +95,7 @@ impl GraceImage {
     /// Returns a copy that is sorted by key, so that a snapshot does not depend on the order of a hash map.
     pub(crate) fn sorted(&self) -> Self {
         let mut files = self.0.clone();
-        files.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        sort::by(&mut files, |(one, _), (other, _)| one.cmp(other));
         Self(files)
     }
 }

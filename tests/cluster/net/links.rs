@@ -1,8 +1,8 @@
 //! Sessions between members: order of messages, senders, and which connection is kept.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use spinney::internals::SmallMap;
 use spinney::internals::net::{Event, Priority, Refusal, SendError};
 
 use super::member::{Member, exchange_messages, id, identity, nowhere, number, options, pair_with, secret};
@@ -154,6 +154,6 @@ fn peers_can_be_added_removed_and_moved() {
     let four = Member::start(4);
     let addresses =
         vec!["no.such.name.invalid:1".to_owned(), nowhere().to_string(), four.address().to_string()];
-    one.endpoint.set_peers(&BTreeMap::from([(id(4), addresses), (id(3), vec![three.address().to_string()])]));
+    one.endpoint.set_peers(&SmallMap::from([(id(4), addresses), (id(3), vec![three.address().to_string()])]));
     exchange_messages(&one, 1, &four, 4);
 }

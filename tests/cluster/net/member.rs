@@ -1,6 +1,5 @@
 //! An endpoint with its owner, and helpers for the tests.
 
-use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
@@ -73,8 +72,7 @@ impl Member {
 
     /// Sets the peers and their addresses.
     pub(crate) fn peers(&self, peers: &[(u64, SocketAddr)]) {
-        let peers: BTreeMap<_, _> =
-            peers.iter().map(|(member, address)| (id(*member), vec![address.to_string()])).collect();
+        let peers = peers.iter().map(|(member, address)| (id(*member), vec![address.to_string()])).collect();
         self.endpoint.set_peers(&peers);
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use spinney::{Builder, Error, Store};
 
-use super::{has_problem, id, names, wait_for_roles, write};
+use super::{has_problem, names, wait_for_roles, write};
 use crate::support::addresses::free_addresses;
 use crate::support::{directory, retry_while_locked, small_builder, wait_until};
 

@@ -82,5 +82,5 @@ fn only_the_newest_removals_are_remembered() {
     let last = REMOVALS_MAX as u64 + 2;
     let (mut raft, mut voters) = (leader(last), Voters::new(CONFIG, Intent::Vote));
     assert!((2..=last).rev().all(|id| ask(&mut raft, &mut voters, removal(MemberId::new(id)))));
-    assert!(voters.report().removed.into_keys().eq((2..last).map(MemberId::new)));
+    assert!(voters.report().removed.keys().copied().eq((2..last).map(MemberId::new)));
 }

@@ -11,6 +11,7 @@ use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use parking_lot::Mutex;
 use spinney::MemberId;
 use spinney::internals::BootId;
+use spinney::internals::SmallMap;
 use spinney::internals::member::{Host, Listener, Network, Question, Task};
 use spinney::internals::net::wire::VERSION_MAX;
 use spinney::internals::net::{
@@ -47,7 +48,7 @@ pub(super) struct Endpoint {
     pub(super) local: LocalIdentity,
     pub(super) events: Sender<Event>,
     pub(super) on_events: Arc<dyn Fn() + Send + Sync>,
-    pub(super) peers: BTreeMap<MemberId, Vec<String>>,
+    pub(super) peers: SmallMap<MemberId, Vec<String>>,
     pub(super) connections: BTreeMap<MemberId, Connection>,
     /// Connections that this side has closed, and that its member has yet to hear of.
     pub(super) closed: Vec<(MemberId, Connection)>,
@@ -125,7 +126,7 @@ impl Listener for Bound {
             local,
             events,
             on_events: on_events.into(),
-            peers: BTreeMap::new(),
+            peers: SmallMap::new(),
             connections: BTreeMap::new(),
             closed: Vec::new(),
             newest_boots: BTreeMap::new(),
@@ -152,7 +153,7 @@ impl Network for Sockets {
         Ok(())
     }
 
-    fn set_members(&self, peers: &BTreeMap<MemberId, Vec<String>>, _learners: &BTreeSet<MemberId>) {
+    fn set_members(&self, peers: &SmallMap<MemberId, Vec<String>>, _learners: &BTreeSet<MemberId>) {
         self.endpoint(|endpoint| {
             let before = std::mem::replace(&mut endpoint.peers, peers.clone());
             for member in before.keys().filter(|member| !peers.contains_key(member)) {

@@ -1,7 +1,6 @@
 //! Bootstrap checks: initial members with empty disks, new or after a loss.
 
-use std::collections::BTreeMap;
-
+use spinney::internals::SmallMap;
 use spinney::internals::entry::{EntryId, HardState};
 use spinney::internals::raft::InitialMemberReply;
 use spinney::internals::replica::{Input, Replica, StartMode};
@@ -57,7 +56,7 @@ impl World {
         }
         let Some(event) = self.unless_paused(place, Event::BootstrapRound { place, process }) else { return };
         let Some(replica) = &self.machines[place.0].replica else { return };
-        let mut replies = BTreeMap::new();
+        let mut replies = SmallMap::new();
         for member in replica.raft().bootstrap_peers() {
             let Some(reply) = self.reply_of(self.places[&member], place) else {
                 return self.destroy_disk(place);

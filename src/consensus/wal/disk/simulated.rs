@@ -10,7 +10,6 @@
 //! could leave.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Cursor, Write};
 use std::path::PathBuf;
@@ -20,6 +19,7 @@ use parking_lot::Mutex;
 
 use super::simulated_file::{FileState, Random};
 use super::{Disk, Region, Sink, Source, SyncRegion};
+use crate::base::collections::SmallMap;
 use crate::consensus::wal::UNFINISHED_SUFFIX;
 
 /// Size of the page that a copy-on-write disk moves when it is changed.
@@ -31,9 +31,9 @@ pub struct SimulatedDisk(Arc<Mutex<SimulatedDiskState>>);
 
 #[derive(Default)]
 struct SimulatedDiskState {
-    files: BTreeMap<FileId, FileState>,
-    names: BTreeMap<String, FileId>,
-    durable_names: BTreeMap<String, FileId>,
+    files: SmallMap<FileId, FileState>,
+    names: SmallMap<String, FileId>,
+    durable_names: SmallMap<String, FileId>,
     unsynced_names: Vec<NameChange>,
     next_id: u64,
     faults: DiskFaults,
@@ -232,10 +232,10 @@ impl SimulatedDiskState {
     /// content of each file. Everything on the new disk is durable.
     fn new_disk(
         &self,
-        names: BTreeMap<String, FileId>,
+        names: SmallMap<String, FileId>,
         mut content_of: impl FnMut(&FileState) -> Vec<u8>,
     ) -> SimulatedDisk {
-        let mut files = BTreeMap::new();
+        let mut files = SmallMap::new();
         for id in names.values() {
             files.insert(*id, FileState::with_content(content_of(&self.files[id])));
         }
@@ -244,7 +244,7 @@ impl SimulatedDiskState {
         SimulatedDisk(Arc::new(Mutex::new(state)))
     }
 
-    fn names_after_power_loss(&self, random: &mut Random) -> BTreeMap<String, FileId> {
+    fn names_after_power_loss(&self, random: &mut Random) -> SmallMap<String, FileId> {
         let mut names = self.durable_names.clone();
         let journaled = random.below(self.unsynced_names.len() + 1);
         let in_order = random.below(2) == 0;
@@ -372,7 +372,7 @@ impl SimulatedDiskState {
 impl NameChange {
     /// Applies this change to the directory listing `names`. After a rename, the new name refers to the
     /// renamed file even if a power loss has dropped the change that created the old name.
-    fn apply(&self, names: &mut BTreeMap<String, FileId>) {
+    fn apply(&self, names: &mut SmallMap<String, FileId>) {
         match self {
             Self::Link(name, id) => {
                 names.insert(name.clone(), *id);

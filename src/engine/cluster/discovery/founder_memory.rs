@@ -1,9 +1,9 @@
 //! While a cluster is being formed, each initial member repeatedly probes the others. This file keeps what it
 //! has learned about them from one round of probes to the next.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::{ClusterId, MemberId};
 use crate::consensus::raft::is_initial_member;
 use crate::engine::cluster::join_protocol::Addresses;
@@ -21,7 +21,7 @@ const LEARNED_ADDRESSES_MAX: usize = 8;
 #[derive(Default)]
 pub(in crate::engine::cluster) struct InitialMemberMemory {
     /// When each initial member was last seen running.
-    seen_at: BTreeMap<MemberId, Instant>,
+    seen_at: SmallMap<MemberId, Instant>,
     /// Current addresses of initial members, as other members report them.
     learned_addresses: Addresses,
 }
@@ -62,7 +62,7 @@ impl InitialMemberMemory {
     /// For each initial member in `targets`, adds the addresses that other members have reported for it,
     /// because it may have moved.
     pub(super) fn add_targets(&self, targets: &mut Vec<Target>) {
-        for (&member, addresses) in &self.learned_addresses {
+        for (&member, addresses) in self.learned_addresses.iter() {
             let founder = Some(member);
             if targets.iter().all(|target| target.founder != founder) {
                 continue;

@@ -15,13 +15,12 @@ mod founder_memory;
 mod older_versions;
 mod prober;
 
-use std::collections::BTreeMap;
-
 use crossbeam_channel::{Receiver, TryRecvError};
 
 use super::config::ClusterConfig;
 use super::join_protocol::{JoinResponse, outsider_index};
 use super::local::LocalMember;
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::{ClusterId, MemberId};
 use crate::consensus::net::Refusal;
 use crate::consensus::raft::{InitialMemberReply, Role, is_initial_member};
@@ -329,13 +328,13 @@ fn note_divergence(local: &mut LocalMember, own: &DataSummary, reply: &Reply) {
 
 /// Passes the replies of the other initial members to Raft, which decides from them whether this member may
 /// take part with an empty log.
-fn pass_to_raft(local: &mut LocalMember, mut replies: BTreeMap<MemberId, InitialMemberReply>) {
+fn pass_to_raft(local: &mut LocalMember, mut replies: SmallMap<MemberId, InitialMemberReply>) {
     // Raft should be told that an initial member is unreachable only if it really seems to be down, and a
     // failed request does not prove that. If it is connected to us, it is running. And if a member that
     // joined later is connected, the membership has changed, so any initial member may be running at an
     // address that we do not know.
     let has_later_member = local.sessions.keys().any(|&member| !is_initial_member(member));
-    for (member, reply) in &mut replies {
+    for (member, reply) in replies.iter_mut() {
         let is_running = has_later_member || local.sessions.contains_key(member);
         if is_running && *reply == InitialMemberReply::Unreachable {
             *reply = InitialMemberReply::NoPosition;

@@ -1,8 +1,7 @@
 //! Tracks the servers that join through this member until they connect for the first time. A server that
 //! fails to start after it was added would stay in the membership forever, so this member removes it again.
 
-use std::collections::BTreeMap;
-
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::{MemberAddresses, Membership};
 use crate::base::model::ids::MemberId;
 
@@ -14,7 +13,7 @@ const ARRIVAL_TICKS: u32 = 2_000;
 /// They are keyed by name and addresses, because the leader's response with the new id may be lost. The id is
 /// looked up in the membership instead.
 #[derive(Debug, Default)]
-pub(super) struct Newcomers(BTreeMap<MemberAddresses, Newcomer>);
+pub(super) struct Newcomers(SmallMap<MemberAddresses, Newcomer>);
 
 #[derive(Debug)]
 struct Newcomer {

@@ -5,7 +5,7 @@ pub(super) mod message_codec;
 pub(super) mod pending_requests;
 mod votes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ use super::standing::Standing;
 use super::status::SharedStatus;
 use super::status::health::Health;
 use super::status::replication_stats::StatsRecorder;
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::net::SessionId;
@@ -52,12 +53,12 @@ pub(crate) struct LocalMember {
     pub(crate) gate: Gate,
     /// The session id and protocol version of every open connection, including connections to peers whose
     /// data has not been checked yet or conflicts with ours.
-    pub(crate) connections: BTreeMap<MemberId, (SessionId, u16)>,
+    pub(crate) connections: SmallMap<MemberId, (SessionId, u16)>,
     /// The id of the current connection with each peer whose data is compatible with ours. Only these peers
     /// count as connected.
-    pub(crate) sessions: BTreeMap<MemberId, SessionId>,
+    pub(crate) sessions: SmallMap<MemberId, SessionId>,
     /// Version of the protocol that each peer uses.
-    pub(crate) versions: BTreeMap<MemberId, u16>,
+    pub(crate) versions: SmallMap<MemberId, u16>,
     /// The peers that have reported how much space is left in their log. They expect the same report in each
     /// of our messages, even if they use protocol version 2, which does not require it.
     pub(crate) space_reporters: BTreeSet<MemberId>,
@@ -91,9 +92,9 @@ impl LocalMember {
             stats: StatsRecorder::default(),
             standing,
             gate: Gate::new(&cluster.raft()),
-            connections: BTreeMap::new(),
-            sessions: BTreeMap::new(),
-            versions: BTreeMap::new(),
+            connections: SmallMap::new(),
+            sessions: SmallMap::new(),
+            versions: SmallMap::new(),
             space_reporters: BTreeSet::new(),
             known_peers: cluster.peers.iter().chain(&cluster.known_peers).cloned().collect(),
             found_members: Addresses::new(),
@@ -271,7 +272,7 @@ impl LocalMember {
     pub(crate) fn set_peers(&mut self) {
         let raft = self.replica.raft();
         let all = raft.applied_membership().contacts.iter().chain(&raft.membership().contacts);
-        let mut members: BTreeMap<_, _> = all.map(|(member, addresses)| (*member, addresses)).collect();
+        let mut members: SmallMap<_, _> = all.map(|(member, addresses)| (*member, addresses)).collect();
         members.remove(&raft.id());
         let mut peers: Addresses = members
             .iter()
@@ -286,7 +287,7 @@ impl LocalMember {
 
         // Addresses that other servers have told us may be newer than those in our log, so try them first.
         for (member, found) in self.found_members.iter().filter(|(member, _)| **member != raft.id()) {
-            let addresses = peers.entry(*member).or_insert_with(|| {
+            let addresses = peers.get_or_insert_with(*member, || {
                 learners.insert(*member);
                 Vec::new()
             });

@@ -20,6 +20,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::base::collections::sort;
 use crate::base::model::entry::MemberAddresses;
 use crate::consensus::net::JoinRequest;
 use crate::consensus::raft::{LeaderError, LeaderResponse, Request};
@@ -293,7 +294,7 @@ impl PendingRequests {
     fn fail_where(&mut self, fails: impl Fn(Instant) -> bool, cause: impl Fn(RequestStage) -> Error) {
         let mut failed: Vec<_> = self.by_token.extract_if(|_, slot| fails(slot.deadline)).collect();
         // Fail the requests in their order of arrival, because their callbacks run in the same order.
-        failed.sort_unstable_by_key(|(token, _)| *token);
+        sort::by_key(&mut failed, |(token, _)| *token);
         for (_, RequestSlot { request, is_in_progress, .. }) in failed {
             let stage = match (is_in_progress, self.queues[request.kind() as usize].is_parked) {
                 (true, _) => RequestStage::InProgress,

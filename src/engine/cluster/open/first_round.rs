@@ -1,9 +1,9 @@
 //! The first check of a starting member: it compares its data with other servers before it listens, and
 //! before it writes to its directory.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::LogPosition;
 use crate::base::model::ids::MemberId;
 use crate::consensus::raft::InitialMemberReply;
@@ -24,7 +24,7 @@ const REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct FirstRound {
     pub(super) founders: InitialMemberMemory,
-    pub(super) founder_replies: BTreeMap<MemberId, InitialMemberReply>,
+    pub(super) founder_replies: SmallMap<MemberId, InitialMemberReply>,
 }
 
 impl FirstRound {

@@ -1,7 +1,6 @@
 //! Starts the network, the threads and the driver, once it is clear that the member may take part in its
 //! cluster.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use parking_lot::Mutex;
 
 use super::addresses::own_addresses;
 use super::first_round::FirstRound;
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::MemberId;
 use crate::base::options::LISTEN;
@@ -220,7 +220,7 @@ pub(super) fn start(
 /// before. This has to be on disk because that peer may be down at the next start.
 pub(super) fn persist_rejection(
     unopened: UnopenedReplica,
-    replies: BTreeMap<MemberId, InitialMemberReply>,
+    replies: SmallMap<MemberId, InitialMemberReply>,
 ) -> Result<(), Error> {
     let mut replica = unopened.open()?;
     let clock = Clock::start(replica.state().tree().time());

@@ -7,7 +7,6 @@
 pub(super) mod health;
 pub(super) mod replication_stats;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -16,6 +15,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use super::join_place::{Refused, is_full};
+use crate::base::collections::SmallMap;
 use crate::base::model::entry::{EntryId, Membership};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::base::options::{CLUSTER_TOKEN, PEERS, VOTERS};
@@ -377,7 +377,7 @@ pub(crate) struct VoteStatus {
     pub(crate) is_handing_over: bool,
     /// The connected peers that are configured for a different number of voters than this member, each with
     /// its number.
-    pub(crate) disagreeing: BTreeMap<MemberId, Option<usize>>,
+    pub(crate) disagreeing: SmallMap<MemberId, Option<usize>>,
 }
 
 /// Status of another member.

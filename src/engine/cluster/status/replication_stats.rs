@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::raft::{AppendOutcome, Message};
 
@@ -71,7 +72,7 @@ pub struct Latency {
 #[derive(Debug, Default)]
 pub(crate) struct StatsRecorder {
     totals: Traffic,
-    samples: BTreeMap<MemberId, Samples>,
+    samples: SmallMap<MemberId, Samples>,
     window: Window,
 }
 
@@ -108,7 +109,7 @@ impl StatsRecorder {
         let Message::Append { entries, .. } = message else { return };
         let Some(last) = entries.last() else { return };
         self.totals.sent.count(bytes);
-        self.samples.entry(to).or_default().in_flight.get_or_insert_with(|| (last.id.index, now()));
+        self.samples.get_or_default(to).in_flight.get_or_insert_with(|| (last.id.index, now()));
     }
 
     /// Counts a received message.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{Address, Attempt, ConnectError, Greeting};
+use crate::base::collections::sort;
 use crate::base::model::redact::Redacted;
 use crate::base::options::USER;
 use crate::engine::Clock;
@@ -329,7 +330,7 @@ fn connect_tcp(host: &str, port: u16, timeout: Duration) -> io::Result<TcpStream
     let mut addresses: Vec<_> = (host, port).to_socket_addrs()?.collect();
     // One name can resolve to all members. Shuffle the addresses, so that the mirrors spread across them.
     let random = RandomState::new();
-    addresses.sort_by_key(|address| random.hash_one(address));
+    sort::by_key(&mut addresses, |address| random.hash_one(address));
     let mut result = Err(io::Error::other("the name has no address"));
     for address in addresses {
         result = TcpStream::connect_timeout(&address, timeout);

@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use super::Address;
+use crate::base::collections::sort;
 use crate::base::model::random::Random;
 use crate::engine::mirror::protocol::ConnectionId;
 use crate::error::Error;
@@ -141,7 +142,7 @@ pub(super) struct Search {
 impl Search {
     /// Creates a search over the `configured` addresses, of which there must be at least one.
     pub(super) fn new(mut configured: Vec<Address>, seed: u64) -> Self {
-        configured.sort();
+        sort::by(&mut configured, Ord::cmp);
         configured.dedup();
         let endpoints = configured.into_iter().map(|address| Endpoint::new(address, true)).collect();
         let mut search =
@@ -152,7 +153,7 @@ impl Search {
 
     /// Moves `address` to the front of the addresses to try, if it is among them.
     pub(super) fn prefer(&mut self, address: &Address) {
-        self.endpoints.sort_by_key(|endpoint| endpoint.address != *address);
+        sort::by_key(&mut self.endpoints, |endpoint| endpoint.address != *address);
     }
 
     /// Begins a search for an alternative to the member at `current`.
@@ -161,7 +162,7 @@ impl Search {
     /// it, or only the existing connection may be broken.
     pub(super) fn restart_beside(&mut self, now: Duration, current: &Address) {
         self.restart(now);
-        self.endpoints.sort_by_key(|endpoint| (!endpoint.is_configured, endpoint.address == *current));
+        sort::by_key(&mut self.endpoints, |endpoint| (!endpoint.is_configured, endpoint.address == *current));
     }
 
     /// Begins a search after a working connection to `lost` has ended. It tries `preferred` first, and `lost` last.
@@ -173,8 +174,9 @@ impl Search {
         preferred: Option<&Address>,
     ) {
         self.restart(now);
-        self.endpoints
-            .sort_by_key(|endpoint| (Some(&endpoint.address) != preferred, endpoint.address == *lost));
+        sort::by_key(&mut self.endpoints, |endpoint| {
+            (Some(&endpoint.address) != preferred, endpoint.address == *lost)
+        });
         if let Some(endpoint) = self.endpoint_mut(lost) {
             endpoint.last_error = Some(error);
         }
@@ -329,7 +331,7 @@ impl Search {
         // Sort by address, so that the text does not depend on the order of the attempts. Programs print the
         // error again whenever its text changes.
         let mut errors: Vec<_> = self.errors().collect();
-        errors.sort_by_key(|(address, _)| *address);
+        sort::by_key(&mut errors, |(address, _)| *address);
 
         let mut texts = Vec::new();
         for (address, error) in errors {

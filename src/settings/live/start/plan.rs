@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 
+use crate::base::collections::sort;
 use crate::base::model::ids::Index;
 use crate::base::model::settings_fallback::{
     Candidate, FallbackPlan, FallbackQuestion, SettingsProgress, StateSource,
@@ -144,7 +145,7 @@ fn states_down_to(
     // Sort the versions of the settings, newest first. If one is available from several sources, a member's
     // status record should be tried last, because it omits values that may be secret. Records were added
     // last, and the stable sort preserves that order.
-    states.sort_by_key(|(index, _)| Reverse(*index));
+    sort::by_key(&mut states, |(index, _)| Reverse(*index));
     let candidate = |(index, source)| Candidate {
         index,
         source,
