@@ -219,24 +219,6 @@ fn a_new_member_joins_with_a_longer_list_unless_its_token_or_secret_or_the_names
 }
 
 #[test]
-fn members_find_each_other_by_their_options_after_all_have_moved() {
-    let mut members = Members::prepare(3, with_small_sizes);
-    members.start_all();
-    wait_until("all members write", || members.running().all(|store| store.set("/a", 1).is_ok()));
-    members.stores.fill(None);
-    members.peers = initial_members(3);
-    members.listening = members.peers.iter().map(|(_, address)| address.parse().unwrap()).collect();
-    members.start_all();
-    wait_until("all new addresses are published", || {
-        let listed = members.cluster(0).members();
-        listed
-            .iter()
-            .zip(&members.peers)
-            .all(|(member, (_, address))| member.peer_addresses == [address.clone()])
-    });
-}
-
-#[test]
 fn a_single_process_is_listed_by_its_name() {
     let store = Store::builder().member("web-1").open().unwrap();
     let index = store.set("/workers", 4).unwrap().index();

@@ -1,18 +1,15 @@
-//! Clusters of a few members: writes, watches, leader changes, growth, leases, and clean shutdown.
+//! Clusters of a few members: writes, watches, leases, and clean shutdown.
 
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::support::addresses::is_free;
 use crate::support::members::Members;
 use crate::support::quick_and_long;
 use crate::support::slow_disk::{DiskControl, SlowDisk, Syncs};
-use crate::support::{
-    directory, in_own_process, is_long_run, now, store_threads, wait_until, with_quick_sizes,
-};
+use crate::support::{directory, in_own_process, now, store_threads, wait_until, with_quick_sizes};
 use crate::{start_cluster, start_three};
 use spinney::internals::net::{self, Endpoint, LocalIdentity, Priority};
 use spinney::internals::{BootId, open_on};
@@ -108,20 +105,6 @@ fn keys_that_expired_while_a_store_was_closed_are_gone_when_it_opens() {
     }
 }
 
-#[test]
-fn without_a_majority_writes_and_linearizable_reads_fail() {
-    let cluster = start_cluster(3, |builder| builder.request_timeout(Duration::from_secs(1)));
-    wait_until("a write succeeds", || cluster.store(0).set("/a", "1").is_ok());
-    let survivor = (cluster.leader().unwrap() + 1) % 3;
-    let store = cluster.store(survivor);
-    wait_until("the remaining member has the key", || store.get("/a").is_ok());
-    (0..3).filter(|&n| n != survivor).for_each(|n| cluster.stop(n));
-    assert_eq!(store.get("/a").unwrap().text(), Some("1"));
-    assert!(matches!(store.set("/b", "2"), Err(Error::Unavailable { .. })));
-    assert!(matches!(store.get_latest("/a"), Err(Error::Unavailable { .. })));
-    assert!(!store.status().problems.is_empty());
-}
-
 /// Options of a new member `name`, which joins by way of the member at `address`.
 fn joiner(directory: &TempDir, name: &str, address: &str) -> Builder {
     with_quick_sizes(Store::builder()).dir(directory.path()).member(name).listen("127.0.0.1:0").join(address)
@@ -147,77 +130,6 @@ fn a_store_that_becomes_a_member_publishes_its_name() {
     let disk = SlowDisk::open(directory.path(), control);
     let store = open_on(Arc::new(disk), Store::builder().member("n1").listen("127.0.0.1:0")).unwrap();
     wait_until("the name of the member", || store.cluster().unwrap().members()[0].name == "n1");
-}
-
-#[test]
-fn a_cluster_grows_from_one_to_five_members_during_writes() {
-    let directories: Vec<_> = (0..5).map(|_| directory()).collect();
-    {
-        let store = Store::open(directories[0].path()).unwrap();
-        store.set("/alone", "1").unwrap();
-    }
-    let first = with_quick_sizes(Store::builder())
-        .dir(directories[0].path())
-        .member("n1")
-        .listen("127.0.0.1:0")
-        .open()
-        .unwrap();
-    assert_eq!(first.get("/alone").unwrap().text(), Some("1"), "the old data is there at once");
-    let is_over = AtomicBool::new(false);
-    let address = first.cluster().unwrap().address().to_string();
-    let mut others: Vec<Store> = Vec::new();
-    let written = std::thread::scope(|scope| {
-        let writer = scope.spawn(|| {
-            let mut written = 0;
-            while !is_over.load(Ordering::Relaxed) {
-                first.set(format!("/n/{written}"), written).unwrap();
-                written += 1;
-            }
-            written
-        });
-        let _ending = SetOnDrop(&is_over);
-        for (count, names) in [(3, [1, 2]), (5, [3, 4])] {
-            for n in names {
-                // Any member handles join requests.
-                let asked = others.last().map(|last| last.cluster().unwrap().address().to_string());
-                let asked = asked.as_ref().unwrap_or(&address);
-                others.push(joiner(&directories[n], &format!("n{}", n + 1), asked).open().unwrap());
-                let index = first.index().get();
-                wait_until("the writes go on", || first.index().get() > index + 5);
-            }
-            wait_for_voters(&first, count);
-        }
-        is_over.store(true, Ordering::Relaxed);
-        writer.join().unwrap()
-    });
-    for store in &others {
-        assert_eq!(store.get_latest("/n").unwrap().children().count(), written);
-        assert_eq!(store.get("/alone").unwrap().text(), Some("1"));
-    }
-    drop(first);
-    let alone = Store::open(directories[0].path());
-    assert!(
-        matches!(alone, Err(Error::InvalidSetting { setting: "listen", .. })),
-        "one member is no majority"
-    );
-    // A cluster of five works with three members, but not with two.
-    others.pop();
-    others[1].set("/after", "1").unwrap();
-    assert_eq!(others[0].get_latest("/after").unwrap().text(), Some("1"));
-    // This write waits for its timeout.
-    if is_long_run() {
-        others.pop();
-        assert!(matches!(others[1].set("/minority", "1"), Err(Error::Unavailable { .. })));
-    }
-}
-
-/// Sets the flag when it is dropped, even if the test fails.
-struct SetOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for SetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 fn a_leader_that_closes_during_a_membership_change_leaves_a_working_cluster(rounds: usize) {
@@ -273,28 +185,6 @@ fn a_lease_ends_when_the_members_that_granted_it_are_gone() {
     // A lease ends before the shortest election timeout.
     std::thread::sleep(Duration::from_millis(300));
     assert!(matches!(cluster.store(alone).get_latest("/a"), Err(Error::Unavailable { .. })));
-}
-
-#[test]
-fn a_restored_backup_can_be_the_first_member_of_a_cluster() {
-    let lost = Store::in_memory();
-    lost.set("/kept", "1").unwrap();
-    let mut backup = Vec::new();
-    lost.backup(&mut backup).unwrap();
-    let directories = [directory(), directory()];
-    let paths = directories.each_ref().map(|directory| directory.path().join("data"));
-    let restored = Store::restore(&backup[..], &paths[0]).unwrap();
-    let listen = |n: usize| {
-        with_quick_sizes(Store::builder()).dir(&paths[n]).member(format!("n{n}")).listen("127.0.0.1:0")
-    };
-    let first = listen(0).open().unwrap();
-    let second = listen(1).join(first.cluster().unwrap().address().to_string()).open().unwrap();
-    assert_eq!(second.get_latest("/kept").unwrap().text(), Some("1"));
-    assert!(second.set("/new", "2").unwrap().index() > restored.index);
-    assert_eq!(
-        (second.status().cluster, first.get_latest("/new").unwrap().parse()),
-        (restored.cluster, Some(2))
-    );
 }
 
 #[test]

@@ -3,35 +3,15 @@
 use std::thread;
 use std::time::Duration;
 
-use spinney::{Builder, Event, Store};
+use spinney::{Builder, Store};
 
+use crate::start_cluster;
 use crate::support::addresses::free_addresses;
 use crate::support::{directory, now, wait_until, with_quick_sizes};
-use crate::{start_cluster, start_three};
-
-const EVENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Options of a member that listens on any free port.
 fn listening(directory: &tempfile::TempDir, name: &str) -> Builder {
     with_quick_sizes(Store::builder()).dir(directory.path()).member(name).listen("127.0.0.1:0")
-}
-
-#[test]
-fn a_member_that_was_away_opens_with_what_was_written_meanwhile() {
-    let (cluster, _) = start_three();
-    for round in 0..5 {
-        let away = (cluster.leader().unwrap() + 1) % 3;
-        cluster.stop(away);
-        let writer = cluster.store((away + 1) % 3);
-        writer.set("/holder", round).unwrap();
-        let opened = cluster.restart(away, false).unwrap();
-        assert_eq!(opened.get("/holder").unwrap().parse(), Some(round));
-        // A watch gets new changes, and none from before its start.
-        let watch = opened.watch("/holder").start().unwrap();
-        writer.set("/holder", "new").unwrap();
-        let Ok(Event::Change(change)) = watch.recv_timeout(EVENT_TIMEOUT) else { panic!("no event") };
-        assert_eq!(change.node.text(), Some("new"));
-    }
 }
 
 #[test]

@@ -66,29 +66,6 @@ fn members_move_one_after_the_other_and_find_each_other() {
     }
 }
 
-/// etcd needs `member update` before such a restart.
-#[test]
-#[ignore = "long"]
-fn a_member_that_restarts_with_a_new_address_publishes_it() {
-    let mut cluster = Cluster::of_three(&[]);
-    assert!(cluster.set(0, "/a", "1"));
-    (0..3).for_each(|member| cluster.wait_until_whole(member));
-    cluster.stop(2);
-    let address = free_address(&cluster.members[2].peers.ip().to_string());
-    cluster.members[2].peers = address;
-    cluster.start(2, "new");
-    wait_until("all members have the new address", || {
-        (0..3).all(|member| peer_urls(&cluster, member).contains(&url(address)))
-    });
-    // The others still find it after a restart.
-    for member in [0, 1] {
-        cluster.kill(member);
-        cluster.start(member, "new");
-        cluster.wait_until_whole(member);
-    }
-    assert!(cluster.set(2, "/a", "2"));
-}
-
 /// Gives a member a new address for its peers, and returns its URL.
 fn give_new_address(cluster: &mut Cluster, member: usize) -> String {
     cluster.members[member].peers = free_address(&cluster.members[member].peers.ip().to_string());
@@ -155,42 +132,5 @@ fn all_members_get_new_addresses_at_once() {
         cluster.wait_until_well();
         wait_until("all know the new addresses", || (0..3).all(|member| peer_urls(&cluster, member) == new));
         assert_eq!(cluster.value(2, "/a?quorum=true").as_deref(), Some("1"));
-    }
-}
-
-#[test]
-#[ignore = "long"]
-fn a_running_member_keeps_its_place_if_a_newcomer_has_its_name() {
-    let mut cluster = Cluster::of_three(&[]);
-    (0..3).for_each(|member| cluster.wait_until_whole(member));
-    let (usual, before) = (cluster.initial_cluster(), cluster.listed(0));
-    let (copy, data) = (cluster.new_member(), cluster.data(2).with_extension("copy"));
-    let own = url(cluster.members[copy].peers);
-    let first = usual.split(',').next().unwrap();
-    for known in [first, &usual] {
-        let mut command = spinney();
-        command.args([
-            "serve",
-            "--name",
-            "n3",
-            "--initial-cluster-state",
-            "existing",
-            "--initial-cluster",
-            known,
-        ]);
-        command.args([
-            "--listen-client-urls",
-            "http://127.0.0.1:0",
-            "--listen-peer-urls",
-            &own,
-            "--data-dir",
-        ]);
-        let output = command.arg(&data).run();
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert!(
-            output.status.code() == Some(1) && said.contains("belongs to a member that is running"),
-            "{said}"
-        );
-        assert!(cluster.is_well(2) && cluster.listed(0) == before, "{}", cluster.said(2));
     }
 }

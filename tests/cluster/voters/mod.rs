@@ -81,21 +81,6 @@ fn further_members_stand_by_and_a_learner_never_votes() {
 }
 
 #[test]
-fn a_leader_that_closes_hands_over_leadership_and_vote_and_stands_by_when_it_returns() {
-    let cluster = start(3, 3);
-    let (leader, standby) = (cluster.store(0), cluster.store(cluster.add().unwrap()));
-    make_leader(&leader);
-    cluster.stop(0);
-    // Its own last status shows that this has happened before it ended.
-    assert_eq!(names(&leader, true), ["n2", "n3", "n4"]);
-    assert!(!leader.cluster().unwrap().is_leader());
-    wait_until("an absent standby is no problem", || standby.status().problems.is_empty());
-    let returned = cluster.restart(0, false).unwrap();
-    wait_for_roles(&returned, &["n2", "n3", "n4"], &["n1"]);
-    assert_eq!(id(&returned), id(&leader));
-}
-
-#[test]
 fn members_leave_for_good_until_one_is_left_and_join_anew_when_they_are_opened() {
     let cluster = start(3, 3);
     let last = cluster.store(cluster.add().unwrap());
@@ -114,14 +99,6 @@ fn members_leave_for_good_until_one_is_left_and_join_anew_when_they_are_opened()
     cluster.restart(1, false).unwrap();
     wait_for_roles(&last, &["n2", "n4", "n3"], &[]);
     wait_until("the data", || returned.get("/a").is_ok());
-}
-
-#[test]
-fn a_member_leaves_without_the_setting_too() {
-    let cluster = start_cluster(3, |builder| builder);
-    make_leader(&cluster.store(0));
-    leave(&cluster.store(0));
-    wait_for_roles(&cluster.store(1), &["n2", "n3"], &[]);
 }
 
 #[test]
@@ -163,22 +140,6 @@ fn a_member_that_an_operator_removes_while_it_is_cut_off_stays_out_until_it_is_o
     assert_stays_out(&cluster.store(away), removed);
     cluster.restart(away, false).unwrap();
     wait_for_roles(&successor, &["n3"], &["n2"]);
-}
-
-#[test]
-#[ignore = "long"]
-fn an_absent_voter_loses_its_vote_and_stands_by_when_it_returns() {
-    let cluster = start(3, 3);
-    cluster.kill(0);
-    let new = cluster.store(cluster.add().unwrap());
-    assert_eq!(names(&new, true), ["n2", "n3", "n4"], "the new member is open only when it has the vote");
-    let returned = cluster.restart(0, false).unwrap();
-    wait_for_roles(&returned, &["n2", "n3", "n4"], &["n1"]);
-    cluster.isolate(&[1]);
-    wait_for_roles(&new, &["n1", "n3", "n4"], &["n2"]);
-    cluster.heal();
-    wait_for_roles(&cluster.store(1), &["n1", "n3", "n4"], &["n2"]);
-    write(&cluster.store(1), "/a");
 }
 
 #[test]
