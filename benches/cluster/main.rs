@@ -2,7 +2,7 @@
 //! machine.
 //!
 //! `cargo bench --bench cluster` measures members in one process. With `--features cli`, it also measures mirrors, and
-//! three `spinney serve` beside three etcd 3.4, if that is installed. [`shared::harness`] describes the options, and
+//! three `spinney serve` beside three etcd, if that is installed. [`shared::harness`] describes the options, and
 //! [`shared::table`] the output.
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
@@ -24,6 +24,8 @@ mod processes;
 mod servers;
 #[path = "../shared/mod.rs"]
 mod shared;
+#[cfg(feature = "testing")]
+mod slow_disks;
 mod thresholds;
 #[cfg(feature = "cli")]
 mod usage;
@@ -42,6 +44,8 @@ const GROUPS: &[(&str, Group)] = &[
     ("members-get", in_process::gets),
     ("members-close", in_process::handovers),
     ("members-catch-up", in_process::catch_up),
+    #[cfg(feature = "testing")]
+    ("slow-disks", slow_disks::sets),
     #[cfg(feature = "cli")]
     ("servers-put", servers::puts),
     #[cfg(feature = "cli")]

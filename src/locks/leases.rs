@@ -1,5 +1,6 @@
 //! [`Leases`] starts and stops the background thread that renews the leases of a store.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Waker;
 use std::thread::{self, JoinHandle};
@@ -9,7 +10,6 @@ use parking_lot::Mutex;
 
 use super::ledger::{LeaseId, Now, Time};
 use super::renewer::{Backend, Renewer};
-use crate::base::collections::SmallMap;
 use crate::base::model::event::Change;
 use crate::base::model::key::Key;
 use crate::base::os::calls::Process;
@@ -53,7 +53,7 @@ pub(super) struct StoreBackend {
     /// The moment from which readings of the monotonic clock are measured.
     origin: Moment,
     /// The problems of the registrations that have one.
-    problems: Mutex<SmallMap<LeaseId, ProblemSlot>>,
+    problems: Mutex<BTreeMap<LeaseId, ProblemSlot>>,
 }
 
 /// Checks that `ttl` is long enough for a lease to survive a leader change. `key` is used only in the error.
@@ -181,6 +181,6 @@ impl Backend for StoreBackend {
         let mut problems = self.problems.lock();
         let Some(text) = warning else { return drop(problems.remove(&lease)) };
         let new_slot = || self.store.engine().problem_slot(ProblemKind::NotRegistered);
-        problems.get_or_insert_with(lease, new_slot).post(text);
+        problems.entry(lease).or_insert_with(new_slot).post(text);
     }
 }

@@ -3,13 +3,11 @@
 //! The tree sorts names bytewise, as etcd does, which puts `10` before `2`. Settings, templates, exports and
 //! the web page use the order of the numbers instead.
 
-use crate::base::collections::sort;
-
 /// Puts `items`, which must already be sorted by name, into list order. If they are not a list, the order
 /// stays as it is.
 pub(crate) fn sort_items<T>(items: &mut [(&str, T)]) {
     if items.iter().all(|(name, _)| item_rank(name).is_some()) {
-        sort::by_key(items, |(name, _)| item_rank(name));
+        items.sort_by_cached_key(|(name, _)| item_rank(name));
     }
 }
 

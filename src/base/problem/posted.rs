@@ -1,21 +1,21 @@
 //! The problems of the layers above an engine. They post one through a [`ProblemSlot`], or register a function that
 //! finds it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
 use super::{HealthProblem, ProblemKind};
-use crate::base::collections::SmallMap;
 
 type FindProblem = Arc<dyn Fn() -> Option<HealthProblem> + Send + Sync>;
 
 /// The posted problems of one store. Each slot has at most one.
 #[derive(Default)]
 pub(crate) struct PostedProblems {
-    by_slot: Mutex<SmallMap<u64, HealthProblem>>,
-    finders: Mutex<SmallMap<u64, FindProblem>>,
+    by_slot: Mutex<BTreeMap<u64, HealthProblem>>,
+    finders: Mutex<BTreeMap<u64, FindProblem>>,
     slots_created: AtomicU64,
 }
 
