@@ -86,6 +86,7 @@ fn a_recovered_cluster_has_the_data_and_refuses_the_lost_members() {
     // The others find the new cluster by their options, or else by the members that they have stored.
     assert!(matches!(trio.builder(0).open(), Err(Error::InvalidSetting { setting: "peers", .. })));
     assert!(matches!(without_peers(&trio, 1).open(), Err(Error::Stopped { .. })));
+    assert!(matches!(retry_while_locked(|| Store::open(trio.path(1))), Err(Error::Stopped { .. })));
 }
 
 /// Three initial members, not started yet. Their election timeout is long, so that a leader without a

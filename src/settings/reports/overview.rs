@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::collections::sort;
 use crate::base::model::key::Key;
 use crate::settings::Applied;
 use crate::settings::layers::unknown::LocalKey;
 #[cfg(feature = "http")]
 use {
     super::{keys::KeyReport, keys::key_and_ancestors, members, outline::Outline, record, summary::Summary},
+    crate::base::collections::sort,
     crate::store::Store,
     std::collections::BTreeSet,
 };

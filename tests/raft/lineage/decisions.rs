@@ -247,6 +247,15 @@ fn a_member_continues_if_it_has_a_leader_or_has_heard_of_one() {
 }
 
 #[test]
+fn diverged_members_without_a_leader_wait_and_name_each_other() {
+    let data = all_data();
+    let [one, other] = [0, 1].map(|n| Member::new(n as u64 + 1, &data[n], Phase::Leaderless, Options::Peers));
+    let decision = decide(&one.state, &JoinConfig::default(), &other.reply(&ReplySource::Told));
+    let Decision::Wait(reason) = decision else { panic!("{decision:?}") };
+    assert!(reason.to_string().contains("has different data"), "{reason}");
+}
+
+#[test]
 fn a_member_does_not_stop_on_the_word_of_a_peer() {
     let data = all_data();
     let mut peer = Member::new(2, &data[0], Phase::Stopped, Options::Peers);

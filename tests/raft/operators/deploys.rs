@@ -9,6 +9,9 @@ const STEPS_PER_RUN: usize = 8;
 /// Number of ticks in which a cluster without faults finishes the changes of members that are due.
 const CHANGE_TICKS: u64 = 100;
 
+/// Number of such periods after which a broken connection has almost certainly been noticed.
+const CONNECTION_WAITS_MAX: usize = 30;
+
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
     /// A replica with a new name starts, perhaps at the address of an earlier one.
@@ -119,11 +122,15 @@ impl World {
         others.iter().for_each(|other| self.write(*other));
         let ticks = self.random.below(4);
         self.pass(ticks);
+        let was_leader = self.is_leader(at);
         self.uninstall(at);
         if self.random.one_in(2) {
             self.pass(self.request_ticks());
             let has_all = numbers.iter().all(|number| self.truth.acknowledged.contains(number));
             assert!(has_all, "rule 13: a write through a live member has failed");
+            if was_leader {
+                self.truth.reached.insert(Mark::WriteSurvivedLeader);
+            }
         }
     }
 
@@ -136,6 +143,16 @@ impl World {
         assert!(!self.truth.removed.contains(&member), "rule 14: m{at} is forgotten early");
 
         self.pass(2 * CHANGE_TICKS);
+        // A member is not forgotten while a connection to it is open, and the simulated timeout of that has no limit.
+        for _ in 0..CONNECTION_WAITS_MAX {
+            if others
+                .iter()
+                .any(|it| self.endpoint(*it, |it| it.connections.contains_key(&member)) == Some(true))
+            {
+                self.pass(CHANGE_TICKS);
+            }
+        }
+        self.pass(10);
         let membership = self.membership(others[0]);
         assert!(present.iter().all(|it| membership.contains(*it)), "rule 14: a running member is forgotten");
         if has_standby {

@@ -115,7 +115,12 @@ fn a_sound_majority_serves_and_health_tells_the_truth(count: u64) {
 quick_and_long!(a_sound_majority_serves_and_health_tells_the_truth, super::QUICK_SEEDS, 40);
 
 fn replicas_replace_each_other(count: u64) {
-    sweep(count, deploys::run, deploys::STEPS, &[Mark::HandedOverVote, Mark::Rejoined]);
+    sweep(
+        count,
+        deploys::run,
+        deploys::STEPS,
+        &[Mark::HandedOverVote, Mark::WriteSurvivedLeader, Mark::Rejoined],
+    );
 }
 quick_and_long!(replicas_replace_each_other, super::QUICK_SEEDS, 40);
 

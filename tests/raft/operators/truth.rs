@@ -86,6 +86,7 @@ pub(super) enum Mark {
     Demoted,
     Left,
     HandedOverVote,
+    WriteSurvivedLeader,
     /// A leader was cut off before it could commit a change of the members.
     CutOffDuringChange,
     /// A member has said that writes through it fail.
