@@ -21,6 +21,7 @@ const LAYERS: &[&[&str]] = &[
     &["tls", "state::wheel", "base::node"],
     &["base::options", "base::problem"],
     &["base::model", "base::os"],
+    &["base::collections"],
 ];
 
 /// Files that only declare and export the modules below them.
