@@ -190,7 +190,7 @@ mod cluster {
     use super::*;
 
     #[test]
-    fn a_rolling_restart_gives_no_warning_about_absent_members() {
+    fn a_rolling_restart_gives_no_false_warning() {
         let Some(events) = subscribe_alone() else { return };
         let cluster = Cluster::start(3).unwrap();
         let mirror = cluster.mirror().unwrap();
@@ -203,9 +203,11 @@ mod cluster {
             wait_until("the mirror works", || mirror.store().set("/a", "1").is_ok());
         }
 
-        // Other warnings can be right on an overloaded machine, where an election may take many seconds.
-        assert_eq!(events.with("is unreachable"), [""; 0]);
-        assert_eq!(events.with("voters are reachable"), [""; 0]);
+        // These can be right on an overloaded machine, where an election may take many seconds.
+        let from_overload = ["disk", "no leader is known", "may be old", "writes make no progress"];
+        let mut warnings = events.with("WARN");
+        warnings.retain(|warning| !from_overload.iter().any(|text| warning.contains(text)));
+        assert_eq!(warnings, [""; 0]);
     }
 
     #[test]
