@@ -1,7 +1,5 @@
 //! Simulated clusters under all kinds of faults, by seed. `examples/simulate.rs` runs any number of them.
 
-use std::hash::{BuildHasher, RandomState};
-
 use crate::simulation::plan::Faults;
 use crate::simulation::report::Report;
 use crate::simulation::sweep::Sweep;
@@ -33,11 +31,4 @@ fn a_few_short_seeds_pass() {
 fn fixed_seeds_pass_and_repeat_exactly() {
     let missing = sweep(1, 100, true).coverage.missing_after(100);
     assert!(missing.is_empty(), "never met: {missing:?}");
-}
-
-/// Runs new seeds each time. A failure prints the command that repeats it.
-#[test]
-#[ignore = "long"]
-fn new_seeds_pass() {
-    sweep(RandomState::new().hash_one(0u8) >> 20, 100, false);
 }
