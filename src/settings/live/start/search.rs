@@ -178,8 +178,9 @@ impl StartSearch<'_> {
                 Err(error) => Err(error),
             },
             StateSource::Cache(position) => {
-                let cached = self.cached.get(*position).map(|(_, content)| content.clone());
-                Ok(cached.filter(|cached| !is_made_again(cached, &self.current_content().0)))
+                let Some((standing, content)) = self.cached.get(*position) else { return Ok(None) };
+                let is_deleted = is_made_again(content, standing.active, &self.current_content().0);
+                Ok((!is_deleted).then(|| content.clone()))
             }
             StateSource::Saved(saved) => {
                 #[cfg(feature = "connect")]
@@ -192,10 +193,11 @@ impl StartSearch<'_> {
     }
 }
 
-/// Whether the directory `earlier` was deleted, and `current` has taken its name.
-fn is_made_again(earlier: &Node, current: &Node) -> bool {
+/// Whether the directory `earlier`, which was read at `index`, was deleted, and `current` has taken its name.
+fn is_made_again(earlier: &Node, index: Index, current: &Node) -> bool {
+    // The indexes in `earlier` say nothing if it was rebuilt from a member's record.
     let exists = |node: &Node| node.is_dir() && !directory::is_missing(node);
-    exists(earlier) && exists(current) && earlier.created() < current.created()
+    exists(earlier) && exists(current) && index < current.created()
 }
 
 /// Builds the error for a replica that can use neither the current settings nor any earlier ones.

@@ -86,9 +86,15 @@ fn run_seed(seed: u64, programs: &Programs) -> BTreeSet<&'static str> {
 #[ignore = "long"]
 fn rare_deletions_keep_the_invariants() {
     let programs = Programs::new();
-    for seed in [1_250_404, 1_251_067, 1_252_010, 1_260_457, 1_260_625] {
+    for seed in [1_250_404, 1_251_067, 1_252_010, 1_260_457, 1_260_625, 1_320_260] {
         run_seed(seed, &programs);
     }
+}
+
+/// In this seed, a mirror starts from a member's record, and later needs its cache to start without a member.
+#[test]
+fn a_cache_of_values_from_a_record_serves_the_next_start() {
+    run_seed(1_320_391, &Programs::new());
 }
 
 fn a_fleet_keeps_the_invariants(default_seeds: u64) {

@@ -144,11 +144,20 @@ impl World<'_> {
             assert!(joins_another, "the start takes state {taken}, behind the floor {floor:?}");
             self.reached.insert("a start joins replicas behind the floor");
         }
-        if (taken < created || is_unused) && active.content.descendants().any(|node| !node.is_dir()) {
+        let crosses_creation = taken < created && self.is_creation_known();
+        if (crosses_creation || is_unused) && active.content.descendants().any(|node| !node.is_dir()) {
             assert!(self.is_reported_as_running(taken, replica), "the start takes the deleted state {taken}");
         }
         assert!(taken > 0 || floor.is_some(), "defaults take the place of a bad first edit");
         Some(active)
+    }
+
+    /// Whether the store can tell when the directory was last created. It cannot if the directory has been deleted again,
+    /// and the history has dropped that deletion. The store is then as after a single deletion, and nobody owns the name.
+    fn is_creation_known(&self) -> bool {
+        let is_missing = |state: &usize| directory::is_missing(&self.states[*state].1);
+        let deletion = (self.last_creation()..self.states.len()).find(is_missing);
+        deletion.is_none_or(|deletion| deletion > 0 && self.is_in_history(deletion - 1))
     }
 
     /// Whether the store says that a replica other than the `starting` member runs with all values of `state`. That may
