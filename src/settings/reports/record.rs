@@ -111,13 +111,18 @@ impl Record {
     }
 
     /// Rebuilds the settings directory `dir` from the values that a member saved in this status record. The
-    /// record omits values that may be secret, so they are taken from the store's history, or else from its
-    /// current content. A key that is in neither is left out, because somebody has deleted it.
+    /// record omits values that may be secret, so they are taken from the nearest state in the store's history, or
+    /// else from its current content. A key that is in neither is left out, because somebody has deleted it.
     ///
     /// Returns `None` if a value that the member has read went away with the whole directory, which is no such choice.
     pub(crate) fn node(mut self, store: &Store, dir: &Key) -> Option<Node> {
-        let current = store.get(dir).ok().filter(|node| !node.is_dir() || node.created() <= self.index);
-        let contents = [store.get_at(dir, self.index).ok().flatten(), current];
+        let nearest = match store.get_at(dir, self.index) {
+            Err(Error::HistoryGone { oldest }) => store.get_at(dir, oldest),
+            exact => exact,
+        };
+        let is_same_directory = |node: &Node| !node.is_dir() || node.created() <= self.index;
+        let contents =
+            [nearest.ok().flatten(), store.get(dir).ok()].map(|node| node.filter(is_same_directory));
         let is_redacted =
             |value: &Option<Value>| value.as_ref().is_some_and(|value| *value.0 == *REDACTED.as_bytes());
         if contents.iter().all(Option::is_none)

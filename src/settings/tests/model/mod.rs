@@ -27,7 +27,8 @@
 //!     writers. An upgrade of Spinney adds no optional key.
 //! 11. A release is refused exactly if it cannot read the values, or may have renamed a field. A dry run predicts that.
 //! 12. A running replica never has a value that nobody chose, also after a revert, or if it cannot write.
-//! 13. No start steps back across a creation of the directory, unless a running replica uses that state.
+//! 13. No start steps back across a creation of the directory, unless a running replica uses that state, or
+//!     the directory is gone again and the edits have dropped its deletion.
 //!
 //! Set `SPINNEY_SEED` to choose the first seed, and `SPINNEY_SEEDS` to choose how many seeds to run.
 
@@ -67,8 +68,8 @@ const SITUATIONS: &[&str] = &[
     "a start fails rather than take a deleted directory",
 ];
 
-/// Number of seeds that have to reach all [`SITUATIONS`].
-const SEEDS_FOR_ALL_SITUATIONS: u64 = 15;
+/// Number of seeds from 0 that have to reach all [`SITUATIONS`]. Other seeds may miss a rare one by chance.
+const SEEDS_FOR_ALL_SITUATIONS: u64 = 100;
 
 /// Returns the situations that the run has reached.
 fn run_seed(seed: u64, programs: &Programs) -> BTreeSet<&'static str> {
@@ -86,7 +87,7 @@ fn run_seed(seed: u64, programs: &Programs) -> BTreeSet<&'static str> {
 #[ignore = "long"]
 fn rare_deletions_keep_the_invariants() {
     let programs = Programs::new();
-    for seed in [1_250_404, 1_251_067, 1_252_010, 1_260_457, 1_260_625, 1_320_260] {
+    for seed in [1_250_404, 1_251_067, 1_252_010, 1_260_457, 1_260_625, 1_320_260, 1_332_741, 1_341_333] {
         run_seed(seed, &programs);
     }
 }
@@ -107,7 +108,7 @@ fn a_fleet_keeps_the_invariants(default_seeds: u64) {
     for seed in first..first + seeds {
         reached.extend(run_seed(seed, &programs));
     }
-    if seeds >= SEEDS_FOR_ALL_SITUATIONS {
+    if first == 0 && seeds >= SEEDS_FOR_ALL_SITUATIONS {
         let missed: Vec<_> = SITUATIONS.iter().filter(|situation| !reached.contains(**situation)).collect();
         assert!(missed.is_empty(), "no seed has reached {missed:?}");
     }

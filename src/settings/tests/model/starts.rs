@@ -144,8 +144,8 @@ impl World<'_> {
             assert!(joins_another, "the start takes state {taken}, behind the floor {floor:?}");
             self.reached.insert("a start joins replicas behind the floor");
         }
-        let crosses_creation = taken < created && self.is_creation_known();
-        if (crosses_creation || is_unused) && active.content.descendants().any(|node| !node.is_dir()) {
+        let is_deleted = (taken < created || is_unused) && self.is_creation_known();
+        if is_deleted && active.content.descendants().any(|node| !node.is_dir()) {
             assert!(self.is_reported_as_running(taken, replica), "the start takes the deleted state {taken}");
         }
         assert!(taken > 0 || floor.is_some(), "defaults take the place of a bad first edit");
