@@ -142,7 +142,8 @@ impl Discovery {
         }
 
         let targets = self.targets(local);
-        if targets.is_empty() {
+        // A member without a leader has to say what it waits for, even if it has nobody to ask.
+        if targets.is_empty() && self.ticks_without_leader < self.election_ticks {
             return local.finish_starting();
         }
         self.round = Some((self.prober.ask(local.own_state(), targets), Vec::new()));
