@@ -1,39 +1,40 @@
-//! Runs simulated clusters with faults of network, disk and clock, seed by seed, and reports violations.
+//! Runs simulated clusters under faults and the actions of an operator, seed by seed, and reports violations.
 //!
 //! ```text
-//! cargo run --profile sweep --example simulate -- --seeds 1000 [--seed FIRST] [--only net,disk,crash,…]
-//!
-//!   --twice        run each seed twice, and compare the runs
-//!   --keep-going   go on after the third violation
-//!   --first        stop at the first violation, without reducing its faults
+//! cargo run --profile sweep --features testing --example simulate -- --seeds 1000
 //! ```
-//!
-//! The profile `sweep` is an optimized build that keeps debug assertions, because they check the core's
-//! invariants.
+//! The profile `sweep` is an optimized build that keeps debug assertions, because they check the core's invariants.
 
-#[path = "../tests/support/model/mod.rs"]
-#[expect(dead_code, clippy::unwrap_used, reason = "another test compares the two trees")]
-mod model;
 #[path = "../tests/raft/simulation/mod.rs"]
-#[allow(unreachable_pub, reason = "the module is written as a public one")]
+#[allow(clippy::unwrap_used, reason = "a panic fails the seed")]
 mod simulation;
 
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
-use simulation::plan::{Fault, Faults};
+use simulation::plan::Fault;
+use simulation::scenarios::Scenario;
 use simulation::sweep::Sweep;
+
+const USAGE: &str = "  --seeds N        run this many seeds; default: 100
+  --seed FIRST     begin with this seed; default: 1
+  --scenario NAME  play only this scenario
+  --only FAULTS    play only the scenario chaos, with these faults or groups: net,disk,crash,…
+  --twice          run each seed twice, and compare the runs
+  --keep-going     go on after the third violation
+  --first          stop at the first violation, without reducing its faults";
 
 /// A line of progress is printed each time this many more seeds have run.
 const PROGRESS_SEEDS: u64 = 100;
+
+/// So many seeds have to reach all rare situations. Otherwise they prove too little.
+const THOROUGH_SEEDS: u64 = 2_000;
 
 fn main() -> ExitCode {
     let sweep = match sweep_from(std::env::args().skip(1)) {
         Ok(sweep) => sweep,
         Err(what) => {
-            eprintln!(
-                "{what}\n\nsimulate [--seeds N] [--seed FIRST] [--only FAULTS] [--twice] [--keep-going] [--first]\nfaults:"
-            );
+            let scenarios = Scenario::ALL.map(|scenario| scenario.to_string()).join(", ");
+            eprintln!("{what}\n\n{USAGE}\n\nscenarios: {scenarios}\nfaults:");
             for fault in Fault::ALL {
                 eprintln!("  {:<12} in the group {}", fault.name(), fault.group());
             }
@@ -41,55 +42,31 @@ fn main() -> ExitCode {
         }
     };
 
-    let printed = AtomicUsize::new(0);
-    let swept = sweep.run(|swept| {
-        let report = &swept.report;
-        let violations = swept.violations.len();
-        let has_new_violation = printed.swap(violations, Ordering::Relaxed) < violations;
-        if has_new_violation && let Some(violation) = swept.violations.last() {
-            eprintln!("\n{violation}\n");
-        }
-        if report.seeds.is_multiple_of(PROGRESS_SEEDS) && report.seeds > 0 {
-            eprintln!(
-                "{} seeds, {} events, {} elections, {} crashes, {violations} violations",
-                report.seeds, report.events, report.elections, report.crashes
-            );
+    let report = sweep.run(|report| {
+        if report.seeds.is_multiple_of(PROGRESS_SEEDS) {
+            eprintln!("{} seeds, {} violations", report.seeds, report.violations);
         }
     });
-
-    println!("{}", swept.report);
-    println!("violations           {:>12}", swept.violations.len());
-    for violation in &swept.violations {
-        println!("\n{violation}");
-    }
-
-    // A long run with all faults enabled should trigger every rare event at least once. It fails if it does
-    // not.
-    let missing = swept.report.coverage.missing_after(sweep.seeds);
-    let is_incomplete = sweep.faults == Faults::all() && !missing.is_empty();
-    if is_incomplete {
-        println!("never met, but expected after this number of seeds: {}", missing.join(", "));
-    }
-    let is_undecided = swept.report.is_undecided();
-    if is_undecided {
-        println!("too many histories were too hard to check");
-    }
-    if swept.violations.is_empty() && !is_incomplete && !is_undecided {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    }
+    println!("{report}");
+    let is_incomplete =
+        report.seeds >= THOROUGH_SEEDS && sweep.faults == Fault::ALL && !report.missing.is_empty();
+    if report.violations > 0 || is_incomplete { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
 fn sweep_from(mut arguments: impl Iterator<Item = String>) -> Result<Sweep, String> {
-    let mut sweep =
-        Sweep { first: 1, seeds: 100, faults: Faults::all(), twice: false, shrinks: true, violations_max: 3 };
+    let mut sweep = Sweep::new(0..0);
+    let mut first = 1;
+    let mut count = 100;
     while let Some(argument) = arguments.next() {
         let mut value = || arguments.next().ok_or_else(|| format!("{argument} needs a value"));
         match &*argument {
-            "--seeds" => sweep.seeds = number(&value()?)?,
-            "--seed" => sweep.first = number(&value()?)?,
-            "--only" => sweep.faults = value()?.parse()?,
+            "--seeds" => count = number(&value()?)?,
+            "--seed" => first = number(&value()?)?,
+            "--scenario" => sweep.scenario = Some(scenario(&value()?)?),
+            "--only" => {
+                sweep.faults = faults(&value()?)?;
+                sweep.scenario = Some(Scenario::Chaos);
+            }
             "--twice" => sweep.twice = true,
             "--first" => {
                 sweep.violations_max = 1;
@@ -99,9 +76,24 @@ fn sweep_from(mut arguments: impl Iterator<Item = String>) -> Result<Sweep, Stri
             _ => return Err(format!("unknown argument {argument:?}")),
         }
     }
+    sweep.seeds = first..first.checked_add(count).ok_or("the last seed is too large")?;
     Ok(sweep)
 }
 
 fn number(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| format!("{text:?} is not a number"))
+}
+
+fn scenario(name: &str) -> Result<Scenario, String> {
+    let found = Scenario::ALL.into_iter().find(|scenario| scenario.to_string() == name);
+    found.ok_or_else(|| format!("there is no scenario called {name:?}"))
+}
+
+fn faults(list: &str) -> Result<Vec<Fault>, String> {
+    let words: Vec<_> = list.split(',').map(str::trim).filter(|word| !["", "none"].contains(word)).collect();
+    let is_called = |fault: &Fault, word: &str| word == fault.name() || word == fault.group();
+    if let Some(word) = words.iter().find(|word| !Fault::ALL.iter().any(|fault| is_called(fault, word))) {
+        return Err(format!("there is no fault or group called {word:?}"));
+    }
+    Ok(Fault::ALL.iter().copied().filter(|fault| words.iter().any(|word| is_called(fault, word))).collect())
 }

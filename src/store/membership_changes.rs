@@ -156,21 +156,26 @@ impl Cluster {
     /// [`Error::Denied`] if the member is not a voter. [`Error::TimedOut`] if leadership was not transferred
     /// in time.
     pub fn transfer(&self, to: Option<MemberId>) -> Result<(), Error> {
+        run_blocking(self.transfer_in_steps(to))
+    }
+
+    pub(super) async fn transfer_in_steps(&self, to: Option<MemberId>) -> Result<(), Error> {
         let end = self.engine.request_deadline();
         if self.fails_fast {
             self.wait_for_leader(FAIL_FAST_TIMEOUT).map_err(|_| Error::NoLeader)?;
         }
 
         let before = self.leader();
-        let wanted = match run_blocking(self.engine.ask_leader(Request::Transfer(to), end)) {
+        let wanted = match self.engine.ask_leader(Request::Transfer(to), end).await {
             Ok(LeaderResponse::Transfer { to }) => Some(to),
             // This member may learn of the election before the old leader's answer arrives.
             Ok(LeaderResponse::Change { .. }) | Err(Error::Unavailable { may_have_applied: true, .. }) => to,
             Err(error) => return Err(error),
         };
-        run_blocking(self.engine.wait_for(self.engine.until(end), |status| {
+        let is_done = |status: &ClusterStatus| {
             status.leader.is_some() && (status.leader == wanted || to.is_none() && status.leader != before)
-        }))
+        };
+        self.engine.wait_for(self.engine.until(end), is_done).await
     }
 
     /// Makes one membership change, and waits until it is complete. Returns the id of an added member.

@@ -8,9 +8,11 @@ use crate::base::model::ids::MemberId;
 use crate::consensus::raft::Change;
 use crate::consensus::wal::Disk;
 use crate::engine::host::Host;
-use crate::engine::{RecoverableDirectory, SteppedMember};
+use crate::engine::{Outcome, Pending, RecoverableDirectory, SteppedMember};
 use crate::error::Error;
 use crate::lineage::WaitReason;
+use crate::state::replica::ReplicaConfig;
+use crate::state::tree::Command;
 
 /// Starts a member like [`Builder::open`], but does not wait until it has caught up. `run` gets the member in place of
 /// threads, once for each attempt that comes so far. `on_wait` is told what the opening waits for.
@@ -41,6 +43,27 @@ pub async fn change(cluster: &Cluster, change: Change) -> Result<Option<MemberId
 /// Like [`Cluster::leave`].
 pub async fn leave(cluster: &Cluster) -> Result<(), Error> {
     cluster.hand_over_and_leave().await
+}
+
+/// Like [`Cluster::transfer`].
+pub async fn transfer(cluster: &Cluster, to: Option<MemberId>) -> Result<(), Error> {
+    cluster.transfer_in_steps(to).await
+}
+
+/// Submits any command of the tree, as all writes do once they have checked their sizes.
+pub fn submit<T: Outcome>(store: &Store, command: Command) -> Pending<T> {
+    store.engine().submit(command)
+}
+
+/// What an HTTP server does when it starts.
+pub fn offer_client_urls(cluster: &Cluster, urls: &[String]) {
+    cluster.offer_client_urls(urls);
+}
+
+/// Lets `adjust` change the limits that have no option.
+pub fn adjust_limits(mut builder: Builder, adjust: fn(&mut ReplicaConfig)) -> Builder {
+    builder.cluster.adjust_limits = adjust;
+    builder
 }
 
 /// What `/health` looks at before it tries a linearizable read.

@@ -74,16 +74,6 @@ fn a_former_single_process_does_not_open_beside_a_cluster_of_its_peers() {
 }
 
 #[test]
-fn a_cluster_of_its_peers_does_not_open_beside_a_former_single_process() {
-    let members = after_one_process();
-    drop(begin_without_first(&members));
-    let first = members.open(0);
-    assert_refused(members.builder(1));
-    assert_refused(members.builder(2));
-    first.set("/app/a", 2).unwrap();
-}
-
-#[test]
 fn a_former_single_process_does_not_ignore_the_cluster_that_it_should_join() {
     let members = after_one_process();
     let joining = small_builder()
@@ -108,38 +98,6 @@ fn a_former_single_process_does_not_stop_a_member_that_waits_for_its_majority() 
     assert_refused_while_leaderless(&members.builder(0), &second);
     let third = members.open(2);
     wait_until("the cluster continues", || [&second, &third].iter().all(|store| store.set("/b", 2).is_ok()));
-}
-
-#[test]
-fn two_former_single_processes_do_not_both_open() {
-    let members = after_one_process();
-    small_builder().dir(members.path(1)).member("n2").open().unwrap().set("/app/a", 2).unwrap();
-    let first = members.open(0);
-    assert_refused(members.builder(1));
-    first.set("/app/a", 3).unwrap();
-}
-
-#[test]
-fn a_former_single_process_stops_when_it_reaches_a_cluster_of_its_peers() {
-    let mut members = after_one_process();
-    // The proxy leads nowhere at first, and the others do not know where the first member listens.
-    let nowhere = initial_members(3);
-    let proxy = Proxy::start(nowhere[1].1.parse().unwrap());
-    members.peers[0].1.clone_from(&nowhere[0].1);
-    members.peers[1].1 = proxy.address().to_string();
-    members.peers[2].1.clone_from(&nowhere[2].1);
-    let first = members.open(0);
-    first.set("/app/a", 2).unwrap();
-    let copy = crate::support::directory();
-    small_builder().dir(copy.path()).member("n2").open().unwrap().set("/b", 1).unwrap();
-    let second = members.builder(1).dir(copy.path()).open().unwrap();
-
-    proxy.retarget(members.listening[1]);
-    wait_until("the first member stops", || first.cluster().unwrap().has_found_other_cluster());
-    assert!(first.set("/app/a", 3).is_err() && first.lock("/job").try_acquire().wait().is_err());
-    let problems = first.status().problems;
-    assert!(problems.iter().any(|problem| problem.contains("n2 at ")), "{problems:?}");
-    second.set("/b", 2).unwrap();
 }
 
 #[test]

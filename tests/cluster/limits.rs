@@ -46,23 +46,6 @@ fn result<T: spinney::Outcome>(write: Pending<T>) -> Result<T, Error> {
 }
 
 #[test]
-fn a_write_that_failed_on_a_stalled_disk_never_undoes_a_later_one() {
-    let cluster = start_cluster(3, |builder| builder.request_timeout(SECOND));
-    let (leader, follower) = roles(&cluster);
-    let (healthy, stalled) = (cluster.store(leader), cluster.store(follower));
-    cluster.slow_disk(follower, HOUR);
-    // Writes gather from the first sync on.
-    wait_until("a write fails", || stalled.set("/other", "").is_err());
-    let failed = stalled.set("/k", "old").unwrap_err();
-    assert!(matches!(failed, Error::Unavailable { .. }), "{failed}");
-    set(&healthy, "/k", "new");
-    cluster.slow_disk(follower, Duration::ZERO);
-    // This write follows all earlier ones of the member.
-    set(&stalled, "/other", "");
-    assert_eq!(stalled.get("/k").unwrap().text(), Some("new"));
-}
-
-#[test]
 fn guarded_writes_share_the_time_that_they_wait() {
     let (_cluster, store) = without_leader(|builder| builder.request_timeout(SECOND));
     let _guard = store.guard("/app", |_| Ok(())).wait().unwrap();

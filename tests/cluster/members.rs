@@ -163,31 +163,6 @@ fn a_leader_that_closes_during_a_membership_change_leaves_a_working_cluster(roun
 quick_and_long!(a_leader_that_closes_during_a_membership_change_leaves_a_working_cluster, 2, 10);
 
 #[test]
-#[ignore = "long"]
-fn a_lease_ends_when_the_members_that_granted_it_are_gone() {
-    let cluster = start_cluster(3, Builder::leader_leases);
-    let leader = cluster.leader().unwrap();
-    let others = [(leader + 1) % 3, (leader + 2) % 3];
-    cluster.store(leader).set("/a", "1").unwrap();
-    for n in 0..1_000 {
-        // The leader answers by its lease, and the followers ask the leader.
-        assert_eq!(cluster.store(n % 3).get_latest("/a").unwrap().text(), Some("1"));
-    }
-
-    cluster.stop(leader);
-    cluster.store(others[0]).set("/a", "2").unwrap();
-    for other in others {
-        assert_eq!(cluster.store(other).get_latest("/a").unwrap().text(), Some("2"));
-    }
-
-    let alone = cluster.leader().unwrap();
-    others.iter().filter(|&&other| other != alone).for_each(|&other| cluster.stop(other));
-    // A lease ends before the shortest election timeout.
-    std::thread::sleep(Duration::from_millis(300));
-    assert!(matches!(cluster.store(alone).get_latest("/a"), Err(Error::Unavailable { .. })));
-}
-
-#[test]
 fn messages_that_cannot_be_decoded_are_counted_and_ignored() {
     let mut trio = Members::start(3);
     let leader = trio.leader();

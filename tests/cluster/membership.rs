@@ -141,19 +141,6 @@ fn a_member_that_was_added_but_never_started_cannot_become_a_voter() {
 }
 
 #[test]
-fn a_change_is_refused_if_it_needs_a_voter_that_has_just_fallen_silent() {
-    let cluster = crate::start_cluster(3, |builder| builder.request_timeout(Duration::from_secs(2)));
-    let store = cluster.store(0);
-    crate::support::make_leader(&store);
-    let members = store.cluster().unwrap();
-    cluster.isolate(&[2]);
-    // On a busy machine, an election can give the refusal another reason.
-    members.remove(cluster.store(1).cluster().unwrap().member_id()).unwrap_err();
-    wait_until("a write", || store.set("/a", "1").is_ok());
-    assert_eq!(members.members().iter().filter(|member| member.is_voter).count(), 3);
-}
-
-#[test]
 #[ignore = "long"]
 fn a_change_that_would_lose_the_quorum_is_refused() {
     // The last three requests wait for their timeout.

@@ -34,34 +34,6 @@ fn without_a_majority_a_member_opens_after_a_timeout_and_reports_that_its_data_m
 }
 
 #[test]
-fn a_store_that_joins_opens_with_the_data() {
-    let directories = [directory(), directory(), directory()];
-    let first = listening(&directories[0], "a").open().unwrap();
-    first.set("/app/database", "production").unwrap();
-    let address = first.cluster().unwrap().address().to_string();
-    let mut others = Vec::new();
-    for (directory, name) in directories[1..].iter().zip(["b", "c"]) {
-        let joined = listening(directory, name).join(&address).open().unwrap();
-        assert_eq!(joined.get("/app/database").unwrap().text(), Some("production"));
-        others.push(joined);
-    }
-}
-
-#[test]
-fn joining_waits_for_a_member_that_is_about_to_start() {
-    let (directories, place) = ([directory(), directory()], free_addresses(1)[0].to_string());
-    thread::scope(|scope| {
-        let first = scope.spawn(|| {
-            thread::sleep(Duration::from_millis(500));
-            listening(&directories[0], "a").listen(&place).open().unwrap()
-        });
-        let joined = listening(&directories[1], "b").join(&place).open().unwrap();
-        joined.set("/a", "1").unwrap();
-        drop(first.join().unwrap());
-    });
-}
-
-#[test]
 fn a_single_member_opens_without_an_election_timeout() {
     let directory = directory();
     let long = Duration::from_secs(40);

@@ -32,22 +32,3 @@ fn short_pauses_of_the_leader_lead_to_no_second_holder() {
     let _second = other.lock("/job").acquire().wait().unwrap();
     assert!(!first.is_held(), "two holders, for {:?} more", first.remaining());
 }
-
-#[test]
-#[ignore = "long"]
-fn a_long_pause_while_a_member_is_down_shortens_no_later_ttl() {
-    let (cluster, [leader, successor, _]) = start_three();
-    make_leader(&leader);
-    cluster.stop(2);
-    suspend(&cluster, 0, TTL);
-    cluster.restart(2, false).unwrap();
-
-    let began = now();
-    leader.put("/session").ttl(TTL).send().unwrap();
-    make_leader(&successor);
-    wait_until("the key expires", || {
-        successor.get_latest("/session").is_err_and(|error| error.code() == Some(100))
-    });
-    // Members count whole milliseconds.
-    assert!(began.elapsed() + Duration::from_millis(10) >= TTL, "it lived for {:?}", began.elapsed());
-}

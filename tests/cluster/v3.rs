@@ -153,45 +153,6 @@ fn v3_works_after_a_restart_without_one_member_which_then_gets_a_snapshot() {
     assert_eq!(value_and_lease(members.store(2), "/a/lock"), None);
 }
 
-/// A swap that ran twice would report a failure, and one whose reply went to another caller a wrong value.
-#[test]
-fn each_member_gets_the_replies_of_its_own_writes_while_leaders_change() {
-    let cluster = crate::start_cluster(3, |builder| builder.request_timeout(Duration::from_secs(30)));
-    enable(&cluster.store(0));
-    let count = |member: usize| {
-        let (store, key) = (cluster.store(member), format!("/count/{member}"));
-        insist(&store, &txn_of([put(&key, "0")]));
-        for old in 0..40 {
-            let (old, new) = (old.to_string(), (old + 1).to_string());
-            let swap =
-                Txn { compares: vec![has_value(&key, &old)], success: vec![put(&key, new)], failure: vec![] };
-            // After an unknown outcome, nothing is promised about the repetition.
-            let Ok(reply) = try_run(&store, Action::Txn(swap.clone())) else {
-                insist(&store, &Action::Txn(swap));
-                continue;
-            };
-            let [OpResult::Put { previous: Some(previous), .. }] = &reply.results[..] else {
-                panic!("{reply:?}")
-            };
-            assert_eq!((previous.key().as_str(), previous.text()), (&*key, Some(&*old)));
-        }
-    };
-    thread::scope(|scope| {
-        let _counters = [0, 1, 2].map(|member| scope.spawn(move || count(member)));
-        for member in [1, 2, 0] {
-            let successor = cluster.store(member).cluster().unwrap();
-            // The member may not be ready for it.
-            let _ = successor.transfer(Some(successor.member_id()));
-        }
-    });
-    for member in 0..3 {
-        assert_eq!(
-            value_and_lease(&cluster.store(member), &format!("/count/{member}")),
-            Some(("40".to_owned(), 0))
-        );
-    }
-}
-
 #[test]
 fn the_recovery_of_a_cluster_raises_the_revision() {
     let mut members = Members::start(3);

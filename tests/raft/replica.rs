@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::replicas::{Replicas, VALUE_BYTES, key_of};
+use crate::replicas::{Replicas, VALUE_BYTES, key_of, three_voters};
 use spinney::internals::raft::{self, Change, Envelope, Message, ProposalError, Request};
 use spinney::internals::replica::{
     BackgroundJob, CallerAnswer, Input, JobResult, Replica, ReplicaConfig, StartMode,
@@ -349,4 +349,23 @@ fn a_member_that_loses_power_while_it_rejoins_is_the_old_one_or_the_new_one_with
         }
     }
     panic!("the member never rejoins");
+}
+
+#[test]
+fn an_old_copy_stops_when_it_applies_a_write_of_a_later_start() {
+    let (mut replicas, [second, _]) = three_voters();
+    let old = replicas.member(second).disk.copy();
+    for _ in 0..2 {
+        replicas.reopen(second);
+        replicas.pass(20);
+        replicas.write(second, 1);
+        replicas.pass(20);
+    }
+
+    // The next leader does not know what the member has acknowledged.
+    replicas.member(second).disk = old;
+    replicas.reopen(second);
+    replicas.reopen(LEADER);
+    replicas.pass(200);
+    assert!(replicas.member(second).replica.raft().is_stopped());
 }

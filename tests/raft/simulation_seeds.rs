@@ -1,34 +1,46 @@
-//! Simulated clusters under all kinds of faults, by seed. `examples/simulate.rs` runs any number of them.
+//! Fixed seeds of each scenario of the simulator. `examples/simulate.rs` runs any number of seeds.
 
-use crate::simulation::plan::Faults;
-use crate::simulation::report::Report;
+use crate::simulation::scenarios::Scenario;
 use crate::simulation::sweep::Sweep;
+use crate::support::seeds;
 
-fn sweep(first: u64, seeds: u64, twice: bool) -> Report {
-    let sweep = Sweep { first, seeds, faults: Faults::all(), twice, shrinks: true, violations_max: 1 };
-    let swept = sweep.run(|_| {});
-    println!("{}", swept.report);
-    for violation in &swept.violations {
-        println!("{violation}");
-    }
-    assert!(swept.violations.is_empty(), "{} violations", swept.violations.len());
-    assert!(!swept.report.is_undecided(), "too many histories were too hard to check");
-    swept.report
+/// Runs `count` seeds, which have to carry out all actions of the scenario, and to reach all its situations.
+fn sweep(scenario: Scenario, count: u64) {
+    let sweep = Sweep { scenario: Some(scenario), violations_max: 1, ..Sweep::new(seeds(0..count)) };
+    let report = sweep.run(|_| {});
+    println!("{report}");
+    assert_eq!(report.violations, 0);
+    assert!(
+        report.missing.is_empty() || sweep.seeds != (0..count),
+        "no seed has reached {:?}",
+        report.missing
+    );
 }
 
-/// Runs seeds that lose, duplicate and damage messages in a short time. A random seed can take thirty times as long.
-#[test]
-fn a_few_short_seeds_pass() {
-    for seed in [8, 9, 13] {
-        sweep(seed, 1, false);
-    }
+macro_rules! long_sweeps {
+    ($($name:ident: $scenario:ident, $count:literal;)*) => {$(
+        #[test]
+        #[ignore = "long"]
+        fn $name() {
+            sweep(Scenario::$scenario, $count);
+        }
+    )*};
 }
 
-/// Runs the same seeds each time, and each of them twice to check that a run depends on its seed only. Many
-/// seeds must also meet all rare events, or they prove little.
-#[test]
-#[ignore = "long"]
-fn fixed_seeds_pass_and_repeat_exactly() {
-    let missing = sweep(1, 100, true).coverage.missing_after(100);
-    assert!(missing.is_empty(), "never met: {missing:?}");
+long_sweeps! {
+    chaos: Chaos, 150;
+    tampering: Tampering, 200;
+    mistakes: Mistakes, 40;
+    procedures: Procedures, 80;
+    outages: Outages, 60;
+    space: Space, 30;
+    deploys: Deploys, 30;
+    applicants: Applicants, 60;
+    growth: Growth, 150;
 }
+
+fn a_run_depends_only_on_its_seed(count: u64) {
+    let report = Sweep { twice: true, ..Sweep::new(seeds(0..count)) }.run(|_| {});
+    assert_eq!(report.violations, 0);
+}
+crate::support::quick_and_long!(a_run_depends_only_on_its_seed, 3, 40);

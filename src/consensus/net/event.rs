@@ -121,14 +121,14 @@ pub struct JoinRequest {
 }
 
 impl JoinRequest {
-    /// Wraps a request of a simulated network, from a server of this version that knows the secret.
+    /// Wraps a request of a simulated network, from a server of this version without a secret.
     pub fn simulated(
         bytes: Vec<u8>,
         response: Sender<Vec<u8>>,
         is_abandoned: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Self {
         let is_abandoned = Box::new(is_abandoned);
-        Self { bytes, version: VERSION_MAX, credential: Credential::Secret, response, is_abandoned }
+        Self { bytes, version: VERSION_MAX, credential: Credential::None, response, is_abandoned }
     }
 
     /// Content of the request.

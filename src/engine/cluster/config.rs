@@ -19,6 +19,7 @@ use crate::engine::clock::{Clock, ClockFaults};
 use crate::engine::ids::random;
 use crate::error::Error;
 use crate::lineage::WaitReason;
+use crate::state::replica::ReplicaConfig;
 
 /// The interval between two ticks of the Raft core, which measures all its timeouts in ticks.
 pub(super) const TICK: Duration = Duration::from_millis(10);
@@ -96,6 +97,8 @@ pub(crate) struct ClusterConfig {
     pub(crate) clock_faults: ClockFaults,
     /// Replaces the system's resolver for host names. Tests use this.
     pub(crate) resolver: Option<Resolver>,
+    /// Changes limits that have no option. A simulation lowers them, so that a short run reaches them.
+    pub(crate) adjust_limits: fn(&mut ReplicaConfig),
     pub(crate) on_wait: Option<WaitListener>,
 }
 
@@ -144,6 +147,7 @@ impl Default for ClusterConfig {
             request_timeout: REQUEST_TIMEOUT.default_time(),
             clock_faults: ClockFaults::NONE,
             resolver: None,
+            adjust_limits: |_| {},
             on_wait: None,
         }
     }

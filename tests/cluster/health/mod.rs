@@ -87,44 +87,6 @@ fn without_a_quorum_a_member_reports_the_unreachable_ones() {
     assert!(matches!(left.set("/a", "1"), Err(Error::Unavailable { .. })));
 }
 
-#[test]
-fn a_key_outlives_a_leader_whose_clock_is_an_hour_ahead() {
-    let cluster = start_cluster(3, |builder| builder);
-    cluster.set_clock_ahead(2, Duration::from_secs(3_600));
-    make_leader(&cluster.store(0));
-    cluster.store(0).put("/lock").value("me").ttl(Duration::from_secs(600)).send().unwrap();
-    make_leader(&cluster.store(2));
-    cluster.store(1).set("/any", "1").unwrap();
-    assert!(cluster.store(1).get("/lock").is_ok(), "the key has expired early");
-}
-
-#[test]
-fn a_clock_that_differs_from_the_leaders_is_reported() {
-    let cluster = start_cluster(3, |builder| builder);
-    cluster.set_clock_ahead(2, Duration::from_secs(100));
-    // For example: "this member's clock is 99.9 s ahead of the leader's".
-    let reported = |n: usize| {
-        cluster.store(n).status().problems.iter().find_map(|problem| {
-            let (seconds, how) = problem.strip_prefix("this member's clock is ")?.split_once(" s ")?;
-            Some((seconds.parse().unwrap(), how.to_owned()))
-        })
-    };
-    for (leader, differing, wanted) in
-        [(0, &[2][..], "ahead of the leader's"), (2, &[0, 1], "behind the leader's")]
-    {
-        make_leader(&cluster.store(leader));
-        for &n in differing {
-            wait_until("the problem is reported", || {
-                reported(n)
-                    .is_some_and(|(seconds, how): (f64, _)| (90.0..110.0).contains(&seconds) && how == wanted)
-            });
-        }
-        for n in (0..3).filter(|n| !differing.contains(n)) {
-            wait_until("equal clocks are not reported", || reported(n).is_none());
-        }
-    }
-}
-
 /// A leader gets no heartbeats, so no later message would end such a report.
 #[test]
 #[ignore = "long"]

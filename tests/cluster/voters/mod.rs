@@ -68,19 +68,6 @@ fn assert_stays_out(store: &Store, removed: MemberId) {
 }
 
 #[test]
-fn further_members_stand_by_and_a_learner_never_votes() {
-    let cluster = start(1, 3);
-    cluster.add_learner().unwrap();
-    for _ in 0..3 {
-        cluster.add().unwrap();
-    }
-    let standby = cluster.store(4);
-    wait_for_roles(&standby, &["n1", "n3", "n4"], &["n2", "n5"]);
-    write(&standby, "/a");
-    wait_until("no problem", || standby.status().problems.is_empty());
-}
-
-#[test]
 fn members_leave_for_good_until_one_is_left_and_join_anew_when_they_are_opened() {
     let cluster = start(3, 3);
     let last = cluster.store(cluster.add().unwrap());
@@ -113,15 +100,6 @@ fn a_voter_that_has_closed_is_replaced_as_soon_as_there_is_a_standby() {
         scope.spawn(|| cluster.add().unwrap());
         wait_for_roles(&cluster.store(0), &["n1", "n3", "n4"], &["n2"]);
     });
-}
-
-#[test]
-fn a_running_member_that_an_operator_removes_stays_out() {
-    let cluster = start(3, 3);
-    let standby = cluster.store(cluster.add().unwrap());
-    let removed = id(&standby);
-    remove(&cluster.store(0), removed);
-    assert_stays_out(&standby, removed);
 }
 
 #[test]

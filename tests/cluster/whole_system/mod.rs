@@ -13,7 +13,6 @@ mod clients;
 mod mirrors;
 mod nemesis;
 mod records;
-mod starts;
 #[cfg(feature = "v3")]
 mod v3;
 

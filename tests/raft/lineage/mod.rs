@@ -3,6 +3,7 @@
 mod decisions;
 mod divergence;
 mod encoding;
+mod gate;
 
 use spinney::internals::entry::EntryId;
 use spinney::internals::lineage::EntryMark;

@@ -117,6 +117,9 @@ pub(super) struct Driver {
     /// True once the commit index seen at the last tick has been written to the log file, so that it is not
     /// written again.
     pub(super) is_last_commit_recorded: bool,
+    /// The applied entries that a simulation has yet to look at. `None` outside of one.
+    #[cfg(feature = "testing")]
+    pub(super) applied: Option<Vec<crate::base::model::entry::Entry>>,
     /// Its channel closes when the driver has ended.
     pub(super) _is_running: Sender<Infallible>,
 }
@@ -549,6 +552,10 @@ impl Driver {
         let mut openers = Vec::new();
         let mut outputs = std::mem::take(&mut self.local.outputs);
         for output in outputs.drain(..) {
+            #[cfg(feature = "testing")]
+            if let (Output::Applied(entries), Some(applied)) = (&output, &mut self.applied) {
+                applied.extend_from_slice(entries);
+            }
             match output {
                 Output::Send(envelope) => self.local.send(&envelope),
                 Output::Sync(job) => {

@@ -65,19 +65,18 @@ impl Pulse {
 impl PulseSender {
     pub(super) fn run(&self, network: &dyn Network) {
         while self.closed.recv_timeout(self.interval) == Err(RecvTimeoutError::Timeout) {
-            self.latest.lock().send_if_busy(network, self.interval);
+            self.send_if_busy(network);
         }
     }
-}
 
-impl Keepalives {
-    fn send_if_busy(&mut self, endpoint: &dyn Network, interval: Duration) {
-        if Clock::since(self.last_tick) < interval || self.budget < interval {
+    pub(super) fn send_if_busy(&self, network: &dyn Network) {
+        let mut latest = self.latest.lock();
+        if Clock::since(latest.last_tick) < self.interval || latest.budget < self.interval {
             return;
         }
-        self.budget -= interval;
-        for envelope in &self.envelopes {
-            message_codec::send(endpoint, envelope, None);
+        latest.budget -= self.interval;
+        for envelope in &latest.envelopes {
+            message_codec::send(network, envelope, None);
         }
     }
 }

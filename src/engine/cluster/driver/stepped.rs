@@ -4,8 +4,10 @@ use std::cell::Cell;
 
 use super::Driver;
 use super::threads::{StartedMember, run_job, run_sync};
+use crate::base::model::entry::Entry;
+use crate::base::model::ids::Timestamp;
 use crate::lineage::{StopReason, WaitReason};
-use crate::state::replica::Replica;
+use crate::state::replica::{BackgroundJob, Replica, SyncJob};
 
 /// A running member whose owner does the work of its threads, one step at a time. Dropping it is like killing its
 /// process. Do that before dropping its store, which would otherwise wait for the next step.
@@ -13,40 +15,66 @@ pub struct SteppedMember(StartedMember);
 
 impl SteppedMember {
     pub(crate) fn new(member: StartedMember) -> Self {
-        member.event_queue.run_pending();
-        Self(member)
+        let member = Self(member);
+        member.driver(|driver| driver.applied = Some(Vec::new()));
+        member.turn();
+        member
     }
 
-    /// Handles the waiting events and one tick. Returns false once the member has closed.
+    /// Handles the waiting events and one tick. Returns false if the member is ready to close.
     pub fn tick(&self) -> bool {
-        let is_running = self.0.event_queue.turn(|| true);
-        if !is_running {
-            self.0.event_queue.close();
-        }
-        is_running
+        self.0.event_queue.turn(|| true)
     }
 
-    /// Runs the sync of the log that is waiting, if there is one.
-    pub fn finish_sync(&self) {
-        if let Ok(job) = self.0.syncs.try_recv() {
-            run_sync(job, &*self.0.network, &self.0.event_queue);
-        }
+    /// Closes the member's connections and its log.
+    pub fn close(self) {
+        self.0.event_queue.close();
     }
 
-    /// Runs the oldest background job, if there is one.
-    pub fn finish_job(&self) {
-        if let Ok(job) = self.0.jobs.try_recv() {
-            run_job(job, &self.0.event_queue);
-        }
+    /// Handles the waiting events.
+    pub fn turn(&self) {
+        self.0.event_queue.run_pending();
+    }
+
+    /// Returns the sync of the log that the member has asked for.
+    pub fn take_sync(&self) -> Option<SyncJob> {
+        self.0.syncs.try_recv().ok()
+    }
+
+    /// Runs a sync. The member learns the result in its next turn.
+    pub fn finish_sync(&self, job: SyncJob) {
+        self.0.event_queue.post(run_sync(job, &*self.0.network));
+    }
+
+    /// Returns the oldest background job that the member has asked for.
+    pub fn take_job(&self) -> Option<BackgroundJob> {
+        self.0.jobs.try_recv().ok()
+    }
+
+    /// Runs a background job, and handles its result.
+    pub fn finish_job(&self, job: BackgroundJob) {
+        run_job(job, &self.0.event_queue);
+    }
+
+    /// Sends keepalives if the ticks have stopped. Call this once per heartbeat interval.
+    pub fn pulse(&self) {
+        self.0.pulse.send_if_busy(&*self.0.network);
     }
 
     /// Looks at the replica.
-    ///
-    /// # Panics
-    ///
-    /// Like the following methods, this panics if the member has closed.
-    pub fn replica<T>(&self, look: impl Fn(&Replica) -> T) -> T {
+    pub fn replica<T>(&self, look: impl FnOnce(&Replica) -> T) -> T {
         self.driver(|driver| look(&driver.local.replica))
+    }
+
+    /// Returns the entries that were applied since the last call.
+    pub fn take_applied(&self) -> Vec<Entry> {
+        self.driver(|driver| driver.applied.replace(Vec::new())).unwrap_or_default()
+    }
+
+    /// Reads the member's log time.
+    #[must_use]
+    pub fn log_time(&self) -> Timestamp {
+        self.driver(|driver| driver.local.replica.log_time(driver.local.clock.read()))
     }
 
     /// Whether the member serves no clients yet, because it is comparing its data with its peers'.
@@ -67,10 +95,11 @@ impl SteppedMember {
         self.driver(|driver| driver.local.status.lock().stop_reason())
     }
 
-    fn driver<T>(&self, look: impl Fn(&Driver) -> T) -> T {
+    fn driver<T>(&self, look: impl FnOnce(&mut Driver) -> T) -> T {
+        let look = Cell::new(Some(look));
         let seen = Cell::new(None);
         self.0.event_queue.combiner.wait_and_run(|driver| {
-            seen.set(Some(look(driver)));
+            seen.set(look.take().map(|look| look(driver)));
             false
         });
         seen.take().expect("the member is running")

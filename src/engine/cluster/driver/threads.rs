@@ -113,8 +113,12 @@ pub(crate) fn start_threads(member: StartedMember) -> io::Result<Vec<JoinHandle<
 
     let queue = Arc::clone(&event_queue);
     let sender = Arc::clone(&network);
-    threads
-        .push(spawn("spinney-disk", move || syncs.iter().for_each(|job| run_sync(job, &*sender, &queue)))?);
+    threads.push(spawn("spinney-disk", move || {
+        for job in syncs {
+            // This fails only if the member has shut down, and then the result is not needed.
+            queue.push(run_sync(job, &*sender));
+        }
+    })?);
     for _ in 0..JOB_THREADS {
         let jobs = jobs.clone();
         let queue = Arc::clone(&event_queue);
@@ -126,12 +130,10 @@ pub(crate) fn start_threads(member: StartedMember) -> io::Result<Vec<JoinHandle<
     Ok(threads)
 }
 
-pub(super) fn run_sync(job: SyncJob, network: &dyn Network, results: &EventQueue) {
-    let result = job.run(|envelope| {
+pub(super) fn run_sync(job: SyncJob, network: &dyn Network) -> DriverEvent {
+    DriverEvent::Synced(job.run(|envelope| {
         message_codec::send(network, &envelope, None);
-    });
-    // This fails only if the member has shut down, and then the result is not needed.
-    results.push(DriverEvent::Synced(result));
+    }))
 }
 
 pub(super) fn run_job(job: BackgroundJob, results: &EventQueue) {

@@ -80,7 +80,7 @@ pub(super) fn replica_config(config: &StoreConfig, cluster: &ClusterConfig) -> r
     // quarter of a segment, so that little space is wasted at the segment's end.
     raft.message_bytes = raft.message_bytes.min(u64::from(config.segment_bytes) / 4);
     raft.uncommitted_bytes = raft.uncommitted_bytes.max(config.in_progress_bytes_max());
-    replica::ReplicaConfig {
+    let mut replica = replica::ReplicaConfig {
         raft,
         wal: WalConfig { segment_bytes: config.segment_bytes, salt_seed: random() },
         history: config.history,
@@ -89,7 +89,9 @@ pub(super) fn replica_config(config: &StoreConfig, cluster: &ClusterConfig) -> r
         log_grows: config.log_grows,
         boot_id_base: Clock::first_boot_id(),
         ..replica::ReplicaConfig::default()
-    }
+    };
+    (cluster.adjust_limits)(&mut replica);
+    replica
 }
 
 /// Starts the network, the threads and the event loop of a member whose data has been opened.
@@ -178,6 +180,8 @@ pub(super) fn start(
         last_commit,
         first_read_at: None,
         is_last_commit_recorded: true,
+        #[cfg(feature = "testing")]
+        applied: None,
         _is_running: is_running,
     });
     driver.start();

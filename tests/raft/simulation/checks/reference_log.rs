@@ -1,0 +1,136 @@
+//! The committed entries of a run, and their effect: rule 16.
+//!
+//! Each entry that a member applies is either the next one of this log, or equal to the one at that position. A tree
+//! that applies each entry once, and never restarts or reads a snapshot, computes the expected effect. `tests/api`
+//! compares such a tree with naive models.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use spinney::internals::codec;
+use spinney::internals::entry::Entry;
+use spinney::internals::replica::Replica;
+use spinney::internals::tree::{Command, Effect, Tree, v3};
+use spinney::{Change, Edit, Error, Index, LogIndex, Node, Term, Timestamp};
+
+use super::dedup_model::DedupModel;
+use super::grace_laws::GraceLaws;
+use crate::simulation::world::truth::{Mark, Truth};
+
+/// What a command has done.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Ran {
+    Changed(Vec<Arc<Change>>),
+    /// The tree has refused it with this message.
+    Failed(String),
+    V3(Result<v3::Reply, v3::Error>),
+}
+
+pub(super) struct Slot {
+    pub(super) entry: Entry,
+    /// The first term in which a member knew of the commit. Leaders of later terms must have the entry.
+    pub(super) known_in: Term,
+    /// The tree after the entry.
+    pub(super) index: Index,
+    pub(super) root: Node,
+    /// The result of its command, until a caller has received it.
+    pub(super) result: Option<Ran>,
+}
+
+#[derive(Default)]
+pub(crate) struct ReferenceLog {
+    pub(super) slots: Vec<Slot>,
+    pub(crate) tree: Tree,
+    /// All changes, ordered by index from 1.
+    pub(super) effects: Vec<Effect>,
+    /// All edits that any member has shown.
+    edits: BTreeMap<Index, Edit>,
+    proposals: DedupModel,
+    grace_laws: GraceLaws,
+}
+
+impl ReferenceLog {
+    pub(super) fn slot(&self, index: LogIndex) -> Option<&Slot> {
+        self.slots.get(index.get().checked_sub(1)? as usize)
+    }
+
+    /// Returns the earliest deadline of a key.
+    pub(super) fn first_deadline(&self) -> Option<Timestamp> {
+        if self.tree.timer_count() == 0 {
+            return None;
+        }
+        self.tree.root().descendants_with_hidden().filter_map(Node::deadline).min()
+    }
+
+    /// Adds the entry that a member is the first to apply, in its term `known_in`. Returns its command if that has run.
+    pub(super) fn push<'a>(
+        &mut self,
+        entry: &'a Entry,
+        known_in: Term,
+        truth: &mut Truth,
+    ) -> Option<&'a [u8]> {
+        let (last, time) = self.slots.last().map(|slot| (slot.entry.id, slot.entry.time)).unwrap_or_default();
+        let id = entry.id;
+        assert!(
+            id.index == last.index.next() && id.term >= last.term,
+            "rule 16: {id:?} is applied after {last:?}"
+        );
+        assert!(entry.time >= time, "rule 17: log time goes back at {id:?}");
+
+        let command = self.proposals.admit(entry);
+        if command.is_none() && entry.proposal_id.is_some() {
+            truth.reach(Mark::RepeatedProposal);
+        }
+        let result = command.map(|bytes| self.run(codec::decode(bytes).unwrap(), entry.time, truth));
+        self.slots.push(Slot {
+            entry: entry.clone(),
+            known_in,
+            index: self.tree.index(),
+            root: self.tree.root().clone(),
+            result,
+        });
+        command
+    }
+
+    fn run(&mut self, command: Command, time: Timestamp, truth: &mut Truth) -> Ran {
+        self.grace_laws.is_enabled |= command == Command::EnableGrace;
+        let mut timed = Vec::new();
+        while self.tree.expire_due(time, usize::MAX, &mut timed) {}
+        if timed.iter().any(|effect| effect.change.refresh) {
+            truth.reach(Mark::GracePeriod);
+        }
+
+        let mut own = Vec::new();
+        let result = match command {
+            Command::V3(command) => Ran::V3(self.tree.apply_v3(time, *command, &mut own)),
+            command => match self.tree.apply(time, command, &mut own) {
+                Ok(_) => Ran::Changed(own.iter().map(|effect| Arc::clone(&effect.change)).collect()),
+                Err(refusal) => Ran::Failed(format!("{:?}", Error::from(refusal))),
+            },
+        };
+        self.grace_laws.check(time.get(), &timed, &own);
+        assert!(self.first_deadline().is_none_or(|due| due >= time), "rule 17: a key outlives its deadline");
+        self.effects.extend(timed.into_iter().chain(own));
+        result
+    }
+
+    /// Compares the index of a member's tree, and if `is_thorough` also its content and its edits.
+    pub(super) fn compare(&mut self, replica: &Replica, is_thorough: bool) {
+        let applied = replica.applied();
+        let slot = self.slot(applied.index).filter(|slot| slot.entry.id == applied);
+        let tree = replica.state().tree();
+        assert_eq!(Some(tree.index()), slot.map(|slot| slot.index), "rule 16: wrong index after {applied:?}");
+        if !is_thorough {
+            return;
+        }
+        assert!(*tree.root() == slot.unwrap().root, "rule 16: wrong tree after {applied:?}");
+
+        let log = replica.state().edits();
+        let own: Vec<Edit> = log.edits(tree.index(), |_| true).collect();
+        for edit in &own {
+            self.edits.entry(edit.index).or_insert_with(|| edit.clone());
+        }
+        let known = self.edits.range(..=tree.index()).rev().take_while(|(index, _)| **index > log.oldest());
+        assert!(known.map(|(_, edit)| edit).eq(&own), "rule 16: other members have other edits than {own:?}");
+    }
+}

@@ -1,0 +1,21 @@
+//! Cases that few seeds reach. They are written out, because a seed leads to another run as soon as the simulator changes.
+
+use super::world::{Options, World};
+
+#[test]
+fn a_member_that_has_no_address_to_ask_says_what_it_waits_for() {
+    let mut world = World::new(1, &[]);
+    world.options.founders = 1;
+    world.options.voters = None;
+    (1..4).for_each(|at| world.uninstall(at));
+    world.install_anew(1);
+    world.settle();
+
+    // The first member moves to the address of the only other one.
+    world.replace_directory(1, world.machines[0].directory.copy());
+    world.machines[1].options = Options::first(0, 1);
+    world.uninstall(0);
+    world.pass_until("it says why it does not serve", |world| {
+        world.awake(1).is_some_and(|it| it.explains_wait())
+    });
+}

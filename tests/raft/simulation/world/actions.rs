@@ -1,0 +1,225 @@
+//! The faults of a run, and the actions of its operator.
+
+use spinney::internals::lineage::{NewHistory, StopKind, backup_of, stop_file};
+use spinney::internals::member;
+use spinney::internals::raft::Change;
+use spinney::internals::wal::WalConfig;
+use spinney::{ClusterId, Error};
+
+use super::process::Outcome;
+use super::truth::{History, Mark, Usage};
+use super::{Directory, MACHINES, Options, SEGMENT_BYTES, SPARE, World};
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Action {
+    Crash,
+    Close,
+    LosePower,
+    SwitchOff,
+    Freeze,
+    Partition,
+    Heal,
+    Compact,
+    Remove,
+    Wipe,
+    GoBack,
+    CopyToSpare,
+    Restore,
+    Recover,
+    Revive,
+}
+
+use Action::*;
+
+impl World {
+    pub(crate) fn carry_out(&mut self, action: Action, machines: &[usize]) {
+        self.truth.note_action(action, format!("{machines:?}"));
+        let copies_back = self.random.exponential(2) as usize;
+        for &at in machines {
+            match action {
+                Crash => self.kill(at),
+                Close => self.request(at, |store| async move {
+                    member::close(&store.cluster().unwrap()).await;
+                    Outcome::Closed
+                }),
+                LosePower => self.lose_power(at),
+                SwitchOff => {
+                    self.lose_power(at);
+                    self.machines[at].is_off = true;
+                }
+                Freeze => self.machines[at].is_frozen = true,
+                Partition => self.machines[at].side = self.truth.now,
+                Heal => self.heal(at),
+                Compact => self.fill_log(at),
+                Remove => self.remove(at),
+                Wipe => {
+                    self.replace_directory(at, Directory::default());
+                    self.machines[at].options = Options::first(at, self.options.founders);
+                }
+                GoBack => {
+                    let moment = self.old_copies.len().saturating_sub(2 + copies_back);
+                    self.replace_directory(at, self.old_copies[moment][at].copy());
+                }
+                CopyToSpare => self.copy_to_spare(at),
+                Restore => self.restore(at),
+                Recover => self.recover(at),
+                Revive => self.revive(at),
+            }
+        }
+    }
+
+    pub(crate) fn heal(&mut self, at: usize) {
+        let machine = &mut self.machines[at];
+        machine.is_off = machine.is_parked;
+        machine.is_frozen = false;
+        machine.side = 0;
+        machine.sync_ticks = 0;
+        machine.delay_ticks = 0;
+        machine.clock.stops_for_ticks = 0;
+        machine.dies_after_messages = None;
+        machine.capacity = None;
+        machine.directory.disk.set_capacity(None);
+        machine.directory.disk.fail_sync(u64::MAX);
+        machine.directory.disk.stop_after(u64::MAX);
+        self.cuts.retain(|(from, _)| *from != at);
+    }
+
+    /// Hits a leader that has just been elected, or has begun to change the members.
+    ///
+    /// Most bugs of consensus need two leaders in short succession, and unfinished work of the first: an entry on few
+    /// disks, or a change that only it knows. These moments are so short that random faults rarely hit them.
+    pub(super) fn hit_leader(&mut self, at: usize) {
+        self.truth.log(format!("Upheaval m{at}"));
+        let companion = self.any_machine();
+        match self.random.below(6) {
+            0 | 1 => self.machines[at].dies_after_messages = Some(self.random.below(8)),
+            2 => self.cut_some_links(at),
+            3 => self.carry_out(Partition, &[at, companion]),
+            4 => {
+                self.carry_out(Partition, &[at]);
+                (0..MACHINES).for_each(|other| self.reset_connection(other, at));
+            }
+            _ => {
+                self.carry_out(Partition, &[at]);
+                self.carry_out(Freeze, &[at]);
+            }
+        }
+    }
+
+    /// Starts a member with an empty directory, which joins at any other machine.
+    pub(crate) fn install_anew(&mut self, at: usize) {
+        self.truth.log(format!("m{at} is emptied, and gets the option `join`"));
+        self.replace_directory(at, Directory::default());
+        self.machines[at].options = Options::joining(at);
+        self.machines[at].is_installed = true;
+    }
+
+    pub(crate) fn take_copies(&mut self) {
+        self.old_copies.push(self.machines.each_ref().map(|machine| machine.directory.copy()));
+        let at = self.any_machine();
+        if let Some(process) = self.awake(at)
+            && let Some(history) = self.facts(at).history
+            && let Some(backup) = process.replica(|replica| backup_of(replica, self.wall(at)).unwrap())
+        {
+            self.backups.push((history, backup));
+        }
+    }
+
+    /// Writes so much that all members take a snapshot.
+    fn fill_log(&mut self, at: usize) {
+        self.request(at, |store| async move {
+            for _ in 0..8 {
+                let _ = store.put("/filler").value(vec![0; 15 << 10]).submit().await;
+            }
+            Outcome::Ignored
+        });
+    }
+
+    pub(crate) fn lose_power(&mut self, at: usize) {
+        let disk = self.machines[at].directory.disk.power_loss(self.random.next());
+        self.machines[at].directory.disk = disk;
+        self.kill(at);
+    }
+
+    pub(crate) fn replace_directory(&mut self, at: usize, directory: Directory) {
+        self.machines[at].directory = directory;
+        self.machines[at].is_off = false;
+        self.kill(at);
+    }
+
+    pub(crate) fn uninstall(&mut self, at: usize) {
+        self.replace_directory(at, Directory::default());
+        self.machines[at].is_installed = false;
+    }
+
+    pub(crate) fn begin_change(&mut self, asked: usize, change: Change) {
+        self.request(asked, |store| async move {
+            Outcome::Changed(member::change(&store.cluster().unwrap(), change).await)
+        });
+    }
+
+    /// Asks each leader to remove the member on a machine, whether that runs or not.
+    fn remove(&mut self, at: usize) {
+        self.machines[at].may_be_removed = true;
+        for asked in 0..MACHINES {
+            let Some(store) = self.store(asked).filter(|_| self.is_leader(asked)) else { continue };
+            let members = store.cluster().unwrap().members();
+            if let Some(member) = members.iter().find(|member| member.name == self.machines[at].options.name)
+            {
+                self.begin_change(asked, Change::Remove(member.id));
+            }
+        }
+    }
+
+    fn copy_to_spare(&mut self, at: usize) {
+        if !self.stored_facts(at).writes.is_empty() {
+            self.replace_directory(SPARE, self.machines[at].directory.copy());
+            self.machines[SPARE].options = self.machines[at].options.clone();
+            self.machines[SPARE].is_installed = true;
+        }
+    }
+
+    fn restore(&mut self, at: usize) {
+        if self.backups.is_empty() {
+            return;
+        }
+        let (parent, backup) = self.random.pick(&self.backups).clone();
+        let directory = Directory { usage: Usage::Unused, ..Directory::default() };
+        self.new_history(at, parent).restore(&backup, directory.shared_disk()).unwrap();
+        self.replace_directory(at, directory);
+        self.machines[at].is_installed = true;
+    }
+
+    pub(crate) fn recover(&mut self, at: usize) {
+        self.kill(at);
+        let stored = self.stored_facts(at);
+        let Some(parent) = stored.history.filter(|_| !stored.writes.is_empty()) else { return };
+        let directory =
+            Directory { final_stop: None, usage: Usage::Unused, ..self.machines[at].directory.clone() };
+        match self.new_history(at, parent).recover(directory.shared_disk()) {
+            Err(Error::NothingToRecover { .. }) => return,
+            result => result.unwrap(),
+        }
+        self.replace_directory(at, directory);
+    }
+
+    /// Brings back a member that has given way or was refused, as its message says.
+    fn revive(&mut self, at: usize) {
+        if let Some(StopKind::Superseded | StopKind::OtherCluster) = self.machines[at].directory.final_stop {
+            self.kill(at);
+            let directory = &mut self.machines[at].directory;
+            stop_file::clear(&directory.disk).unwrap();
+            directory.final_stop = None;
+            self.truth.reach(Mark::Revived);
+        }
+    }
+
+    fn new_history(&mut self, at: usize, parent: History) -> NewHistory {
+        // The step takes a tick, so that the clocks of all machines agree on the order of two steps.
+        self.truth.now += 1;
+        let cluster = ClusterId::new(self.random.next().into());
+        self.truth.note_restore(cluster, parent);
+        let wal = WalConfig { segment_bytes: SEGMENT_BYTES, salt_seed: self.random.next() };
+        NewHistory { cluster, now: self.wall(at), wal }
+    }
+}

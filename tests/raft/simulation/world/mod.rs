@@ -1,0 +1,359 @@
+//! The machines of a run, with their supervisor and their clients. All machines tick together.
+
+pub(crate) mod actions;
+mod disk_work;
+mod machine;
+pub(crate) mod options;
+pub(crate) mod process;
+mod questions;
+mod sockets;
+pub(crate) mod truth;
+mod wires;
+pub(crate) mod workload;
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+use spinney::internals::entry::{EntryId, Membership};
+use spinney::internals::lineage::StopKind;
+use spinney::internals::member::{SteppedMember, Surroundings, simulate};
+use spinney::internals::raft::Message;
+use spinney::internals::replica::{ReplicaConfig, StartMode, UnopenedReplica};
+use spinney::{MemberId, Store, Timestamp};
+
+use super::checks::calls::Writes;
+use super::checks::log_time::LogTimes;
+use super::checks::reference_log::ReferenceLog;
+use super::plan::{Fault, Plan};
+use super::random::Random;
+pub(crate) use machine::{Directory, Exit, Machine};
+use options::ClusterOptions;
+pub(crate) use options::Options;
+use process::{Outcome, Process};
+use truth::{Facts, History, Truth};
+
+/// The first machines are the initial members. The others join them, but the last one can also receive copies of
+/// directories.
+pub(crate) const INITIAL_MEMBERS: usize = 3;
+pub(crate) const SPARE: usize = 4;
+pub(crate) const MACHINES: usize = 5;
+
+/// The option `forget_after`, in the runs that set it.
+pub(crate) const FORGET_TICKS: u64 = 300;
+
+/// Longer than any timeout of a member, and than any TTL with its grace period.
+pub(crate) const WAIT_TICKS_MAX: u64 = 2_000;
+
+pub(crate) const TICK_MS: u64 = 10;
+pub(crate) const TICK: Duration = Duration::from_millis(TICK_MS);
+pub(crate) const SEGMENT_BYTES: u32 = 64 << 10;
+const FIRST_PORT: usize = 7000;
+
+#[allow(clippy::disallowed_methods, reason = "simulated instants need an origin")]
+static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// No socket is ever opened at this address.
+pub(crate) fn address_of(machine: usize) -> String {
+    format!("127.0.0.1:{}", FIRST_PORT + machine)
+}
+
+pub(crate) fn machine_at(address: &str) -> usize {
+    address.rsplit(':').next().unwrap().parse::<usize>().unwrap() - FIRST_PORT
+}
+
+pub(crate) struct World {
+    pub(crate) seed: u64,
+    pub(crate) random: Random,
+    pub(crate) options: ClusterOptions,
+    pub(crate) machines: [Machine; MACHINES],
+    /// Number of connections so far.
+    sessions: u64,
+    /// Pairs of machines of which the first cannot send to the second.
+    cuts: BTreeSet<(usize, usize)>,
+    /// Copies of all directories, from several moments.
+    old_copies: Vec<[Directory; MACHINES]>,
+    pub(crate) backups: Vec<(History, Vec<u8>)>,
+    pub(crate) are_clients_idle: bool,
+    pub(crate) plan: Plan,
+    /// Whether the faults of the plan happen at present.
+    pub(crate) is_chaotic: bool,
+
+    pub(crate) truth: Truth,
+    pub(crate) reference: ReferenceLog,
+    pub(crate) writes: Writes,
+    pub(crate) log_times: LogTimes,
+    /// The messages of Raft with their two machines, while a check listens.
+    pub(crate) overheard: Option<Vec<(usize, usize, Message)>>,
+}
+
+impl World {
+    pub(crate) fn new(seed: u64, faults: &[Fault]) -> Self {
+        let mut random = Random::stream(seed, "world");
+        let options = ClusterOptions {
+            founders: INITIAL_MEMBERS,
+            voters: *random.pick(&[None, Some(INITIAL_MEMBERS)]),
+            waits_for_peers: random.one_in(2),
+            history: 2,
+            ..ClusterOptions::default()
+        };
+        let installed = INITIAL_MEMBERS + usize::from(random.one_in(2));
+        let machines = std::array::from_fn(|at| Machine {
+            options: Options::first(at, INITIAL_MEMBERS),
+            is_installed: at < installed,
+            ..Machine::default()
+        });
+        Self {
+            seed,
+            random,
+            options,
+            machines,
+            sessions: 0,
+            cuts: BTreeSet::new(),
+            old_copies: Vec::new(),
+            backups: Vec::new(),
+            are_clients_idle: false,
+            plan: Plan::of(seed, faults),
+            is_chaotic: false,
+            truth: Truth::default(),
+            reference: ReferenceLog::default(),
+            writes: Writes::default(),
+            log_times: LogTimes::default(),
+            overheard: None,
+        }
+    }
+
+    /// Returns the wall clock of a machine. Without faults, the machines differ by less than a tick.
+    pub(crate) fn wall(&self, at: usize) -> Timestamp {
+        Timestamp::new(self.machines[at].clock.wall_ms(self.truth.now) + at as u64)
+    }
+
+    /// Decides whether a fault of the plan happens on this occasion.
+    fn strikes(&mut self, fault: Fault, per_mille: u64) -> bool {
+        let strikes = self.is_chaotic && self.plan.has(fault) && self.random.chance(per_mille);
+        if strikes {
+            self.truth.count(fault);
+        }
+        strikes
+    }
+
+    /// Lets the process on a machine do `work`, if it is awake. Then judges what has changed, and sends its messages.
+    pub(crate) fn step<T>(&mut self, at: usize, work: impl FnOnce(&mut Process) -> T) -> Option<T> {
+        self.awake(at)?;
+        let monotonic = *ORIGIN + Duration::from_millis(self.machines[at].clock.monotonic_ms(self.truth.now));
+        // Worlds with the same seed draw the same numbers only if they also began at the same time.
+        let seed = self.random.next() ^ self.truth.now;
+        simulate(Some(Surroundings { monotonic, wall: self.wall(at), seed }));
+        let result = work(self.machines[at].process.as_mut()?);
+        self.truth.steps += 1;
+
+        self.check_reads(at);
+        let is_critical = !self.truth.has_tampered && self.check_raft(at);
+        // The process was killed in the middle of the step, so nothing else that it has done comes out.
+        if self.machines[at].directory.disk.has_stopped() {
+            self.machines[at].process.as_mut()?.is_dead = true;
+            return None;
+        }
+        let before = self.facts(at);
+        self.observe(&before);
+        if is_critical && self.strikes(Fault::Upheaval, 500) {
+            self.hit_leader(at);
+        }
+        self.begin_disk_work(at);
+        self.post_messages(at, &before);
+        Some(result)
+    }
+
+    /// Returns the process on a machine, which must exist.
+    pub(crate) fn process(&self, at: usize) -> &Process {
+        self.machines[at].process.as_ref().unwrap()
+    }
+
+    /// Returns the process on a machine, if it can take a step.
+    pub(crate) fn awake(&self, at: usize) -> Option<&Process> {
+        let machine = &self.machines[at];
+        let is_paused = machine.is_frozen || machine.clock.stops_for_ticks > 0;
+        machine.process.as_ref().filter(|process| !is_paused && !process.is_dead)
+    }
+
+    /// Returns the store on a machine, if that is open and not frozen.
+    pub(crate) fn store(&self, at: usize) -> Option<Store> {
+        self.awake(at)?.store.clone()
+    }
+
+    /// Returns the state of the process on a machine, which must exist.
+    pub(crate) fn facts(&self, at: usize) -> Facts {
+        self.process(at).facts.clone()
+    }
+
+    pub(crate) fn member_at(&self, at: usize) -> MemberId {
+        self.facts(at).identity.unwrap().member
+    }
+
+    /// Returns the newest membership that a running member knows.
+    pub(crate) fn membership(&self, at: usize) -> Membership {
+        self.process(at).replica(|it| it.raft().membership().clone()).unwrap()
+    }
+
+    /// Reads the state with which a member would start on a machine.
+    pub(crate) fn stored_facts(&self, at: usize) -> Facts {
+        let directory = &self.machines[at].directory;
+        let facts = Facts { machine: at, usage: directory.usage, ..Facts::default() };
+        let log = directory.log().filter(|log| log.last() != EntryId::default());
+        let Some(identity) = log.and_then(|log| log.identity()) else { return facts };
+        match UnopenedReplica::read(
+            directory.shared_disk(),
+            ReplicaConfig::default(),
+            identity,
+            StartMode::Join,
+            0,
+        ) {
+            Ok(read) => self.truth.with_data_of(read.replica(), &facts),
+            Err(_) => facts,
+        }
+    }
+
+    /// Lets time pass while clients write.
+    pub(crate) fn pass(&mut self, ticks: u64) {
+        for _ in 0..ticks {
+            self.truth.now += 1;
+            for at in 0..MACHINES {
+                self.supervise(at);
+                if self.awake(at).is_some() {
+                    self.run_process(at);
+                } else {
+                    self.stay_paused(at);
+                }
+            }
+            if self.random.one_in(12) && !self.are_clients_idle {
+                let at = self.any_machine();
+                self.write(at);
+            }
+        }
+    }
+
+    /// Lets time pass until `holds`, and fails if that takes too long.
+    pub(crate) fn pass_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
+        let began = self.truth.now;
+        while !holds(self) {
+            assert!(self.truth.now - began < WAIT_TICKS_MAX, "not in time: {what}\n{}", self.describe_all());
+            self.pass(1);
+        }
+    }
+
+    fn stay_paused(&mut self, at: usize) {
+        let is_pulse_due = self.truth.now.is_multiple_of(self.heartbeat_ticks());
+        let machine = &mut self.machines[at];
+        if machine.clock.stops_for_ticks > 0 {
+            machine.clock.stops_for_ticks -= 1;
+            machine.clock.stopped_ticks += 1;
+        } else if machine.is_frozen && machine.is_busy && is_pulse_due {
+            machine.is_frozen = false;
+            self.step(at, |process| process.member(SteppedMember::pulse));
+            self.machines[at].is_frozen = true;
+        }
+    }
+
+    fn run_process(&mut self, at: usize) {
+        self.dial(at);
+        self.deliver_to(at);
+        if self.machines[at].clock.ticks_at(self.truth.now) && self.step(at, Process::tick) == Some(false) {
+            self.step(at, Process::close_member);
+        }
+        self.finish_disk_work(at);
+        self.continue_questions(at);
+        if self.process(at).has_work() {
+            self.poll_program(at);
+        }
+        self.check_open_writes(at);
+    }
+
+    fn poll_program(&mut self, at: usize) {
+        for outcome in self.step(at, Process::poll).unwrap_or_default() {
+            let Some(process) = &mut self.machines[at].process else { return };
+            match outcome {
+                Outcome::Opened(Ok(store)) => {
+                    process.store = Some(store);
+                    self.check_opened(at);
+                }
+                Outcome::Opened(Err(error)) => self.handle_failed_open(at, &error),
+                Outcome::Closed => self.kill(at),
+                Outcome::Written(number, result) => {
+                    process.open_writes.remove(&number);
+                    self.check_result(number, result);
+                }
+                Outcome::Changed(result) => process.change = Some(result),
+                Outcome::Ignored => {}
+            }
+        }
+    }
+
+    /// Begins a call on the store of a machine, if that is open.
+    pub(crate) fn request<F>(&mut self, at: usize, call: impl FnOnce(Store) -> F)
+    where
+        F: Future<Output = Outcome> + 'static,
+    {
+        if let Some(store) = self.store(at) {
+            self.step(at, |process| process.request(call(store)));
+        }
+    }
+
+    pub(crate) fn any_machine(&mut self) -> usize {
+        self.random.below(MACHINES as u64) as usize
+    }
+
+    fn supervise(&mut self, at: usize) {
+        let machine = &self.machines[at];
+        if machine.process.as_ref().is_some_and(|process| process.is_dead) {
+            self.truth.log(format!("m{at} dies"));
+            return if self.strikes(Fault::PowerLoss, 500) { self.lose_power(at) } else { self.kill(at) };
+        }
+        if machine.is_off || machine.is_frozen {
+            return;
+        }
+        if let Some(process) = &machine.process {
+            // A member that has stopped still answers its peers until its program exits.
+            if let (Some(kind), Some(store)) = (process.stop, &process.store)
+                && self.random.one_in(5)
+            {
+                // Programs empty the directory if this is true.
+                assert_eq!(store.cluster().unwrap().has_lost_data(), kind == StopKind::LostData);
+                self.exit(at, Exit::Stopped(kind));
+            }
+        } else if machine.is_installed && machine.restart_at <= self.truth.now {
+            let facts = self.stored_facts(at);
+            let has_data = facts.history.is_some();
+            let mut process = Process::new(self.builder(at), machine.directory.shared_disk(), facts);
+            if has_data || !machine.options.join.is_empty() {
+                process.began = Some((self.truth.now, self.reference.tree.index()));
+            }
+            if has_data {
+                process.promises.lease_at = Some(0);
+            }
+            self.machines[at].process = Some(process);
+        }
+    }
+
+    pub(crate) fn exit(&mut self, at: usize, exit: Exit) {
+        let earlier = self.machines[at].exit.take();
+        if earlier.as_ref() != Some(&exit) {
+            self.truth.log(format!("m{at} exits: {exit:?}"));
+        }
+        self.kill(at);
+        self.machines[at].exit = Some(exit);
+        self.machines[at].restart_at = self.truth.now + self.random.between(20, 80);
+    }
+
+    /// Ends the process on a machine without closing its log.
+    pub(crate) fn kill(&mut self, at: usize) {
+        let machine = &mut self.machines[at];
+        machine.process = None;
+        machine.exit = None;
+        machine.is_frozen = false;
+        machine.has_bad_sync = false;
+        machine.dies_after_messages = None;
+        machine.directory.disk.restart();
+        machine.directory.disk.set_capacity(machine.capacity);
+        machine.restart_at = self.truth.now + self.random.between(1, 20);
+    }
+}
