@@ -329,6 +329,8 @@ pub mod internals {
     }
     /// Tree of keys.
     pub mod tree {
+        /// `benches/compare` builds the benchmarks with earlier versions too, which have this name.
+        pub use crate::state::tree::PutCommand as Put;
         pub use crate::state::tree::*;
         pub use crate::state::wheel;
     }

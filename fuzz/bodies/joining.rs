@@ -14,7 +14,9 @@ use spinney::internals::lineage::{
     Decision, JoinConfig, OwnState, Phase, Profile, Reply, decide, log_proves_divergence,
 };
 use spinney::internals::raft::{Change, InitialMemberReply, Request};
-use spinney::internals::replica::{ClockReading, Input, Output, Replica, ReplicaConfig, StartMode};
+use spinney::internals::replica::{
+    ClockReading, Replica, ReplicaConfig, ReplicaInput, ReplicaOutput, StartMode,
+};
 use spinney::internals::wal::{Disk, SimulatedDisk, WalConfig};
 use spinney::{ClusterId, Identity, MemberId, Timestamp};
 
@@ -25,7 +27,7 @@ pub(crate) fn run(bytes: &[u8]) {
     // member that bootstraps, and gets replies.
     let mut asked = Member::open(StartMode::Found(founders(1)));
     let mut asker = Member::open(StartMode::Bootstrap(founders(3)));
-    (0..1000).for_each(|_| asked.step(Input::Tick));
+    (0..1000).for_each(|_| asked.step(ReplicaInput::Tick));
     let mut answers = SmallMap::new();
     let mut rest = bytes;
     while let Some((&[what, low, high], after)) = rest.split_first_chunk() {
@@ -38,7 +40,7 @@ pub(crate) fn run(bytes: &[u8]) {
             if let JoinQuestion::Join(contact) = ask.question {
                 let changes = vec![Change::Add(contact)];
                 let request = Request::Change { changes, expected: None };
-                asked.step(Input::Ask { token: 1, request });
+                asked.step(ReplicaInput::Ask { token: 1, request });
             }
             continue;
         }
@@ -60,7 +62,7 @@ pub(crate) fn run(bytes: &[u8]) {
         };
         answers.insert(MemberId::new(2 + u64::from(what >> 1 & 1)), witness);
         if what & 4 == 0 {
-            asker.step(Input::BootstrapReplies(std::mem::take(&mut answers)));
+            asker.step(ReplicaInput::BootstrapReplies(std::mem::take(&mut answers)));
         }
     }
     asked.close();
@@ -91,7 +93,7 @@ impl Member {
         Self { disk, founding, replica, running: Duration::ZERO }
     }
 
-    fn step(&mut self, input: Input) {
+    fn step(&mut self, input: ReplicaInput) {
         self.running += Duration::from_millis(3);
         let running = self.running;
         let moment = ClockReading { wall: Timestamp::new(1_700_000_000_000).after(running), running };
@@ -102,8 +104,8 @@ impl Member {
             self.replica.flush(moment, &mut outputs);
             for output in outputs {
                 match output {
-                    Output::Sync(job) => inputs.push(Input::Synced(job.run(|_| {}))),
-                    Output::Run(job) => inputs.push(Input::Done(job.run())),
+                    ReplicaOutput::Sync(job) => inputs.push(ReplicaInput::Synced(job.run(|_| {}))),
+                    ReplicaOutput::Run(job) => inputs.push(ReplicaInput::Done(job.run())),
                     _ => {}
                 }
             }

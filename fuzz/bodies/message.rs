@@ -10,7 +10,9 @@ use std::time::Duration;
 use spinney::internals::codec;
 use spinney::internals::entry::Membership;
 use spinney::internals::raft::Envelope;
-use spinney::internals::replica::{ClockReading, Input, Output, Replica, ReplicaConfig, StartMode};
+use spinney::internals::replica::{
+    ClockReading, Replica, ReplicaConfig, ReplicaInput, ReplicaOutput, StartMode,
+};
 use spinney::internals::tree::Command;
 use spinney::internals::wal::{Disk, SimulatedDisk, WalConfig};
 use spinney::{ClusterId, Identity, MemberId, Timestamp};
@@ -24,17 +26,17 @@ pub(crate) fn run(bytes: &[u8]) {
     while let Some((&what, after)) = rest.split_first() {
         rest = after;
         match what % 8 {
-            0 => member.step(Input::Tick),
-            1 => member.step(Input::Campaign),
+            0 => member.step(ReplicaInput::Tick),
+            1 => member.step(ReplicaInput::Campaign),
             2 => member.carry_out(),
             3 => {
                 let command: Arc<[u8]> = codec::encode(&Command::Expire).into();
                 member.token += 1;
                 let token = member.token;
                 member.step(if what & 8 == 0 {
-                    Input::Propose { token, command }
+                    ReplicaInput::Propose { token, command }
                 } else {
-                    Input::Read { token }
+                    ReplicaInput::Read { token }
                 });
             }
             _ => {
@@ -46,7 +48,7 @@ pub(crate) fn run(bytes: &[u8]) {
                 assert_eq!(codec::decode(&codec::encode(&envelope)), Ok(envelope.clone()));
                 // The connection determines the sender and the recipient.
                 (envelope.from, envelope.to) = (MemberId::new(2 + envelope.from.get() % 3), ME);
-                member.step(Input::Receive(envelope));
+                member.step(ReplicaInput::Receive(envelope));
             }
         }
         assert!(member.replica.raft().committed() <= member.replica.raft().last().index);
@@ -80,7 +82,7 @@ fn open(disk: &SimulatedDisk) -> Replica {
 struct Member {
     replica: Replica,
     running: Duration,
-    waiting: Vec<Output>,
+    waiting: Vec<ReplicaOutput>,
     token: u64,
 }
 
@@ -90,7 +92,7 @@ impl Member {
         ClockReading { wall: Timestamp::new(1_700_000_000_000).after(self.running), running: self.running }
     }
 
-    fn step(&mut self, input: Input) {
+    fn step(&mut self, input: ReplicaInput) {
         let moment = self.moment();
         self.replica.step(moment, input, &mut self.waiting);
     }
@@ -105,12 +107,12 @@ impl Member {
             }
             for output in std::mem::take(&mut self.waiting) {
                 match output {
-                    Output::Sync(job) => {
+                    ReplicaOutput::Sync(job) => {
                         let synced = job.run(check);
-                        self.step(Input::Synced(synced));
+                        self.step(ReplicaInput::Synced(synced));
                     }
-                    Output::Run(job) => self.step(Input::Done(job.run())),
-                    Output::Send(envelope) => check(envelope),
+                    ReplicaOutput::Run(job) => self.step(ReplicaInput::Done(job.run())),
+                    ReplicaOutput::Send(envelope) => check(envelope),
                     _ => {}
                 }
             }

@@ -301,13 +301,13 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::tree::{Put, PutMode, Value};
+    use crate::state::tree::{PutCommand, PutMode, Value};
     use crate::test_sizes::quick_and_long;
 
     fn put() -> Command {
         let key = Key::parse("/a").unwrap();
         let value = Value::default();
-        Command::Put(Put { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false })
+        Command::Put(PutCommand { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false })
     }
 
     fn a_direct_write_does_not_overtake_waiting_writes(rounds: usize) {

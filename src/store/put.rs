@@ -10,7 +10,7 @@ use crate::base::model::ids::{Index, ttl_millis};
 use crate::base::model::key::Key;
 use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
-use crate::state::tree::{Command, Condition, CreateInOrder, Operation, Put as PutCommand, PutMode, Value};
+use crate::state::tree::{Command, Condition, CreateInOrder, Operation, PutCommand, PutMode, Value};
 
 /// Write of one node with options, from [`Store::put`]. Run it with [`send`](Put::send),
 /// [`submit`](Put::submit) or `.await`.

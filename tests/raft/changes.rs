@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use spinney::internals::raft::{Change, LeaderError, LeaderResponse, Request};
-use spinney::internals::replica::{CallerAnswer, Input};
+use spinney::internals::replica::{CallerAnswer, ReplicaInput};
 use spinney::{LogIndex, MemberId};
 
 use crate::replicas::{FIRST, Replicas, contact, three_voters};
@@ -11,7 +11,7 @@ use crate::replicas::{FIRST, Replicas, contact, three_voters};
 fn ask_to_add(replicas: &mut Replicas, member: MemberId, name: &str, expected: Option<LogIndex>) -> u64 {
     let token = replicas.token();
     let request = Request::Change { changes: vec![Change::Add(contact(name))], expected };
-    replicas.step(member, Input::Ask { token, request });
+    replicas.step(member, ReplicaInput::Ask { token, request });
     token
 }
 
@@ -37,7 +37,7 @@ fn a_change_whose_entry_is_replaced_does_not_succeed() {
     assert_eq!(answer(&replicas, FIRST, lost), None);
 
     // The next leader adds another server at the same index, and so with the same id.
-    replicas.step(second, Input::Campaign);
+    replicas.step(second, ReplicaInput::Campaign);
     deliver_without(&mut replicas, &[FIRST]);
     let made = ask_to_add(&mut replicas, second, "right", None);
     replicas.pass(100);

@@ -6,7 +6,7 @@ use crate::replicas::{FIRST, Replicas, three_voters};
 use spinney::MemberId;
 use spinney::internals::codec;
 use spinney::internals::raft::{Envelope, Message, Role};
-use spinney::internals::replica::{CallerAnswer, Input, ReplicaConfig};
+use spinney::internals::replica::{CallerAnswer, ReplicaConfig, ReplicaInput};
 use spinney::internals::tree::Command;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -17,7 +17,7 @@ const UNTIL_VOTES: usize = 300;
 /// Lets `member` win an election. Returns the messages that `is_held` selects, without delivering them.
 fn elect(replicas: &mut Replicas, member: MemberId, is_held: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
     replicas.pass_without_network(UNTIL_VOTES);
-    replicas.step(member, Input::Campaign);
+    replicas.step(member, ReplicaInput::Campaign);
     let held = replicas.deliver_except(is_held);
     assert_eq!(replicas.member(member).replica.raft().role(), Role::Leader);
     held
@@ -125,7 +125,7 @@ fn a_write_succeeds_at_a_member_that_gets_late_messages_of_a_new_leader() {
     let (mut replicas, [second, _]) = three_voters();
     let late = elect(&mut replicas, second, |envelope| envelope.to == FIRST);
     replicas.skip(100_000);
-    late.into_iter().filter(is_append).for_each(|append| replicas.step(FIRST, Input::Receive(append)));
+    late.into_iter().filter(is_append).for_each(|append| replicas.step(FIRST, ReplicaInput::Receive(append)));
     assert_eq!(replicas.member(FIRST).replica.raft().leader(), Some(second));
     assert_eq!(ahead_ms(&replicas, FIRST), -100_000);
 
@@ -149,7 +149,7 @@ fn the_time_of_an_uncommitted_entry_does_not_become_log_time() {
     let Message::Append { entries, clock, .. } = &mut append.message else { panic!("{append:?}") };
     let (leader_time, entry) = (*clock, entries[0].id);
     entries[0].time = leader_time.after(HOUR);
-    replicas.step(learner, Input::Receive(append));
+    replicas.step(learner, ReplicaInput::Receive(append));
 
     let reading = replicas.reading(learner);
     let replica = &replicas.member(learner).replica;
@@ -164,7 +164,11 @@ fn the_lag_is_recorded_before_an_entry_is_appended() {
     replicas.suspend(FIRST, 4_000);
     let reading = replicas.reading(FIRST);
     let command = codec::encode(&Command::Expire).into();
-    replicas.member(FIRST).replica.step(reading, Input::Propose { token: 1, command }, &mut Vec::new());
+    replicas.member(FIRST).replica.step(
+        reading,
+        ReplicaInput::Propose { token: 1, command },
+        &mut Vec::new(),
+    );
 
     let file = replicas.member(FIRST).disk.content("clock-lag");
     assert!(u64::from_le_bytes(file[8..16].try_into().unwrap()) >= 4_000);

@@ -2,7 +2,7 @@
 
 use spinney::internals::codec;
 use spinney::internals::raft::Role;
-use spinney::internals::replica::{Input, ReplicaConfig};
+use spinney::internals::replica::{ReplicaConfig, ReplicaInput};
 use spinney::internals::tree::v3::Action;
 use spinney::internals::tree::{Command, Operation, Put, PutMode, Transaction, Value};
 use spinney::{Key, MemberId};
@@ -57,7 +57,7 @@ fn keep_alive(key: &str) -> Put {
 
 fn run(replicas: &mut Replicas, command: &Command) {
     let token = replicas.token();
-    replicas.step(FIRST, Input::Propose { token, command: codec::encode(command).into() });
+    replicas.step(FIRST, ReplicaInput::Propose { token, command: codec::encode(command).into() });
     replicas.deliver(|_| false);
 }
 
@@ -146,7 +146,7 @@ fn writes_to_a_leader_that_has_lost_its_majority_do_not_hide_the_outage() {
     let command = codec::encode(&Command::Put(refresh("/missing")));
     for _ in 0..2 * TTL_MS / 100 {
         let token = replicas.token();
-        replicas.step(FIRST, Input::Propose { token, command: command.clone().into() });
+        replicas.step(FIRST, ReplicaInput::Propose { token, command: command.clone().into() });
         replicas.pass_without_network(10);
     }
     recover(replicas);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::replicas::{Replicas, VALUE_BYTES, key_of, three_voters};
 use spinney::internals::raft::{self, Change, Envelope, Message, ProposalError, Request};
 use spinney::internals::replica::{
-    BackgroundJob, CallerAnswer, Input, JobResult, Replica, ReplicaConfig, StartMode,
+    BackgroundJob, CallerAnswer, JobResult, Replica, ReplicaConfig, ReplicaInput, StartMode,
 };
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, SnapshotReader, WalConfig, WalError};
 use spinney::{LogIndex, MemberId, Term};
@@ -40,7 +40,7 @@ fn with_waiting_read() -> (Replicas, MemberId, u64) {
     replicas.member(learner).held = Some("check a snapshot");
     replicas.pass(20);
     let token = replicas.token();
-    replicas.step(learner, Input::Read { token });
+    replicas.step(learner, ReplicaInput::Read { token });
     replicas.deliver(|_| false);
     assert!(
         !replicas.member(learner).answers.contains_key(&token),
@@ -58,7 +58,7 @@ fn parts(replicas: &mut Replicas, count: usize) -> Vec<u64> {
         let Some(envelope) = replicas.wire.pop_front() else { break };
         let Message::SnapshotChunk { offset, .. } = envelope.message else { break };
         parts.push(offset);
-        replicas.step(envelope.to, Input::Receive(envelope));
+        replicas.step(envelope.to, ReplicaInput::Receive(envelope));
     }
     parts
 }
@@ -78,7 +78,7 @@ fn a_snapshot_that_cannot_be_renamed_is_sent_again_and_a_read_waits_for_it() {
         it.disk.names().unwrap().iter().any(|name| name.ends_with(".snap")),
         "the check failed too early"
     );
-    replicas.step(learner, Input::Done(checked));
+    replicas.step(learner, ReplicaInput::Done(checked));
     let it = replicas.member(learner);
     assert_eq!(it.replica.applied().index, LogIndex::default());
     assert!(!it.answers.contains_key(&token), "the read is answered from an empty tree");
@@ -91,9 +91,9 @@ fn a_snapshot_that_cannot_be_renamed_is_sent_again_and_a_read_waits_for_it() {
 #[test]
 fn a_read_that_waits_for_a_snapshot_is_refused_when_nothing_can_be_written() {
     let (mut replicas, learner, token) = with_waiting_read();
-    replicas.step(learner, Input::Synced(Err(WalError::Poisoned)));
+    replicas.step(learner, ReplicaInput::Synced(Err(WalError::Poisoned)));
     let checked = replicas.member(learner).jobs.pop_front().unwrap().run();
-    replicas.step(learner, Input::Done(checked));
+    replicas.step(learner, ReplicaInput::Done(checked));
     let it = replicas.member(learner);
     assert!(it.failure.is_some(), "the disk did not fail");
     assert_eq!(it.replica.applied().index, LogIndex::default());
@@ -118,7 +118,7 @@ fn a_read_that_waits_for_an_unreadable_entry_is_refused() {
     replicas.resume_syncs(LEADER);
     replicas.wire.clear();
     let token = replicas.token();
-    replicas.step(learner, Input::Read { token });
+    replicas.step(learner, ReplicaInput::Read { token });
     replicas.deliver(|_| false);
     assert!(replicas.applied(learner) < replicas.applied(LEADER), "the learner knows of the commit");
     assert!(
@@ -155,12 +155,12 @@ fn a_snapshot_transfer_continues_on_another_connection() {
 
     // The connection breaks while a part is in flight.
     replicas.wire.clear();
-    replicas.step(LEADER, Input::Disconnected(learner));
-    replicas.step(learner, Input::Disconnected(LEADER));
-    replicas.step(learner, Input::Connected(LEADER));
-    replicas.step(LEADER, Input::Connected(learner));
+    replicas.step(LEADER, ReplicaInput::Disconnected(learner));
+    replicas.step(learner, ReplicaInput::Disconnected(LEADER));
+    replicas.step(learner, ReplicaInput::Connected(LEADER));
+    replicas.step(LEADER, ReplicaInput::Connected(learner));
     for _ in 0..10 {
-        replicas.step(LEADER, Input::Tick);
+        replicas.step(LEADER, ReplicaInput::Tick);
     }
     let after = parts(&mut replicas, 100);
     assert_eq!(after.first(), Some(&50_000), "a part was sent twice");
@@ -189,9 +189,9 @@ fn a_snapshot_of_another_leader_does_not_overwrite_one_that_is_being_checked() {
         let chunk = Message::SnapshotChunk { snapshot, offset: 0, bytes, is_last: false };
         for message in [Message::SnapshotOffer { snapshot }, chunk] {
             let envelope = Envelope { from: MemberId::new(2), to: learner, term, message };
-            replicas.step(learner, Input::Receive(envelope));
+            replicas.step(learner, ReplicaInput::Receive(envelope));
         }
-        replicas.step(learner, Input::Done(check.unwrap_or_else(BackgroundJob::run)));
+        replicas.step(learner, ReplicaInput::Done(check.unwrap_or_else(BackgroundJob::run)));
 
         assert_eq!(replicas.applied(learner), snapshot.index, "{is_checked_before}");
         let installed = replicas.member(learner).disk.content(&name);
@@ -235,7 +235,7 @@ fn a_missing_snapshot_is_saved_again_and_not_requested_all_the_time() {
     assert_eq!(replicas.applied(learner), LogIndex::default());
     replicas.member(LEADER).held = None;
     let saved = replicas.member(LEADER).jobs.pop_front().expect("the snapshot is saved again").run();
-    replicas.step(LEADER, Input::Done(saved));
+    replicas.step(LEADER, ReplicaInput::Done(saved));
     replicas.pass(200);
     assert_eq!(replicas.applied(learner), replicas.applied(LEADER));
 }
@@ -287,7 +287,7 @@ fn the_only_member_that_is_left_answers_each_caller_with_its_own_write() {
     let mut tokens = replicas.write(LEADER, 2);
     let changes = vec![Change::Remove(learner)];
     let token = replicas.token();
-    replicas.step(LEADER, Input::Ask { token, request: Request::Change { changes, expected: None } });
+    replicas.step(LEADER, ReplicaInput::Ask { token, request: Request::Change { changes, expected: None } });
     assert!(replicas.member(LEADER).replica.raft().membership().is_alone(LEADER), "there are other members");
     tokens.extend(replicas.write(LEADER, 1));
     replicas.resume_syncs(LEADER);
@@ -332,7 +332,7 @@ fn a_member_that_loses_power_while_it_rejoins_is_the_old_one_or_the_new_one_with
         replicas.write(LEADER, 10);
         replicas.save(LEADER);
         replicas.write(LEADER, 10);
-        replicas.step(LEADER, Input::Retire);
+        replicas.step(LEADER, ReplicaInput::Retire);
         let it = replicas.member(LEADER);
         let applied = it.replica.applied();
         it.disk.stop_after(operations);

@@ -8,8 +8,8 @@ use spinney::internals::codec;
 use spinney::internals::entry::{MemberAddresses, Membership};
 use spinney::internals::raft::{Change, Envelope, Request};
 use spinney::internals::replica::{
-    BackgroundJob, CallerAnswer, CallerCommand, ClockReading, Input, Output, Replica, ReplicaConfig,
-    StartMode, SyncJob,
+    BackgroundJob, CallerAnswer, CallerCommand, ClockReading, Replica, ReplicaConfig, ReplicaInput,
+    ReplicaOutput, StartMode, SyncJob,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::internals::wal::{Disk, Identity, SimulatedDisk, WalError};
@@ -90,7 +90,7 @@ impl Replicas {
         let mut replicas =
             Self { members: BTreeMap::new(), wire: VecDeque::new(), options, now: 1_000, next_token: 1 };
         replicas.open(first, StartMode::Found(Membership::initial([(first, contact("first"))])));
-        replicas.step(first, Input::Campaign);
+        replicas.step(first, ReplicaInput::Campaign);
         replicas
     }
 
@@ -137,7 +137,7 @@ impl Replicas {
         self.open(learner, StartMode::Join);
         let changes = vec![Change::Add(contact(&format!("learner {learner}")))];
         let token = self.token();
-        self.step(leader, Input::Ask { token, request: Request::Change { changes, expected: None } });
+        self.step(leader, ReplicaInput::Ask { token, request: Request::Change { changes, expected: None } });
         assert!(self.member(leader).replica.raft().membership().learners.contains(&learner));
         learner
     }
@@ -147,7 +147,7 @@ impl Replicas {
         let voter = self.add_learner(leader);
         self.pass(100);
         let (token, changes) = (self.token(), vec![Change::Promote(voter)]);
-        self.step(leader, Input::Ask { token, request: Request::Change { changes, expected: None } });
+        self.step(leader, ReplicaInput::Ask { token, request: Request::Change { changes, expected: None } });
         self.pass(100);
         voter
     }
@@ -162,7 +162,7 @@ impl Replicas {
         let mut tokens = Vec::new();
         for _ in 0..count {
             let token = self.token();
-            self.step(leader, Input::Propose { token, command: put_of(token) });
+            self.step(leader, ReplicaInput::Propose { token, command: put_of(token) });
             tokens.push(token);
         }
         tokens
@@ -171,7 +171,7 @@ impl Replicas {
     /// Writes a key with a TTL at `leader`. Returns the key.
     pub(crate) fn write_with_ttl(&mut self, leader: MemberId, ttl_ms: u64) -> Key {
         let token = self.token();
-        self.step(leader, Input::Propose { token, command: put_with_ttl(token, Some(ttl_ms)) });
+        self.step(leader, ReplicaInput::Propose { token, command: put_with_ttl(token, Some(ttl_ms)) });
         key_of(token)
     }
 
@@ -183,7 +183,7 @@ impl Replicas {
     pub(crate) fn write_within(&mut self, member: MemberId, count: usize, timeout: Duration) -> Vec<u64> {
         let tokens: Vec<u64> = (0..count).map(|_| self.token()).collect();
         let proposal = |&token| CallerCommand { token, command: put_of(token), timeout };
-        self.step(member, Input::ProposeAll(tokens.iter().map(proposal).collect()));
+        self.step(member, ReplicaInput::ProposeAll(tokens.iter().map(proposal).collect()));
         tokens
     }
 
@@ -192,7 +192,7 @@ impl Replicas {
         self.member(member).stalls = false;
         while let Some(job) = self.member(member).syncs.pop_front() {
             let synced = job.run(|_| {});
-            self.step(member, Input::Synced(synced));
+            self.step(member, ReplicaInput::Synced(synced));
         }
     }
 
@@ -205,7 +205,7 @@ impl Replicas {
     }
 
     /// Gives a member an input, and executes the outputs.
-    pub(crate) fn step(&mut self, member: MemberId, input: Input) {
+    pub(crate) fn step(&mut self, member: MemberId, input: ReplicaInput) {
         let reading = self.reading(member);
         let mut outputs = Vec::new();
         self.member(member).replica.step(reading, input, &mut outputs);
@@ -242,22 +242,22 @@ impl Replicas {
         self.carry_out(member, outputs);
     }
 
-    fn carry_out(&mut self, member: MemberId, outputs: Vec<Output>) {
+    fn carry_out(&mut self, member: MemberId, outputs: Vec<ReplicaOutput>) {
         for output in outputs {
             let it = self.members.get_mut(&member).unwrap();
             match output {
-                Output::Send(envelope) => self.wire.push_back(envelope),
-                Output::Sync(job) if it.stalls => it.syncs.push_back(job),
-                Output::Sync(job) => {
+                ReplicaOutput::Send(envelope) => self.wire.push_back(envelope),
+                ReplicaOutput::Sync(job) if it.stalls => it.syncs.push_back(job),
+                ReplicaOutput::Sync(job) => {
                     let wire = &mut self.wire;
                     let synced = job.run(|envelope| wire.push_back(envelope));
-                    self.step(member, Input::Synced(synced));
+                    self.step(member, ReplicaInput::Synced(synced));
                 }
-                Output::Run(job) if it.held == Some(job.name()) => it.jobs.push_back(job),
-                Output::Run(job) => self.step(member, Input::Done(job.run())),
-                Output::Answer { token, answer } => drop(it.answers.insert(token, answer)),
-                Output::Failed(error) => it.failure = Some(error),
-                Output::Fault { member: peer, what } => panic!("{peer}: {what}"),
+                ReplicaOutput::Run(job) if it.held == Some(job.name()) => it.jobs.push_back(job),
+                ReplicaOutput::Run(job) => self.step(member, ReplicaInput::Done(job.run())),
+                ReplicaOutput::Answer { token, answer } => drop(it.answers.insert(token, answer)),
+                ReplicaOutput::Failed(error) => it.failure = Some(error),
+                ReplicaOutput::Fault { member: peer, what } => panic!("{peer}: {what}"),
                 _ => {}
             }
         }
@@ -271,7 +271,7 @@ impl Replicas {
                 return;
             }
             if let Some(envelope) = self.wire.pop_front().filter(|it| self.members.contains_key(&it.to)) {
-                self.step(envelope.to, Input::Receive(envelope));
+                self.step(envelope.to, ReplicaInput::Receive(envelope));
             }
         }
         panic!("there are always more messages");
@@ -301,7 +301,7 @@ impl Replicas {
         for _ in 0..ticks {
             self.now += 10;
             for &member in &members {
-                self.step(member, Input::Tick);
+                self.step(member, ReplicaInput::Tick);
             }
             after_each(self);
         }

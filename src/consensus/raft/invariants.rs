@@ -19,7 +19,7 @@
 //! Two more hold by construction: a leader counts only durable entries as its own acknowledgement (`commit`),
 //! and a membership is joint exactly if it has outgoing voters. A follower cannot check that there is only
 //! one uncommitted membership, because it learns the commit index late. Properties of several members are
-//! checked by the tests in `tests/raft/cores` and `tests/raft/simulation`: one leader a term, matching logs,
+//! checked by the tests in `tests/raft`: one leader a term, matching logs,
 //! and committed entries on a quorum of disks.
 
 use super::{AppendOutcome, Message, Output, Raft, RoleState};

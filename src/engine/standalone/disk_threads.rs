@@ -16,7 +16,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use super::write_batch::Writer;
 use crate::engine::{Durability, StandaloneEngine};
 use crate::error::{Error, explain};
-use crate::state::replica::{BackgroundJob, Input};
+use crate::state::replica::{BackgroundJob, ReplicaInput};
 
 /// Time from a write to its sync with [`Durability::Process`].
 const SYNC_DELAY: Duration = Duration::from_millis(100);
@@ -71,7 +71,7 @@ impl StandaloneEngine {
     fn run_jobs(&self, jobs: &Receiver<BackgroundJob>) {
         for job in jobs {
             let done = job.run();
-            self.step(&mut self.queue.lock_writer(), Input::Done(done));
+            self.step(&mut self.queue.lock_writer(), ReplicaInput::Done(done));
             self.job_ended.notify_all();
         }
     }
@@ -137,7 +137,7 @@ impl StandaloneEngine {
             let job = self.queue.lock_writer().replica.begin_sync();
             if let Some(job) = job {
                 let synced = job.run(|_| {});
-                self.step(&mut self.queue.lock_writer(), Input::Synced(synced));
+                self.step(&mut self.queue.lock_writer(), ReplicaInput::Synced(synced));
                 self.job_ended.notify_all();
             }
             if delay == Err(RecvTimeoutError::Disconnected) {

@@ -8,7 +8,7 @@ use crate::base::model::key::Key;
 use crate::consensus::wal::{LAG_FILE, SimulatedDisk};
 use crate::engine::clock::{Clock, stepping};
 use crate::engine::{StandaloneEngine, StoreConfig};
-use crate::state::tree::{Command, Put, PutMode, Value};
+use crate::state::tree::{Command, PutCommand, PutMode, Value};
 
 /// Time between two deadlines. It is so long that the worker thread, with its real clock, never expires a key.
 const STEP: Duration = Duration::from_secs(3600);
@@ -17,7 +17,7 @@ const STEP: Duration = Duration::from_secs(3600);
 fn keys_that_become_due_during_an_expiry_are_not_postponed() {
     let engine = StandaloneEngine::open_on(Arc::new(SimulatedDisk::new()), StoreConfig::default()).unwrap();
     for number in 1..=30 {
-        let put = Put {
+        let put = PutCommand {
             key: Key::parse(&format!("/{number}")).unwrap(),
             mode: PutMode::Set,
             value: Value::default(),
@@ -48,8 +48,14 @@ fn a_store_keeps_the_lag_of_its_time_while_a_key_has_a_deadline() {
     };
     let set = |engine: &StandaloneEngine, ttl_ms| {
         let key = Key::parse("/a").unwrap();
-        let put =
-            Put { key, mode: PutMode::Set, value: Value::default(), ttl_ms, dir: false, refresh: false };
+        let put = PutCommand {
+            key,
+            mode: PutMode::Set,
+            value: Value::default(),
+            ttl_ms,
+            dir: false,
+            refresh: false,
+        };
         engine.write(Command::Put(put)).unwrap();
         engine.close();
     };
@@ -77,8 +83,14 @@ fn a_store_whose_first_sync_fails_does_not_open_and_loses_nothing() {
     let disk = SimulatedDisk::new();
     let open = || StandaloneEngine::open_on(Arc::new(disk.clone()), StoreConfig::default());
     let key = Key::parse("/a").unwrap();
-    let put =
-        Put { key, mode: PutMode::Set, value: Value::default(), ttl_ms: None, dir: false, refresh: false };
+    let put = PutCommand {
+        key,
+        mode: PutMode::Set,
+        value: Value::default(),
+        ttl_ms: None,
+        dir: false,
+        refresh: false,
+    };
     let engine = open().unwrap();
     engine.write(Command::Put(put)).unwrap();
     engine.close();

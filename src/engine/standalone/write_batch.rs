@@ -31,7 +31,7 @@ use crate::engine::result::responder::Responder;
 use crate::engine::{Durability, StandaloneEngine, SyncTimes};
 use crate::error::Error;
 use crate::state::replica::{
-    self, ApplyObserver, CallerCommand, ClockReading, Input, Output, Outputs, Replica,
+    self, ApplyObserver, CallerCommand, ClockReading, Outputs, Replica, ReplicaInput, ReplicaOutput,
 };
 use crate::state::tree::{Command, Effect, TreeError, v3};
 use crate::state::watch::CatchUp;
@@ -57,7 +57,7 @@ pub(super) struct Writer {
     /// How long to wait before retrying, if the next attempt to expire keys fails.
     expiry_pause: Duration,
     callers: BatchCallers,
-    outputs: VecDeque<Output>,
+    outputs: VecDeque<ReplicaOutput>,
     /// Once this is set, all writes fail with it. That happens when the log fails or is closed, or if the
     /// directory was opened read-only.
     pub(super) failure: Option<Arc<Error>>,
@@ -183,12 +183,12 @@ impl BatchCallers {
 struct StepOutputs<'a> {
     engine: &'a StandaloneEngine,
     callers: &'a mut BatchCallers,
-    outputs: &'a mut VecDeque<Output>,
+    outputs: &'a mut VecDeque<ReplicaOutput>,
     openers: Vec<Opener>,
 }
 
 impl Outputs for StepOutputs<'_> {
-    fn push(&mut self, output: Output) {
+    fn push(&mut self, output: ReplicaOutput) {
         self.outputs.push_back(output);
     }
 
@@ -301,13 +301,13 @@ impl StandaloneEngine {
         } else if proposals.len() == 1
             && let Some(CallerCommand { token, command, .. }) = proposals.next()
         {
-            // For a single write, use `Input::Propose` instead of `Input::ProposeAll`, which avoids
+            // For a single write, use `ReplicaInput::Propose` instead of `ReplicaInput::ProposeAll`, which avoids
             // allocating a `Vec`.
             drop(proposals);
-            self.step(writer, Input::Propose { token, command });
+            self.step(writer, ReplicaInput::Propose { token, command });
         } else {
             let all = proposals.collect();
-            self.step(writer, Input::ProposeAll(all));
+            self.step(writer, ReplicaInput::ProposeAll(all));
         }
 
         #[cfg(feature = "tracing")]
@@ -337,7 +337,7 @@ impl StandaloneEngine {
     pub(super) fn expire(&self, writer: &mut Writer) {
         let began = self.now();
         if self.begin_term(writer).is_ok() {
-            self.step(writer, Input::Tick);
+            self.step(writer, ReplicaInput::Tick);
         }
 
         if writer.failure.is_some() {
@@ -370,7 +370,7 @@ impl StandaloneEngine {
         let mut full = None;
         if writer.failure.is_none() && writer.replica.raft().role() != Role::Leader {
             match writer.replica.check_space_for_term() {
-                Ok(()) => self.step(writer, Input::Campaign),
+                Ok(()) => self.step(writer, ReplicaInput::Campaign),
                 Err(why) => full = Some(why),
             }
         }
@@ -387,7 +387,7 @@ impl StandaloneEngine {
 
     /// Passes `input` to the replica (Raft, the log and the tree), and carries out all resulting actions,
     /// such as syncing the log.
-    pub(super) fn step(&self, writer: &mut Writer, input: Input) {
+    pub(super) fn step(&self, writer: &mut Writer, input: ReplicaInput) {
         writer.read_clock(self);
         writer.call(self, |replica, now, outputs| replica.step(now, input, outputs));
         self.finish(writer);
@@ -426,21 +426,23 @@ impl StandaloneEngine {
         self.published.mark_idle();
     }
 
-    fn execute(&self, writer: &mut Writer, output: Output) {
+    fn execute(&self, writer: &mut Writer, output: ReplicaOutput) {
         match output {
-            Output::Sync(job) => {
+            ReplicaOutput::Sync(job) => {
                 let began = Clock::instant();
                 let synced = self.while_published(writer, || job.run(|_| {}));
                 writer.syncs.add(Clock::since(began));
                 writer.read_clock(self);
-                writer.call(self, |replica, now, outputs| replica.step(now, Input::Synced(synced), outputs));
+                writer.call(self, |replica, now, outputs| {
+                    replica.step(now, ReplicaInput::Synced(synced), outputs)
+                });
             }
-            Output::Run(job) => {
+            ReplicaOutput::Run(job) => {
                 if let Some(threads) = &writer.threads {
                     threads.run(job);
                 }
             }
-            Output::Answer { token, answer } => {
+            ReplicaOutput::Answer { token, answer } => {
                 let unavailable = |may_have_applied, cause| Error::Unavailable { may_have_applied, cause };
                 let error = match answer {
                     replica::CallerAnswer::NoSpace(what) => Error::NoSpace { what },
@@ -450,17 +452,17 @@ impl StandaloneEngine {
                 };
                 writer.callers.answer(token, Err(error));
             }
-            Output::SnapshotWritten(result) => writer.snapshot_result = Some(result),
-            Output::Failed(_) => {
+            ReplicaOutput::SnapshotWritten(result) => writer.snapshot_result = Some(result),
+            ReplicaOutput::Failed(_) => {
                 writer.record_failure();
             }
             // These outputs cannot occur. There are no peers to exchange messages with, and the results of
             // writes are delivered through `ApplyObserver`.
-            Output::Send(_)
-            | Output::Applied(_)
-            | Output::Installed(_)
-            | Output::Stopped(_)
-            | Output::Fault { .. } => debug_assert!(false, "unexpected without a cluster"),
+            ReplicaOutput::Send(_)
+            | ReplicaOutput::Applied(_)
+            | ReplicaOutput::Installed(_)
+            | ReplicaOutput::Stopped(_)
+            | ReplicaOutput::Fault { .. } => debug_assert!(false, "unexpected without a cluster"),
         }
     }
 

@@ -12,7 +12,7 @@ use super::registry::{RecordKind, Registry};
 use super::rights::{Denial, Rights};
 use crate::base::model::key::{AUTH_ENABLED, Key};
 use crate::error::Error;
-use crate::state::tree::{Command, Delete, Operation, Put, PutMode, Transaction, Value};
+use crate::state::tree::{Command, Delete, Operation, PutCommand, PutMode, Transaction, Value};
 use crate::store::Store;
 
 /// Maximum number of attempts to change a record. Some clients send all grants of a role at once, and only
@@ -136,7 +136,7 @@ impl RecordChanges {
 
     fn set(&mut self, key: Key, value: Vec<u8>) {
         let value = Value::new(value);
-        let put = Put { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
+        let put = PutCommand { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
         self.transaction.operations.push(Operation::Put(put));
     }
 

@@ -22,7 +22,7 @@ use crate::base::node::{Content, Node};
 use crate::compat::key_encoding;
 use crate::error::{Error, excerpt};
 use crate::state::tree::v3::OWN_VALUE;
-use crate::state::tree::{Check, Command, Delete, Expect, OperationRef, Put, PutMode};
+use crate::state::tree::{Check, Command, Delete, Expect, OperationRef, PutCommand, PutMode};
 use crate::store::Store;
 
 impl Rights {
@@ -173,7 +173,7 @@ fn keys_compared_by_value(command: &Command) -> impl Iterator<Item = &Key> {
     let in_checks = checks.filter(|check| matches!(check.expect, Expect::Value(_))).map(|check| &check.key);
 
     let comparing = command.operations().filter(|operation| match operation {
-        OperationRef::Put(Put { mode: PutMode::Swap(condition), .. })
+        OperationRef::Put(PutCommand { mode: PutMode::Swap(condition), .. })
         | OperationRef::Delete(Delete { condition: Some(condition), .. }) => condition.value.is_some(),
         _ => false,
     });
@@ -198,7 +198,7 @@ fn conditions_to_spare_key(operation: OperationRef<'_>, node: Option<&Node>) -> 
         _ if owner_of(key) != key.as_str() => return None,
         // A directory with a TTL would take its own value with it, even one that is written later.
         OperationRef::Put(put) if !put.dir || put.ttl_ms.is_some() => return None,
-        OperationRef::Put(Put { mode: PutMode::Create, .. }) | OperationRef::CreateInOrder(_) => {
+        OperationRef::Put(PutCommand { mode: PutMode::Create, .. }) | OperationRef::CreateInOrder(_) => {
             return Some(Vec::new());
         }
         OperationRef::Put(_) | OperationRef::Delete(_) => {}

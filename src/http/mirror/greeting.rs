@@ -13,7 +13,7 @@ use crate::engine::mirror::protocol::{
 use crate::error::Error;
 use crate::http::context::ApiContext;
 use crate::http::v2::members::MembersAndLeader;
-use crate::state::tree::{Command, Put, PutMode, Value};
+use crate::state::tree::{Command, PutCommand, PutMode, Value};
 use crate::store::Store;
 
 /// Upper limit on how long a handshake waits for a leader, whatever timeout the mirror asks for.
@@ -121,7 +121,7 @@ async fn create_fence(store: &Store, fence: Fence) -> bool {
     let key = fence.connection.fence_key();
     let value = Value::default();
     let ttl_ms = Some(millis(ttl + FENCE_MARGIN));
-    let put = Put { key, mode: PutMode::Set, value, ttl_ms, dir: false, refresh: false };
+    let put = PutCommand { key, mode: PutMode::Set, value, ttl_ms, dir: false, refresh: false };
     store.engine().submit::<()>(Command::Put(put)).await.is_ok()
 }
 

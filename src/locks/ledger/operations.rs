@@ -9,7 +9,7 @@ use crate::base::model::ids::ttl_millis;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::state::tree::{
-    Check, Condition, CreateInOrder, Delete, Expect, Operation, Put, PutMode, Transaction, Value,
+    Check, Condition, CreateInOrder, Delete, Expect, Operation, PutCommand, PutMode, Transaction, Value,
 };
 use crate::store::IN_ORDER_NAME_BYTES;
 
@@ -39,7 +39,14 @@ pub(super) fn put(target: &Target, value: &[u8], ttl: Duration) -> Vec<Operation
             // Renew the key right away, because `is_leased` recognizes a leased key by its renewed TTL.
             let renewal = refresh(&key, PutMode::Update, ttl);
             vec![
-                Operation::Put(Put { key, mode: PutMode::Set, value, ttl_ms, dir: false, refresh: false }),
+                Operation::Put(PutCommand {
+                    key,
+                    mode: PutMode::Set,
+                    value,
+                    ttl_ms,
+                    dir: false,
+                    refresh: false,
+                }),
                 renewal,
             ]
         }
@@ -54,7 +61,7 @@ pub(super) fn renew(node: &Node, ttl: Duration) -> Operation {
 fn refresh(key: &Key, mode: PutMode, ttl: Duration) -> Operation {
     let key = key.clone();
     let value = Value::default();
-    Operation::Put(Put { key, mode, value, ttl_ms: Some(ttl_millis(ttl)), dir: false, refresh: true })
+    Operation::Put(PutCommand { key, mode, value, ttl_ms: Some(ttl_millis(ttl)), dir: false, refresh: true })
 }
 
 /// Marks the renewals in `transaction`, so that the store gives their keys extra time after an outage. Other kinds

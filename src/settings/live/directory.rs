@@ -5,7 +5,7 @@ use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::settings::edit::first_values::record::RECORD_NAME;
-use crate::state::tree::{AdvanceIndex, Command, Put, PutMode, Tree, Value};
+use crate::state::tree::{AdvanceIndex, Command, PutCommand, PutMode, Tree, Value};
 
 /// Builds the directory `dir` by writing `entries` in order. An entry with a value is a file, and one with
 /// `None` is a subdirectory. An entry that conflicts with an earlier one is skipped.
@@ -26,7 +26,7 @@ pub(crate) fn build(dir: &Key, entries: Vec<(Key, Option<Value>)>, index: Index)
     let mut put = |key: Key, value: Option<Value>| {
         let is_dir = value.is_none();
         let value = value.unwrap_or_default();
-        apply(Command::Put(Put {
+        apply(Command::Put(PutCommand {
             key,
             mode: PutMode::Set,
             value,

@@ -27,7 +27,7 @@ pub struct SyncJob {
 impl SyncJob {
     /// Syncs the log, then calls `send` for each message that was waiting for the sync. Sending from this
     /// thread saves a round trip through the replica. Pass the result back as
-    /// [`Input::Synced`](super::Input::Synced).
+    /// [`ReplicaInput::Synced`](super::ReplicaInput::Synced).
     ///
     /// Fails on a disk error, in which case no message is sent.
     pub fn run(self, send: impl FnMut(Envelope)) -> Result<u64, WalError> {
@@ -128,7 +128,7 @@ impl BackgroundJob {
         }
     }
 
-    /// Runs the job. Pass the result back to the replica as [`Input::Done`](super::Input::Done).
+    /// Runs the job. Pass the result back to the replica as [`ReplicaInput::Done`](super::ReplicaInput::Done).
     #[must_use]
     pub fn run(self) -> JobResult {
         JobResult(match self.0 {

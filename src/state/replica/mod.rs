@@ -172,7 +172,7 @@ impl Default for ReplicaConfig {
 
 /// An event or request that is passed to [`Replica::step`].
 #[derive(Debug)]
-pub enum Input {
+pub enum ReplicaInput {
     /// The periodic timer has fired. Raft measures its timeouts in these ticks.
     Tick,
     /// Start an election now.
@@ -185,7 +185,7 @@ pub enum Input {
     Disconnected(MemberId),
     /// Run this command of a caller, without a time limit.
     Propose {
-        /// Identifies the request. The [`Output::Answer`] carries the same token.
+        /// Identifies the request. The [`ReplicaOutput::Answer`] carries the same token.
         token: u64,
         /// Encoded command of the tree.
         command: Arc<[u8]>,
@@ -194,12 +194,12 @@ pub enum Input {
     ProposeAll(Vec<CallerCommand>),
     /// Start a linearizable read.
     Read {
-        /// Identifies the request. The [`Output::Answer`] carries the same token.
+        /// Identifies the request. The [`ReplicaOutput::Answer`] carries the same token.
         token: u64,
     },
     /// Execute a request that only the leader can execute.
     Ask {
-        /// Identifies the request. The [`Output::Answer`] carries the same token.
+        /// Identifies the request. The [`ReplicaOutput::Answer`] carries the same token.
         token: u64,
         /// Request for the leader.
         request: Request,
@@ -227,7 +227,7 @@ pub enum Input {
 /// Command of a caller that waits for the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallerCommand {
-    /// Identifies the request. The [`Output::Answer`] carries the same token.
+    /// Identifies the request. The [`ReplicaOutput::Answer`] carries the same token.
     pub token: u64,
     /// Encoded command of the tree.
     pub command: Arc<[u8]>,
@@ -238,13 +238,13 @@ pub struct CallerCommand {
 }
 
 /// An action or notification that results from a step. The replica's owner must handle outputs in order.
-pub enum Output {
+pub enum ReplicaOutput {
     /// Send this message. It may be lost.
     Send(Envelope),
-    /// Run this job on the sync thread, and return the result in [`Input::Synced`]. Only one sync is in
+    /// Run this job on the sync thread, and return the result in [`ReplicaInput::Synced`]. Only one sync is in
     /// progress at a time.
     Sync(SyncJob),
-    /// Run this on a background thread, and return the result in [`Input::Done`].
+    /// Run this on a background thread, and return the result in [`ReplicaInput::Done`].
     Run(BackgroundJob),
     /// Answer a caller.
     Answer {
@@ -276,17 +276,17 @@ pub enum Output {
 /// Receiver of the outputs of a step. A `Vec` keeps them in order until the step is over.
 pub trait Outputs {
     /// Receives the next output.
-    fn push(&mut self, output: Output);
+    fn push(&mut self, output: ReplicaOutput);
 
     /// Returns an observer that receives the result of each command while the step is still running. If this
-    /// returns `None`, results are pushed as [`Output::Applied`] and [`Output::Answer`] instead.
+    /// returns `None`, results are pushed as [`ReplicaOutput::Applied`] and [`ReplicaOutput::Answer`] instead.
     fn observer(&mut self) -> Option<&mut dyn ApplyObserver> {
         None
     }
 }
 
-impl Outputs for Vec<Output> {
-    fn push(&mut self, output: Output) {
+impl Outputs for Vec<ReplicaOutput> {
+    fn push(&mut self, output: ReplicaOutput) {
         self.push(output);
     }
 }

@@ -32,7 +32,7 @@ impl Replica {
 
     /// Restarts this stopped replica under the new id `member`, and keeps its data. The cluster must already
     /// have added that id. `seed` must be random. A disk error is reported as
-    /// [`Output::Failed`](super::Output::Failed).
+    /// [`ReplicaOutput::Failed`](super::ReplicaOutput::Failed).
     ///
     /// # Panics
     ///

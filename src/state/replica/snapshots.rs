@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::background::{BackgroundJob, CheckedSnapshot, JobKind, JobOutcome, SnapshotJob};
 use super::snapshot_content::SnapshotContent;
 use super::state_machine::AppliedState;
-use super::{CallerAnswer, Output, Outputs, Replica, RevisionLog};
+use super::{CallerAnswer, Outputs, Replica, ReplicaOutput, RevisionLog};
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::{LogIndex, MemberId, Term};
 use crate::consensus::raft::{self, Envelope, Message};
@@ -171,7 +171,7 @@ impl Replica {
 
         if let Some(job) = self.wal.as_mut().and_then(Wal::next_spare_job) {
             self.snapshots.is_preparing_segment = true;
-            outputs.push(Output::Run(BackgroundJob(JobKind::Spare(job))));
+            outputs.push(ReplicaOutput::Run(BackgroundJob(JobKind::Spare(job))));
         }
     }
 
@@ -213,7 +213,7 @@ impl Replica {
         let disk = Arc::clone(wal.disk());
         let is_cancelled = Arc::clone(&self.snapshots.is_cancelled);
         let job = SnapshotJob { disk, syncer, header, content, is_cancelled };
-        outputs.push(Output::Run(BackgroundJob(JobKind::WriteSnapshot(Box::new(job)))));
+        outputs.push(ReplicaOutput::Run(BackgroundJob(JobKind::WriteSnapshot(Box::new(job)))));
     }
 
     /// Aborts a snapshot that is being written, because the replica is about to be closed.
@@ -221,7 +221,7 @@ impl Replica {
         self.snapshots.is_cancelled.store(true, Ordering::Relaxed);
     }
 
-    /// Writes a snapshot now, unless one is being written. [`Output::SnapshotWritten`] reports the result.
+    /// Writes a snapshot now, unless one is being written. [`ReplicaOutput::SnapshotWritten`] reports the result.
     pub fn snapshot_now(&mut self, outputs: &mut dyn Outputs) {
         if !self.snapshots.is_taking_snapshot {
             self.write_snapshot(outputs);
@@ -289,14 +289,14 @@ impl Replica {
 
                 // A newer snapshot may have arrived from a leader while this one was being written.
                 if last_snapshot.index <= self.snapshots.last_snapshot.index {
-                    outputs.push(Output::SnapshotWritten(Ok(())));
+                    outputs.push(ReplicaOutput::SnapshotWritten(Ok(())));
                     return None;
                 }
                 self.snapshots.last_snapshot = last_snapshot;
                 Some(raft::Input::SnapshotWritten(last_snapshot))
             }
             Err(error) => {
-                outputs.push(Output::SnapshotWritten(Err(error.to_string())));
+                outputs.push(ReplicaOutput::SnapshotWritten(Err(error.to_string())));
 
                 // With deferred syncs, the job syncs the log first. If that sync caused the error, the
                 // log itself has failed.
@@ -321,18 +321,18 @@ impl Replica {
     /// until the next snapshot is complete.
     pub(super) fn discard_unused_snapshot(&mut self, outputs: &mut dyn Outputs) {
         if let Some((_, checked)) = self.snapshots.checked.take() {
-            outputs.push(Output::Run(BackgroundJob(JobKind::Drop(checked))));
+            outputs.push(ReplicaOutput::Run(BackgroundJob(JobKind::Drop(checked))));
         }
     }
 
     /// Called when the log has durably recorded `last_snapshot`. Reports the success, and removes all older
     /// snapshots that are not being sent to a peer.
     pub(super) fn handle_durable_mark(&mut self, last_snapshot: EntryId, outputs: &mut dyn Outputs) {
-        outputs.push(Output::SnapshotWritten(Ok(())));
+        outputs.push(ReplicaOutput::SnapshotWritten(Ok(())));
         let kept = self.raft.snapshots_under_way().map(|snapshot| snapshot.index).collect();
         let disk = Arc::clone(self.disk());
         let before = last_snapshot.index;
-        outputs.push(Output::Run(BackgroundJob(JobKind::RemoveOld { disk, before, kept })));
+        outputs.push(ReplicaOutput::Run(BackgroundJob(JobKind::RemoveOld { disk, before, kept })));
     }
 
     /// Drops old log segments that a snapshot covers and that are no longer kept for a follower. Returns the
@@ -393,7 +393,7 @@ impl Replica {
                     self.snapshots.sent.insert((member, snapshot));
                 }
                 let message = Message::SnapshotChunk { snapshot, offset, bytes: part.into(), is_last };
-                outputs.push(Output::Send(Envelope {
+                outputs.push(ReplicaOutput::Send(Envelope {
                     from: self.identity.member,
                     to: member,
                     term,
@@ -441,7 +441,12 @@ impl Replica {
             self.snapshots.is_checking = true;
             let disk = Arc::clone(self.disk());
             let cluster = self.identity.cluster;
-            outputs.push(Output::Run(BackgroundJob(JobKind::Check { disk, received, snapshot, cluster })));
+            outputs.push(ReplicaOutput::Run(BackgroundJob(JobKind::Check {
+                disk,
+                received,
+                snapshot,
+                cluster,
+            })));
         } else {
             self.snapshots.receiving = Some((snapshot, received));
         }
@@ -494,8 +499,8 @@ impl Replica {
         // The snapshot may cover proposals whose callers are still waiting, but it does not contain their
         // results.
         for token in self.proposals.take_skipped(&self.replicated.applied_proposals) {
-            outputs.push(Output::Answer { token, answer: CallerAnswer::Unknown });
+            outputs.push(ReplicaOutput::Answer { token, answer: CallerAnswer::Unknown });
         }
-        outputs.push(Output::Installed(snapshot));
+        outputs.push(ReplicaOutput::Installed(snapshot));
     }
 }

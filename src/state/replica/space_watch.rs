@@ -217,7 +217,7 @@ impl Replica {
     }
 
     /// Whether `report` differs from the last report of `member`. If it does not, there is no need to pass it
-    /// to the replica as [`Input::Space`](super::Input::Space).
+    /// to the replica as [`ReplicaInput::Space`](super::ReplicaInput::Space).
     #[must_use]
     pub fn is_new_report(&self, member: MemberId, report: &SpaceReport) -> bool {
         match self.reports.get(&member) {

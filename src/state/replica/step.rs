@@ -9,7 +9,7 @@ use super::background::SyncJob;
 use super::clock::ClockReading;
 use super::lag_file::LagFile;
 use super::pending_changes::PendingChange;
-use super::{CallerAnswer, CallerCommand, Input, Output, Outputs, Replica};
+use super::{CallerAnswer, CallerCommand, Outputs, Replica, ReplicaInput, ReplicaOutput};
 use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::consensus::raft::{self, Envelope, LeaderResponse, Message};
@@ -43,46 +43,48 @@ struct PendingAnswer {
 
 impl Replica {
     /// Handles one input, and appends the resulting outputs.
-    pub fn step(&mut self, reading: ClockReading, input: Input, outputs: &mut dyn Outputs) {
+    pub fn step(&mut self, reading: ClockReading, input: ReplicaInput, outputs: &mut dyn Outputs) {
         let now = self.read_clocks(reading);
         match input {
-            Input::Tick => self.tick(now, outputs),
-            Input::Campaign => self.step_raft(now, raft::Input::Campaign, outputs),
-            Input::Receive(envelope) => {
+            ReplicaInput::Tick => self.tick(now, outputs),
+            ReplicaInput::Campaign => self.step_raft(now, raft::Input::Campaign, outputs),
+            ReplicaInput::Receive(envelope) => {
                 let leader_time = LeaderTime::of(&envelope);
                 self.receive(now, envelope, outputs);
                 self.follow_log_time(reading, leader_time);
             }
-            Input::Connected(member) => self.step_raft(now, raft::Input::Connected(member), outputs),
-            Input::Disconnected(member) => self.step_raft(now, raft::Input::Disconnected(member), outputs),
-            Input::Propose { token, command } if self.wal.is_none() && self.failure.is_none() => {
+            ReplicaInput::Connected(member) => self.step_raft(now, raft::Input::Connected(member), outputs),
+            ReplicaInput::Disconnected(member) => {
+                self.step_raft(now, raft::Input::Disconnected(member), outputs)
+            }
+            ReplicaInput::Propose { token, command } if self.wal.is_none() && self.failure.is_none() => {
                 self.propose_in_memory(now, token, command, outputs);
             }
-            Input::Propose { token, command } => {
+            ReplicaInput::Propose { token, command } => {
                 self.propose(now, [(Some(token), command.into())], outputs);
             }
-            Input::ProposeAll(all) => {
+            ReplicaInput::ProposeAll(all) => {
                 let limited = all.into_iter().map(|CallerCommand { token, command, timeout }| {
                     (Some(token), raft::Proposal { command, deadline: Some(reading.deadline(timeout)) })
                 });
                 self.propose(now, limited.collect::<Vec<_>>(), outputs);
             }
-            Input::Read { token } => self.step_raft(now, raft::Input::Read { token }, outputs),
-            Input::Ask { token, request } => {
+            ReplicaInput::Read { token } => self.step_raft(now, raft::Input::Read { token }, outputs),
+            ReplicaInput::Ask { token, request } => {
                 self.step_raft(now, raft::Input::Ask { token, request }, outputs)
             }
-            Input::Space { member, report } => self.handle_space_report(now, member, report, outputs),
-            Input::BootstrapReplies(answers) => {
+            ReplicaInput::Space { member, report } => self.handle_space_report(now, member, report, outputs),
+            ReplicaInput::BootstrapReplies(answers) => {
                 self.step_raft(now, raft::Input::BootstrapReplies(answers), outputs)
             }
-            Input::Retire => self.step_raft(now, raft::Input::Retire, outputs),
-            Input::Synced(Ok(sequence)) => self.handle_synced(now, sequence, outputs),
-            Input::Synced(Err(error)) => {
+            ReplicaInput::Retire => self.step_raft(now, raft::Input::Retire, outputs),
+            ReplicaInput::Synced(Ok(sequence)) => self.handle_synced(now, sequence, outputs),
+            ReplicaInput::Synced(Err(error)) => {
                 if let Some(input) = self.fail(error, outputs) {
                     self.step_raft(now, input, outputs);
                 }
             }
-            Input::Done(done) => {
+            ReplicaInput::Done(done) => {
                 if let Some(input) = self.handle_job_outcome(done.0, outputs) {
                     self.step_raft(now, input, outputs);
                 }
@@ -120,7 +122,7 @@ impl Replica {
         // is durable.
         let needs_sync = !self.config.defers_syncs || self.writes.has_mark();
         if needs_sync && let Some(job) = self.begin_sync() {
-            outputs.push(Output::Sync(job));
+            outputs.push(ReplicaOutput::Sync(job));
         }
         if !self.config.is_standalone {
             self.step_raft(now, raft::Input::Flush, outputs);
@@ -143,7 +145,7 @@ impl Replica {
         }
     }
 
-    /// Returns a job that syncs the new log appends. Pass its result back as [`Input::Synced`]. Returns
+    /// Returns a job that syncs the new log appends. Pass its result back as [`ReplicaInput::Synced`]. Returns
     /// `None` if there is nothing to sync, a sync is in progress, or the log has failed.
     pub fn begin_sync(&mut self) -> Option<SyncJob> {
         if self.failure.is_some() {
@@ -222,7 +224,7 @@ impl Replica {
     fn handle_synced(&mut self, now: Timestamp, sequence: u64, outputs: &mut dyn Outputs) {
         self.writes.finish_sync(sequence);
         while let Some(envelope) = self.writes.take_sendable() {
-            outputs.push(Output::Send(envelope));
+            outputs.push(ReplicaOutput::Send(envelope));
         }
         self.step_raft(now, raft::Input::Persisted(sequence), outputs);
         if let Some(last_snapshot) = self.writes.take_mark() {
@@ -241,13 +243,13 @@ impl Replica {
         let error = Arc::new(error);
         self.failure = Some(Arc::clone(&error));
         if self.snapshots.is_taking_snapshot() || self.writes.has_mark() {
-            outputs.push(Output::SnapshotWritten(Err(self.snapshots.note_failure(&error))));
+            outputs.push(ReplicaOutput::SnapshotWritten(Err(self.snapshots.note_failure(&error))));
         }
         for token in self.proposals.take_all() {
             answer(Some(token), CallerAnswer::Unknown, outputs);
         }
         self.refuse_blocked(outputs);
-        outputs.push(Output::Failed(error));
+        outputs.push(ReplicaOutput::Failed(error));
         Some(raft::Input::PersistFailed)
     }
 
@@ -304,7 +306,7 @@ impl Replica {
             return self.fail_to_decode(outputs);
         }
 
-        outputs.push(Output::Applied(entries.into_owned()));
+        outputs.push(ReplicaOutput::Applied(entries.into_owned()));
         for (PendingAnswer { token, entry, is_withdrawn }, outcome) in callers.into_iter().zip(outcomes) {
             let result = if is_withdrawn {
                 // The entry does not say why the command was replaced by a no-op. Unless the leader
@@ -420,7 +422,7 @@ impl Replica {
                     Some(sequence) => self.writes.hold_until_durable(sequence, envelope),
                 };
                 if let Some(envelope) = sendable {
-                    outputs.push(Output::Send(envelope));
+                    outputs.push(ReplicaOutput::Send(envelope));
                 }
             }
             RaftOutput::Apply(entries) => {
@@ -470,9 +472,9 @@ impl Replica {
                     answer(Some(token), CallerAnswer::Unknown, outputs);
                 }
                 self.refuse_blocked(outputs);
-                outputs.push(Output::Stopped(stop));
+                outputs.push(ReplicaOutput::Stopped(stop));
             }
-            RaftOutput::Fault { member, what } => outputs.push(Output::Fault { member, what }),
+            RaftOutput::Fault { member, what } => outputs.push(ReplicaOutput::Fault { member, what }),
         }
         None
     }
@@ -489,6 +491,6 @@ fn is_withdrawn_proposal(entry: &Entry, noop_command: &Arc<[u8]>) -> bool {
 /// caller is waiting.
 pub(super) fn answer(token: Option<u64>, answer: CallerAnswer, outputs: &mut dyn Outputs) {
     if let Some(token) = token {
-        outputs.push(Output::Answer { token, answer });
+        outputs.push(ReplicaOutput::Answer { token, answer });
     }
 }

@@ -41,7 +41,7 @@ const REGISTRATION_MARK: [u8; 1] = [0xff];
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Writes a node.
-    Put(Put),
+    Put(PutCommand),
     /// Deletes a node and everything below it.
     Delete(Delete),
     /// Creates a node with a generated name that sorts after all names generated earlier, as a queue
@@ -70,7 +70,7 @@ pub enum Command {
 
 /// Writes the node at `key`. When it creates the node, it also creates missing directories above it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Put {
+pub struct PutCommand {
     /// Key of the node.
     pub key: Key,
     /// The condition that the current node at `key` must meet.
@@ -85,7 +85,7 @@ pub struct Put {
     pub refresh: bool,
 }
 
-impl Put {
+impl PutCommand {
     /// Marks this refresh of a file as the renewal of a registration, which gets extra time after an outage.
     /// Does nothing if the put is not a refresh.
     pub fn mark_as_registration(&mut self) {
@@ -94,13 +94,13 @@ impl Put {
         }
     }
 
-    /// Whether [`Put::mark_as_registration`] has marked this put.
+    /// Whether [`PutCommand::mark_as_registration`] has marked this put.
     pub(super) fn renews_registration(&self) -> bool {
         self.refresh && *self.value.0 == REGISTRATION_MARK
     }
 }
 
-/// The condition that a [`Put`] places on the node that is currently at its key.
+/// The condition that a [`PutCommand`] places on the node that is currently at its key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PutMode {
     /// The node must not be a directory; it may be missing.
@@ -254,8 +254,8 @@ pub enum Expect {
 /// Operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// See [`Put`].
-    Put(Put),
+    /// See [`PutCommand`].
+    Put(PutCommand),
     /// See [`Delete`].
     Delete(Delete),
     /// See [`CreateInOrder`].
@@ -265,7 +265,7 @@ pub enum Operation {
 /// A borrowed operation. It lets callers treat a single write and the writes of a transaction alike.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OperationRef<'a> {
-    Put(&'a Put),
+    Put(&'a PutCommand),
     Delete(&'a Delete),
     CreateInOrder(&'a CreateInOrder),
 }
@@ -283,7 +283,7 @@ impl<'a> OperationRef<'a> {
     /// directory's key.
     pub(crate) fn key(self) -> &'a Key {
         match self {
-            Self::Put(Put { key, .. }) | Self::Delete(Delete { key, .. }) => key,
+            Self::Put(PutCommand { key, .. }) | Self::Delete(Delete { key, .. }) => key,
             Self::CreateInOrder(create) => &create.directory,
         }
     }
@@ -293,20 +293,24 @@ impl<'a> OperationRef<'a> {
     }
 
     fn keeps_lease(self) -> bool {
-        matches!(self, Self::Put(Put { mode: PutMode::KeepLease, .. }))
+        matches!(self, Self::Put(PutCommand { mode: PutMode::KeepLease, .. }))
     }
 
     /// TTL that the operation sets.
     pub(crate) fn ttl_ms(self) -> Option<u64> {
         match self {
-            Self::Put(Put { ttl_ms, .. }) | Self::CreateInOrder(CreateInOrder { ttl_ms, .. }) => *ttl_ms,
+            Self::Put(PutCommand { ttl_ms, .. }) | Self::CreateInOrder(CreateInOrder { ttl_ms, .. }) => {
+                *ttl_ms
+            }
             Self::Delete(_) => None,
         }
     }
 
     /// Whether the operation only sets the TTL of an existing node.
     pub(crate) fn is_renewal(self) -> bool {
-        let Self::Put(Put { mode, ttl_ms: Some(_), dir, refresh: true, .. }) = self else { return false };
+        let Self::Put(PutCommand { mode, ttl_ms: Some(_), dir, refresh: true, .. }) = self else {
+            return false;
+        };
         match mode {
             PutMode::Update | PutMode::Swap(_) | PutMode::KeepLease => true,
 
@@ -354,7 +358,7 @@ impl Command {
         // fails.
         let key = Key::parse("/_spinney").expect("a valid key");
         let put = |mode| {
-            Operation::Put(Put {
+            Operation::Put(PutCommand {
                 key: key.clone(),
                 mode,
                 value: Value::default(),

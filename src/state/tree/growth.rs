@@ -20,7 +20,7 @@ use std::collections::HashMap;
 use foldhash::fast::RandomState;
 
 use super::v3::{self, Action, Write};
-use super::{CreateInOrder, OperationRef, Put, PutMode};
+use super::{CreateInOrder, OperationRef, PutCommand, PutMode};
 use crate::base::model::key::{self, Key};
 use crate::base::node::{NODE_BYTES, Node};
 
@@ -162,7 +162,7 @@ impl<'a> DryRun<'a> {
         Self { slots: vec![KeyState::Unchanged(root)], children: HashMap::default(), bytes: 0 }
     }
 
-    fn put(&mut self, Put { key, mode, value, dir, refresh, .. }: &'a Put) {
+    fn put(&mut self, PutCommand { key, mode, value, dir, refresh, .. }: &'a PutCommand) {
         let may_create = *mode == PutMode::Create || (*mode == PutMode::Set && !refresh);
         let Some(above) = key::parent(key) else { return };
         let name = key.name();

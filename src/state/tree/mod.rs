@@ -73,8 +73,8 @@ pub(crate) use change_image::{NodeImage, decode_changes, encode_change};
 pub(crate) use command::OperationRef;
 pub use command::{
     ADVANCED_INDEX_MAX, AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Operation,
-    Put, PutMode, Signed, Transaction, VERSION_WITH_GRACE, VERSION_WITH_KEPT_LEASES, VERSION_WITH_LINEAGE,
-    VERSION_WITH_SIGNATURES, VERSION_WITH_V3, Value,
+    PutCommand, PutMode, Signed, Transaction, VERSION_WITH_GRACE, VERSION_WITH_KEPT_LEASES,
+    VERSION_WITH_LINEAGE, VERSION_WITH_SIGNATURES, VERSION_WITH_V3, Value,
 };
 pub(crate) use edit_log::is_permanent;
 pub use edit_log::{EditLimits, EditLog, is_edit};

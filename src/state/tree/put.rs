@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Condition, CreateInOrder, Effect, Mismatch, Put, PutMode, Tree, TreeError, Value};
+use super::{Condition, CreateInOrder, Effect, Mismatch, PutCommand, PutMode, Tree, TreeError, Value};
 use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
@@ -18,7 +18,7 @@ struct NewNode {
 }
 
 impl Tree {
-    pub(super) fn put(&mut self, put: Put) -> Result<Effect, TreeError> {
+    pub(super) fn put(&mut self, put: PutCommand) -> Result<Effect, TreeError> {
         match put.mode {
             PutMode::Set => self.set(put),
             PutMode::Create => self.create(put),
@@ -35,7 +35,7 @@ impl Tree {
     }
 
     /// Writes a new node, with a new `created` index. It replaces an existing file, but fails on a directory.
-    fn set(&mut self, put: Put) -> Result<Effect, TreeError> {
+    fn set(&mut self, put: PutCommand) -> Result<Effect, TreeError> {
         let mut value = put.value;
         if put.refresh {
             value = Value::new(self.get(&put.key)?.value());
@@ -50,7 +50,7 @@ impl Tree {
         Ok(self.write_new(new, Action::Set, previous, put.refresh))
     }
 
-    fn create(&mut self, put: Put) -> Result<Effect, TreeError> {
+    fn create(&mut self, put: PutCommand) -> Result<Effect, TreeError> {
         // As in etcd v2, a create with the `refresh` flag writes an empty value.
         let value = if put.refresh { Value::default() } else { put.value };
         let deadline = self.deadline(put.ttl_ms);
@@ -74,7 +74,7 @@ impl Tree {
 
     /// Updates an existing node. A file keeps its `created` index. For a directory, only the deadline
     /// changes.
-    fn update(&mut self, put: Put) -> Result<Effect, TreeError> {
+    fn update(&mut self, put: PutCommand) -> Result<Effect, TreeError> {
         let index = self.index;
         if put.key.is_root() {
             return Err(TreeError::RootReadOnly { index });
@@ -117,7 +117,7 @@ impl Tree {
     }
 
     /// Writes a new value and deadline to the file `existing`, which keeps its `created` index.
-    fn update_file(&mut self, put: Put, existing: &Node, action: Action) -> Effect {
+    fn update_file(&mut self, put: PutCommand, existing: &Node, action: Action) -> Effect {
         let is_registration = put.renews_registration();
         let value = if put.refresh { Box::from(existing.value()) } else { put.value.0 };
         let deadline = self.deadline(put.ttl_ms);

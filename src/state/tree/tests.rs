@@ -9,9 +9,9 @@ use crate::base::model::codec;
 use crate::base::model::event::Change;
 use crate::base::model::key::KEY_PARTS_MAX;
 
-fn put(path: &str, ttl_ms: Option<u64>, dir: bool) -> Put {
+fn put(path: &str, ttl_ms: Option<u64>, dir: bool) -> PutCommand {
     let key = Key::parse(path).unwrap();
-    Put { key, mode: PutMode::Set, value: Value::default(), ttl_ms, dir, refresh: false }
+    PutCommand { key, mode: PutMode::Set, value: Value::default(), ttl_ms, dir, refresh: false }
 }
 
 fn apply(tree: &mut Tree, time: u64, command: Command) -> Result<Vec<Effect>, TreeError> {
@@ -33,7 +33,7 @@ fn a_refused_transaction_returns_the_restored_index() {
 fn a_directory_with_the_longest_ttl_has_no_timer() {
     let mut tree = Tree::new();
     apply(&mut tree, 1, Command::Put(put("/d", None, true))).unwrap();
-    let update = Put { mode: PutMode::Update, ..put("/d", Some(u64::MAX), true) };
+    let update = PutCommand { mode: PutMode::Update, ..put("/d", Some(u64::MAX), true) };
     apply(&mut tree, 1, Command::Put(update)).unwrap();
     assert_eq!(tree.get("/d").unwrap().deadline(), None);
     assert_eq!((tree.timer_count(), tree.next_wake()), (0, None));

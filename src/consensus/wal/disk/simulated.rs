@@ -37,8 +37,7 @@ struct SimulatedDiskState {
     unsynced_names: Vec<NameChange>,
     next_id: u64,
     faults: DiskFaults,
-    /// Number of successful syncs of files and the directory. Simulations use it to account for the time that
-    /// syncs take.
+    /// Number of successful syncs of files and the directory.
     syncs: u64,
     /// Number of writes so far.
     writes: u64,

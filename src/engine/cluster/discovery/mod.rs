@@ -30,7 +30,7 @@ use crate::lineage::{
     Conflict, DataSummary, Decision, Profile, Reply, Response, StopKind, Target, WaitReason, decide,
     log_proves_divergence,
 };
-use crate::state::replica::Input;
+use crate::state::replica::ReplicaInput;
 pub(super) use founder_memory::InitialMemberMemory;
 pub(super) use prober::Prober;
 
@@ -142,7 +142,7 @@ impl Discovery {
         }
 
         let targets = self.targets(local);
-        // A member without a leader has to say what it waits for, even if it has nobody to ask.
+        // Without a leader, even a round without targets has to run, because its end sets the reason for waiting.
         if targets.is_empty() && self.ticks_without_leader < self.election_ticks {
             return local.finish_starting();
         }
@@ -341,5 +341,5 @@ fn pass_to_raft(local: &mut LocalMember, mut replies: SmallMap<MemberId, Initial
             *reply = InitialMemberReply::NoPosition;
         }
     }
-    local.step(Input::BootstrapReplies(replies));
+    local.step(ReplicaInput::BootstrapReplies(replies));
 }

@@ -49,7 +49,7 @@ use crate::engine::shared::Shared;
 use crate::error::{Error, explain};
 use crate::lineage::{Reply, StopKind};
 use crate::state::replica::wire::{Extras, SpaceReport};
-use crate::state::replica::{CallerAnswer, Input, Output};
+use crate::state::replica::{CallerAnswer, ReplicaInput, ReplicaOutput};
 use crate::state::tree::{Command, VERSION_WITH_LINEAGE};
 use events::{DriverEvent, HandleRequest, WakeSignal, Workers};
 use forwarded::ForwardedWrites;
@@ -149,14 +149,14 @@ impl Driver {
         self.lead_if_alone();
         self.received = self.local.replica.received();
         self.first_read_at = None;
-        self.local.step(Input::Read { token: CATCH_UP });
+        self.local.step(ReplicaInput::Read { token: CATCH_UP });
     }
 
     /// Lets the only voter lead without waiting for an election timeout.
     fn lead_if_alone(&mut self) {
         let raft = self.local.replica.raft();
         if raft.membership().has_sole_voter(raft.id()) && !self.local.standing.may_be_refused() {
-            self.local.step(Input::Campaign);
+            self.local.step(ReplicaInput::Campaign);
         }
     }
 
@@ -248,7 +248,7 @@ impl Driver {
         } else {
             Command::BeginLineage(Lineage::stamped(identity.cluster, random(), clock.now()))
         };
-        self.local.step(Input::Propose { token: NO_TOKEN, command: codec::encode(&command).into() });
+        self.local.step(ReplicaInput::Propose { token: NO_TOKEN, command: codec::encode(&command).into() });
     }
 
     /// Returns true if this member is an idle leader, but the command that initializes a new cluster was
@@ -286,7 +286,7 @@ impl Driver {
         self.pulse.tick();
         let may_be_refused = self.local.standing.may_be_refused();
         if !may_be_refused {
-            self.local.step(Input::Tick);
+            self.local.step(ReplicaInput::Tick);
         }
         if self.local.replica.raft().leader().is_some() || self.local.has_stopped() {
             self.local.requests.resume();
@@ -322,7 +322,7 @@ impl Driver {
         } else if let Some(request) =
             self.local.votes.tick(&*self.local.endpoint, self.local.replica.raft(), &self.local.clock)
         {
-            self.local.step(Input::Ask { token: NO_TOKEN, request });
+            self.local.step(ReplicaInput::Ask { token: NO_TOKEN, request });
         }
     }
 
@@ -383,7 +383,7 @@ impl Driver {
             self.has_transferred_leadership = true;
             // Nobody waits for the answer to this request. The shutdown notices that the transfer has
             // succeeded when this member is no longer the leader.
-            self.local.step(Input::Ask { token: NO_TOKEN, request: Request::Transfer(None) });
+            self.local.step(ReplicaInput::Ask { token: NO_TOKEN, request: Request::Transfer(None) });
         }
     }
 
@@ -392,9 +392,9 @@ impl Driver {
             DriverEvent::Synced(result) => {
                 self.local.health.sync_ended(self.local.clock.read().running);
                 self.has_sync_ended = true;
-                self.local.step(Input::Synced(result));
+                self.local.step(ReplicaInput::Synced(result));
             }
-            DriverEvent::JobDone(result) => self.local.step(Input::Done(result)),
+            DriverEvent::JobDone(result) => self.local.step(ReplicaInput::Done(result)),
             DriverEvent::Request(HandleRequest::Close) => {
                 self.local.close_deadline.get_or_insert_with(|| Clock::deadline(CLOSE_TIMEOUT));
                 self.transfer_leadership();
@@ -529,14 +529,14 @@ impl Driver {
 
         // If the message forwards writes, reserve their space in the tree before Raft appends them.
         let reservations = self.forwarded.admit(self.local.replica.raft(), &mut envelope.message);
-        self.local.step(Input::Receive(envelope));
+        self.local.step(ReplicaInput::Receive(envelope));
         self.forwarded.hold(self.local.replica.raft(), reservations);
     }
 
     /// Passes a peer's report about the free space in its log to the replica, unless the report is unchanged.
     fn handle_space_report(&mut self, member: MemberId, report: SpaceReport) {
         if self.local.replica.is_new_report(member, &report) {
-            self.local.step(Input::Space { member, report });
+            self.local.step(ReplicaInput::Space { member, report });
         }
     }
 
@@ -553,19 +553,19 @@ impl Driver {
         let mut outputs = std::mem::take(&mut self.local.outputs);
         for output in outputs.drain(..) {
             #[cfg(feature = "testing")]
-            if let (Output::Applied(entries), Some(applied)) = (&output, &mut self.applied) {
+            if let (ReplicaOutput::Applied(entries), Some(applied)) = (&output, &mut self.applied) {
                 applied.extend_from_slice(entries);
             }
             match output {
-                Output::Send(envelope) => self.local.send(&envelope),
-                Output::Sync(job) => {
+                ReplicaOutput::Send(envelope) => self.local.send(&envelope),
+                ReplicaOutput::Sync(job) => {
                     self.local.health.sync_started(self.local.clock.read().running);
                     let _ = self.workers.syncs.send(job);
                 }
-                Output::Run(job) => {
+                ReplicaOutput::Run(job) => {
                     let _ = self.workers.jobs.send(job);
                 }
-                Output::Answer { token, answer } => {
+                ReplicaOutput::Answer { token, answer } => {
                     let is_write =
                         matches!(answer, CallerAnswer::Written { .. } | CallerAnswer::WrittenV3 { .. });
                     if is_write {
@@ -575,15 +575,15 @@ impl Driver {
                     }
                     self.answer(token, answer, &mut openers);
                 }
-                Output::Applied(_) => self.local.status.set_applied(self.local.replica.applied()),
-                Output::Installed(snapshot) => self.local.status.set_applied(snapshot),
-                Output::SnapshotWritten(result) => {
+                ReplicaOutput::Applied(_) => self.local.status.set_applied(self.local.replica.applied()),
+                ReplicaOutput::Installed(snapshot) => self.local.status.set_applied(snapshot),
+                ReplicaOutput::SnapshotWritten(result) => {
                     for responder in self.snapshot_waiters.drain(..) {
                         responder.send(result.clone());
                     }
                 }
-                Output::Stopped(reason) => self.handle_stop(reason),
-                Output::Failed(error) => {
+                ReplicaOutput::Stopped(reason) => self.handle_stop(reason),
+                ReplicaOutput::Failed(error) => {
                     let is_log_removed = self.local.replica.is_log_removed();
                     self.local.status.update(|status| {
                         status.failure = Some(explain(&error));
@@ -592,7 +592,7 @@ impl Driver {
                 }
                 // A peer has violated the protocol. The handshake authenticated it, so it either has a bug or
                 // runs another version.
-                Output::Fault { member, what } => self.local.endpoint.count_bad_message(member, what),
+                ReplicaOutput::Fault { member, what } => self.local.endpoint.count_bad_message(member, what),
             }
         }
         debug_assert!(self.local.outputs.is_empty(), "executing an output does not step the replica");

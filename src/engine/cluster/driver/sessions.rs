@@ -10,7 +10,7 @@ use crate::consensus::raft::Envelope;
 use crate::engine::cluster::local::LocalMember;
 use crate::engine::cluster::local::message_codec;
 use crate::lineage::{Greeting, Profile};
-use crate::state::replica::Input;
+use crate::state::replica::ReplicaInput;
 use crate::state::tree::VERSION_WITH_LINEAGE;
 
 impl LocalMember {
@@ -19,7 +19,7 @@ impl LocalMember {
         // first.
         if self.sessions.remove(&member).is_some() {
             self.votes.disconnected(member);
-            self.step(Input::Disconnected(member));
+            self.step(ReplicaInput::Disconnected(member));
         }
         self.connections.insert(member, (session, version));
         self.gate.connected(member, version < VERSION_WITH_LINEAGE);
@@ -86,12 +86,12 @@ impl LocalMember {
             self.versions.insert(member, version);
             self.space_reporters.remove(&member);
             self.votes.connected(&*self.endpoint, member, version);
-            self.step(Input::Connected(member));
+            self.step(ReplicaInput::Connected(member));
         } else {
             self.sessions.remove(&member);
             self.votes.disconnected(member);
             self.stats.disconnected(member);
-            self.step(Input::Disconnected(member));
+            self.step(ReplicaInput::Disconnected(member));
         }
     }
 }

@@ -43,7 +43,7 @@ use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::net::JoinRequest;
 use crate::consensus::raft::{Change, LeaderError, LeaderResponse, Request};
-use crate::state::replica::Input;
+use crate::state::replica::ReplicaInput;
 use crate::state::tree::{VERSION_WITH_GRACE, VERSION_WITH_V3};
 pub(super) use demotion::{Demotion, is_demoted};
 use newcomers::Newcomers;
@@ -319,7 +319,7 @@ impl JoinState {
             if let Some(member) = absent {
                 let expected = Some(local.membership_known_at());
                 let request = Request::Change { changes: vec![Change::Remove(member)], expected };
-                local.step(Input::Ask { token: NO_TOKEN, request });
+                local.step(ReplicaInput::Ask { token: NO_TOKEN, request });
             }
         }
         self.own.request_change(local, self.ticks);

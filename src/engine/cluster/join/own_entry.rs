@@ -6,7 +6,7 @@ use crate::base::model::entry::MemberAddresses;
 use crate::consensus::raft::{Change, Request};
 use crate::engine::cluster::join_place::shares_address;
 use crate::engine::cluster::local::{LocalMember, NO_TOKEN};
-use crate::state::replica::Input;
+use crate::state::replica::ReplicaInput;
 use crate::state::tree::Command;
 
 /// The longest pause, in ticks, before a member repeats a request for a membership change.
@@ -96,7 +96,7 @@ impl OwnEntry {
         // has changed.
         let expected = if changes.len() > 1 { Some(local.membership_known_at()) } else { None };
         let request = Request::Change { changes, expected };
-        local.step(Input::Ask { token: NO_TOKEN, request });
+        local.step(ReplicaInput::Ask { token: NO_TOKEN, request });
     }
 
     /// Returns the membership changes that publish this member's addresses.
@@ -128,7 +128,7 @@ pub(super) fn propose_first_entry(local: &mut LocalMember) {
     let has_peers = local.replica.raft().membership().members().nth(1).is_some();
     if has_peers && !local.replica.has_applied_own_proposal() && local.replica.waiting() == 0 {
         let command = codec::encode(&Command::Expire).into();
-        local.step(Input::Propose { token: NO_TOKEN, command });
+        local.step(ReplicaInput::Propose { token: NO_TOKEN, command });
     }
 }
 

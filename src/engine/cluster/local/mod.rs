@@ -27,7 +27,7 @@ use crate::lineage::{DataSummary, Gate, OwnState, Profile, StopKind, StopReason}
 use crate::state::replica::wire::{
     Extras, StallReport, VERSION_WITH_EXTRAS, VERSION_WITH_SPACE_REPORT, VERSION_WITH_STALL_REPORT,
 };
-use crate::state::replica::{ClockReading, Input, Output, Replica};
+use crate::state::replica::{ClockReading, Replica, ReplicaInput, ReplicaOutput};
 use pending_requests::{PendingRequest, PendingRequests};
 use votes::Votes;
 
@@ -41,7 +41,7 @@ pub(crate) struct LocalMember {
     pub(crate) replica: Replica,
     /// The actions that Raft and the state machine have asked for, such as sending a message or syncing the
     /// log, and that the event loop has yet to carry out.
-    pub(crate) outputs: Vec<Output>,
+    pub(crate) outputs: Vec<ReplicaOutput>,
     pub(crate) clock: Clock,
     pub(crate) endpoint: Arc<dyn Network>,
     pub(crate) status: Arc<SharedStatus>,
@@ -105,11 +105,11 @@ impl LocalMember {
 
     /// Passes `input` to the replica, which combines Raft, the log and the tree. The actions that it asks for
     /// collect in `self.outputs`.
-    pub(crate) fn step(&mut self, input: Input) {
+    pub(crate) fn step(&mut self, input: ReplicaInput) {
         self.step_at(self.clock.read(), input);
     }
 
-    pub(crate) fn step_at(&mut self, now: ClockReading, input: Input) {
+    pub(crate) fn step_at(&mut self, now: ClockReading, input: ReplicaInput) {
         self.replica.step(now, input, &mut self.outputs);
         self.votes.note_membership(&*self.endpoint, self.replica.raft());
     }
@@ -150,9 +150,11 @@ impl LocalMember {
             // cluster already exists. Make Raft persist that. Otherwise this member could try again at its
             // next start, if that peer is down then.
             if reason.kind() == StopKind::MustRejoin {
-                self.step(Input::BootstrapReplies([(OUTSIDER, InitialMemberReply::MustRejoin)].into()));
+                self.step(ReplicaInput::BootstrapReplies(
+                    [(OUTSIDER, InitialMemberReply::MustRejoin)].into(),
+                ));
             }
-            self.step(Input::Retire);
+            self.step(ReplicaInput::Retire);
             self.record_stop(reason);
         }
     }

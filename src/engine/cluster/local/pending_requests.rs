@@ -28,7 +28,7 @@ use crate::engine::clock::TIMEOUT_MAX;
 use crate::engine::result::pending::{WriteAnswer, WriteResult};
 use crate::engine::result::responder::{Responder, ResultIfDropped};
 use crate::error::Error;
-use crate::state::replica::{CallerCommand, Input};
+use crate::state::replica::{CallerCommand, ReplicaInput};
 
 /// Reason why a request to the leader failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -236,7 +236,7 @@ impl PendingRequests {
     ///
     /// Call [`PendingRequests::expire`] with the same `now` first, so that no request starts after its
     /// deadline.
-    pub(crate) fn begin(&mut self, kind: RequestKind, now: Instant) -> Vec<Input> {
+    pub(crate) fn begin(&mut self, kind: RequestKind, now: Instant) -> Vec<ReplicaInput> {
         let RequestQueue { tokens, is_parked: false } = &mut self.queues[kind as usize] else {
             return Vec::new();
         };
@@ -255,15 +255,15 @@ impl PendingRequests {
                 }
                 PendingRequest::Read { .. } | PendingRequest::CheckJoin { .. } => {
                     self.reads += 1;
-                    inputs.push(Input::Read { token });
+                    inputs.push(ReplicaInput::Read { token });
                 }
                 PendingRequest::AskLeader { request, .. } | PendingRequest::Join { change: request, .. } => {
-                    inputs.push(Input::Ask { token, request: request.clone() });
+                    inputs.push(ReplicaInput::Ask { token, request: request.clone() });
                 }
             }
         }
         if !proposals.is_empty() {
-            inputs.push(Input::ProposeAll(proposals));
+            inputs.push(ReplicaInput::ProposeAll(proposals));
         }
         inputs
     }

@@ -37,7 +37,7 @@ use crate::engine::ids::random;
 use crate::engine::shared::Shared;
 use crate::engine::{StoreConfig, SyncTimes};
 use crate::error::Error;
-use crate::state::replica::{self, Input, Output, Replica, UnopenedReplica};
+use crate::state::replica::{self, Replica, ReplicaInput, ReplicaOutput, UnopenedReplica};
 
 /// The bound sockets of a member that is about to start, with its addresses and its network config.
 pub(super) struct BoundListeners {
@@ -155,7 +155,7 @@ pub(super) fn start(
     let mut local = LocalMember::new(replica, standing, clock, &endpoint, &status, cluster);
     local.outputs = outputs;
     if is_bootstrapping {
-        local.step(Input::BootstrapReplies(first_round.founder_replies));
+        local.step(ReplicaInput::BootstrapReplies(first_round.founder_replies));
     }
     status.update(|status| status.votes = local.votes.status(local.replica.raft()));
     let mut driver = Box::new(Driver {
@@ -229,19 +229,23 @@ pub(super) fn persist_rejection(
     let mut replica = unopened.open()?;
     let clock = Clock::start(replica.state().tree().time());
     persist_boot(&mut replica, &clock)?;
-    step_durably(&mut replica, &clock, Input::BootstrapReplies(replies))?;
+    step_durably(&mut replica, &clock, ReplicaInput::BootstrapReplies(replies))?;
     Ok(replica.close()?)
 }
 
 /// Writes the boot id, which identifies this start of the member, to disk before any peer can see it. Returns
 /// the other actions that Raft has asked for meanwhile, which the event loop has to carry out.
-fn persist_boot(replica: &mut Replica, clock: &Clock) -> Result<Vec<Output>, Error> {
-    step_durably(replica, clock, Input::Tick)
+fn persist_boot(replica: &mut Replica, clock: &Clock) -> Result<Vec<ReplicaOutput>, Error> {
+    step_durably(replica, clock, ReplicaInput::Tick)
 }
 
 /// Passes `input` to the replica, and performs the disk syncs that it asks for on this thread. Returns its
 /// other requested actions, such as messages to send.
-fn step_durably(replica: &mut Replica, clock: &Clock, input: Input) -> Result<Vec<Output>, Error> {
+fn step_durably(
+    replica: &mut Replica,
+    clock: &Clock,
+    input: ReplicaInput,
+) -> Result<Vec<ReplicaOutput>, Error> {
     let mut outputs = Vec::new();
     replica.step(clock.read(), input, &mut outputs);
     replica.flush(clock.read(), &mut outputs);
@@ -251,14 +255,14 @@ fn step_durably(replica: &mut Replica, clock: &Clock, input: Input) -> Result<Ve
     let mut others = Vec::new();
     let mut next = 0;
     while next < outputs.len() {
-        match std::mem::replace(&mut outputs[next], Output::Applied(Vec::new())) {
-            Output::Sync(job) => {
+        match std::mem::replace(&mut outputs[next], ReplicaOutput::Applied(Vec::new())) {
+            ReplicaOutput::Sync(job) => {
                 let mut messages = Vec::new();
-                let synced = job.run(|envelope| messages.push(Output::Send(envelope)));
+                let synced = job.run(|envelope| messages.push(ReplicaOutput::Send(envelope)));
                 others.append(&mut messages);
-                replica.step(clock.read(), Input::Synced(synced), &mut outputs);
+                replica.step(clock.read(), ReplicaInput::Synced(synced), &mut outputs);
             }
-            Output::Failed(error) => {
+            ReplicaOutput::Failed(error) => {
                 let cause = Arc::new(Error::from(error.copy()));
                 return Err(Error::Unavailable { may_have_applied: false, cause });
             }

@@ -390,14 +390,14 @@ mod tests {
     use super::*;
     use crate::base::model::ids::Index;
     use crate::base::model::key::Key;
-    use crate::state::tree::{Command, Delete, Put, PutMode, Value};
+    use crate::state::tree::{Command, Delete, PutCommand, PutMode, Value};
 
     #[test]
     fn a_write_follows_what_may_change_its_key_and_nothing_else() {
         let key = Key::from_canonical;
         let entry = |ask| PendingRequest::<()> { ask, bytes: 0, deadline: Duration::ZERO, caller: None };
         let put = |path| {
-            Ask::Write(Command::Put(Put {
+            Ask::Write(Command::Put(PutCommand {
                 key: key(path),
                 mode: PutMode::Set,
                 value: Value::default(),

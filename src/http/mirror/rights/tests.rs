@@ -4,7 +4,7 @@ use super::*;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::engine::mirror::protocol::SentError;
 use crate::state::tree::{
-    AdvanceIndex, Condition, CreateInOrder, Delete, Operation, Put, PutMode, Transaction, Tree, Value,
+    AdvanceIndex, Condition, CreateInOrder, Delete, Operation, PutCommand, PutMode, Transaction, Tree, Value,
 };
 
 /// Keys for random commands. The last two contain private-use characters, and would be mistaken for `/app/x`
@@ -26,8 +26,8 @@ fn key(path: &str) -> Key {
     Key::parse(path).unwrap()
 }
 
-fn put(key: Key, mode: PutMode, value: &str) -> Put {
-    Put { key, mode, value: Value::new(value.as_bytes()), ttl_ms: None, dir: false, refresh: false }
+fn put(key: Key, mode: PutMode, value: &str) -> PutCommand {
+    PutCommand { key, mode, value: Value::new(value.as_bytes()), ttl_ms: None, dir: false, refresh: false }
 }
 
 fn any_key() -> impl Strategy<Value = Key> {
@@ -39,7 +39,7 @@ fn any_operation() -> impl Strategy<Value = Operation> {
     (any_key(), 0..7).prop_map(move |(key, kind)| match kind {
         0 => Operation::Put(put(key, PutMode::Set, "new")),
         1 => Operation::Put(put(key, PutMode::Swap(guess()), "new")),
-        2 => Operation::Put(Put { ttl_ms: Some(1), refresh: true, ..put(key, PutMode::Update, "") }),
+        2 => Operation::Put(PutCommand { ttl_ms: Some(1), refresh: true, ..put(key, PutMode::Update, "") }),
         3 => Operation::CreateInOrder(CreateInOrder {
             directory: key,
             value: Value::default(),

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::http::auth::{Access, Denial, Requester, Rights};
 use crate::http::v2::error::ApiError;
-use crate::state::tree::{Check, Command, Delete, Put};
+use crate::state::tree::{Check, Command, Delete, PutCommand};
 use crate::store::Store;
 
 /// The rights of a request's sender, and the access to a path that the request needs.
@@ -46,7 +46,7 @@ impl<'a> PathPermission<'a> {
         command: &Command,
     ) -> Result<Vec<Check>, ApiError> {
         // If the sender may write only a directory of this name, the verdict depends on the current node.
-        if let Command::Put(Put { key, .. }) | Command::Delete(Delete { key, .. }) = command
+        if let Command::Put(PutCommand { key, .. }) | Command::Delete(Delete { key, .. }) = command
             && !self.rights.allows_file(Access::Write, key)
         {
             store.catch_up_with_leader().await?;

@@ -10,7 +10,7 @@ use crate::compat::key_encoding;
 use crate::compat::strconv::parse_bool;
 use crate::error::Error;
 use crate::http::v2::error::ApiError;
-use crate::state::tree::{Command, Condition, CreateInOrder, Delete, Put, PutMode, Value};
+use crate::state::tree::{Command, Condition, CreateInOrder, Delete, PutCommand, PutMode, Value};
 
 /// The largest TTL that etcd can represent, because it counts nanoseconds in an `i64`. A key with a longer
 /// TTL never expires.
@@ -157,7 +157,7 @@ impl RequestParameters {
                     (None, None) => PutMode::Set,
                 };
                 let value = Value::new(self.value);
-                Command::Put(Put { key, mode, value, ttl_ms, dir, refresh: self.refresh })
+                Command::Put(PutCommand { key, mode, value, ttl_ms, dir, refresh: self.refresh })
             }
         };
         Ok(KeysRequest::Write { command, no_value, note: self.note })

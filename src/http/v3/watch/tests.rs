@@ -18,7 +18,7 @@ use crate::http::v3::wire::messages::{
 };
 use crate::state::replica::{BATCH_BYTES_MAX, KeysAt, RevisionLog, Revisions};
 use crate::state::tree::v3::{self, Action, KeyRange, Op, Revision, Txn};
-use crate::state::tree::{Command, Delete, Effect, Operation, Put, PutMode, Transaction, Tree, Value};
+use crate::state::tree::{Command, Delete, Effect, Operation, PutCommand, PutMode, Transaction, Tree, Value};
 use crate::state::watch::HistoryLimits;
 use crate::test_sizes::quick_and_long;
 
@@ -83,7 +83,7 @@ impl Random {
             let ttl_ms = self.one_in(3).then_some(5);
             let dir = self.one_in(8);
             let refresh = self.one_in(6);
-            Operation::Put(Put { key, mode: PutMode::Set, value: self.value(), ttl_ms, dir, refresh })
+            Operation::Put(PutCommand { key, mode: PutMode::Set, value: self.value(), ttl_ms, dir, refresh })
         };
         Command::Transaction(Transaction {
             checks: Vec::new(),

@@ -22,7 +22,7 @@ fn operation() -> impl Strategy<Value = Operation> {
     let mode = select(vec![PutMode::Set, PutMode::Set, PutMode::Create, PutMode::Update, swap]);
     prop_oneof![
         6 => (key(), mode, value(), rarely(), rarely()).prop_map(|(key, mode, value, dir, refresh)| {
-            Operation::Put(Put { key, mode, value, ttl_ms: refresh.then_some(1_000), dir, refresh })
+            Operation::Put(PutCommand { key, mode, value, ttl_ms: refresh.then_some(1_000), dir, refresh })
         }),
         2 => key().prop_map(|key| Operation::Delete(Delete { key, dir: true, recursive: true, condition: None })),
         1 => (key(), value(), rarely()).prop_map(|(directory, value, dir)| {
@@ -79,7 +79,7 @@ proptest! {
         // Leave out puts that may replace a file by a directory, because `measured_growth` cannot tell them
         // from a deletion that is followed by a creation.
         let may_replace_file =
-            |operation: &Operation| matches!(operation, Operation::Put(Put { mode: PutMode::Set, dir: true, .. }));
+            |operation: &Operation| matches!(operation, Operation::Put(PutCommand { mode: PutMode::Set, dir: true, .. }));
         let tree = tree_after(before);
         let transaction = successful(&tree, operations.into_iter().filter(|one| !may_replace_file(one)).collect());
         let estimate = growth(tree.root(), transaction.iter(), usize::MAX);
@@ -114,7 +114,7 @@ proptest! {
 fn the_count_stops_at_the_limit() {
     let deep = |n| {
         let key = Key::parse(&format!("/{n}{}", "/abc".repeat(KEY_PARTS_MAX - 1))).unwrap();
-        Operation::Put(Put {
+        Operation::Put(PutCommand {
             key,
             mode: PutMode::Set,
             value: Value::default(),

@@ -11,7 +11,7 @@ use crate::base::model::event::Action;
 use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::state::tree::{Effect, Put, PutMode, Tree, TreeError, Value};
+use crate::state::tree::{Effect, PutCommand, PutMode, Tree, TreeError, Value};
 
 /// The directory that contains one file for each lease.
 pub const LEASES: &str = "/_spinney/leases";
@@ -128,8 +128,14 @@ impl Tree {
         let value = Value::new(ttl_s.to_string().into_bytes());
         let ttl_ms = ttl_s.saturating_mul(1000);
         let refresh = mode == PutMode::Update;
-        let effect =
-            self.put(Put { key: path_of(id), mode, value, ttl_ms: Some(ttl_ms), dir: false, refresh })?;
+        let effect = self.put(PutCommand {
+            key: path_of(id),
+            mode,
+            value,
+            ttl_ms: Some(ttl_ms),
+            dir: false,
+            refresh,
+        })?;
         self.protect(&effect.change.node, ttl_ms);
         Ok(effect)
     }

@@ -79,9 +79,9 @@ impl Model {
         self.expire();
     }
 
-    fn give(&mut self, input: Input) {
+    fn give(&mut self, input: ReplicaInput) {
         match input {
-            Input::ProposeAll(proposals) => {
+            ReplicaInput::ProposeAll(proposals) => {
                 for CallerCommand { token, command, timeout } in proposals {
                     let position = usize::from(command[0]);
                     let write = &mut self.writes[position];
@@ -91,7 +91,7 @@ impl Model {
                     self.with_replica.push((token, Some(position)));
                 }
             }
-            Input::Ask { token, .. } => self.with_replica.push((token, None)),
+            ReplicaInput::Ask { token, .. } => self.with_replica.push((token, None)),
             _ => unreachable!("the model has no reads"),
         }
     }
