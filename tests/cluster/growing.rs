@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use spinney::{Builder, Error, Store};
 
-use crate::support::addresses::initial_members;
 use crate::support::members::Members;
-use crate::support::proxy::Proxy;
 use crate::support::{retry_while_locked, small_builder, wait_until, with_small_sizes};
 
 const LONG: Duration = Duration::from_secs(60);

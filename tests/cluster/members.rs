@@ -5,12 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::start_three;
 use crate::support::addresses::is_free;
 use crate::support::members::Members;
 use crate::support::quick_and_long;
 use crate::support::slow_disk::{DiskControl, SlowDisk, Syncs};
 use crate::support::{directory, in_own_process, now, store_threads, wait_until, with_quick_sizes};
-use crate::{start_cluster, start_three};
 use spinney::internals::net::{self, Endpoint, LocalIdentity, Priority};
 use spinney::internals::{BootId, open_on};
 use spinney::{Builder, Error, Event, MemberId, Rejection, Store};

@@ -1,6 +1,5 @@
 //! Data of a member right after it was opened: all that its cluster had committed by then.
 
-use std::thread;
 use std::time::Duration;
 
 use spinney::{Builder, Store};

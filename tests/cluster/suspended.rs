@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use spinney::testing::Cluster;
 
-use crate::support::{make_leader, now, wait_until};
-use crate::{start_cluster, start_three};
+use crate::start_cluster;
+use crate::support::{make_leader, wait_until};
 
 const TTL: Duration = Duration::from_secs(3);
 

@@ -12,15 +12,13 @@ use spinney::internals::net::wire::{
     CLOSING_BYTES, Decoder, Encoder, FrameMac, GREETING_BYTES, Hello, Kind, Proof, Purpose, Verdict,
 };
 use spinney::internals::tree::VERSION_WITH_V3;
-use spinney::internals::tree::v3::{self, Action, OpResult, Txn};
+use spinney::internals::tree::v3::{self, Action};
 use spinney::internals::{BootId, codec, submit_v3};
 use spinney::{ClusterId, Error, MemberId, RESTORE_INDEX_JUMP, Store};
 
 use crate::support::http_client::HANG_TIMEOUT;
 use crate::support::members::Members;
-use crate::support::v3::{
-    grant, has_value, put, put_with_lease, revision, revoke, try_run, txn_of, value_and_lease,
-};
+use crate::support::v3::{grant, put, put_with_lease, revision, revoke, txn_of, value_and_lease};
 use crate::support::{retry_while_locked, small_builder, wait_until, with_small_sizes};
 
 /// Version of the protocol between members before v3.

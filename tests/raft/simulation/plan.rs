@@ -23,6 +23,7 @@ macro_rules! faults {
             }
 
             /// Returns the group, which can be used instead of the name.
+            #[allow(dead_code, reason = "only the example has a command line")]
             pub(crate) fn group(self) -> &'static str {
                 match self { $(Self::$name => $group,)* }
             }

@@ -6,8 +6,7 @@
 pub(crate) struct Random([u64; 4]);
 
 impl Random {
-    /// Creates the stream `name` of `seed`. Each purpose has its own stream, so that removing a fault does
-    /// not change the numbers of the others.
+    /// Creates the stream `name` of `seed`.
     pub(crate) fn stream(seed: u64, name: &str) -> Self {
         let mut state = name.bytes().fold(mix(seed), |state, byte| mix(state ^ u64::from(byte)));
         Self([(); 4].map(|()| {
@@ -74,7 +73,7 @@ impl Random {
 }
 
 /// Mixes the bits of a number: the last step of SplitMix64.
-pub(crate) fn mix(number: u64) -> u64 {
+fn mix(number: u64) -> u64 {
     let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
     number ^ number >> 31

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 use spinney::internals::entry::{Entry, Payload};
 use spinney::internals::tree::Command;
 use spinney::internals::{codec, member};
-use spinney::{Error, Store};
+use spinney::{Error, Index, Store, View, Waiter};
 
 use super::reference_log::Ran;
 use crate::simulation::world::process::Outcome;
@@ -45,6 +45,15 @@ struct Write {
     is_acknowledged: bool,
     /// Whether its error has said that it was not applied.
     is_refused: bool,
+}
+
+pub(crate) struct Read {
+    view: Waiter<View>,
+    /// The time of the call, in ticks of the world and of its process.
+    began: u64,
+    process_ticks: u64,
+    /// The greatest index that any member had then.
+    committed: Index,
 }
 
 impl Writes {
@@ -137,11 +146,21 @@ impl World {
     pub(crate) fn check_result(&mut self, number: usize, result: Result<Ran, Error>) {
         let write = &mut self.writes.all[number];
         let at = write.machine;
+        if result.is_err() {
+            self.machines[at].failed_at = self.truth.now;
+        }
         match result {
             Ok(ran) => {
                 write.is_acknowledged = true;
                 self.truth.acknowledged.extend(write.tracked_as);
                 self.machines[at].acknowledged_at = self.truth.now;
+                if let Some(service) = self.truth.service.as_mut().filter(|it| it.machines.contains(&at)) {
+                    let gap = self.truth.now - std::mem::replace(&mut service.served_at, self.truth.now);
+                    assert!(
+                        gap <= service.gap_ticks_max,
+                        "rule 10: a sound majority took no write for {gap} ticks"
+                    );
+                }
                 if !self.truth.has_tampered {
                     let payload = Payload::Command(Arc::clone(&write.command));
                     let mut slots = self.reference.slots[write.entries_before..].iter_mut();
@@ -160,12 +179,13 @@ impl World {
         }
     }
 
-    pub(crate) fn check_open_writes(&self, at: usize) {
+    pub(crate) fn check_open_calls(&self, at: usize) {
         let Some(process) = self.awake(at) else { return };
-        if let Some(began) = process.open_writes.values().next() {
+        let oldest_read = process.open_reads.first().map(|read| &read.process_ticks);
+        for began in process.open_writes.values().take(1).chain(oldest_read) {
             assert!(
                 process.ticks - began <= self.request_ticks() + 5,
-                "rule 13: a write at m{at} does not return"
+                "rule 13: a call at m{at} does not return"
             );
         }
     }
@@ -192,7 +212,12 @@ impl World {
         let committed = self.reference.tree.index();
         self.step(at, |process| {
             if process.open_reads.len() < OPEN_CALLS_MAX {
-                process.open_reads.push((store.latest(), began, committed));
+                process.open_reads.push(Read {
+                    view: store.latest(),
+                    began,
+                    process_ticks: process.ticks,
+                    committed,
+                });
             }
         });
     }
@@ -200,8 +225,8 @@ impl World {
     /// Checks the reads that a step has answered, before a later step can make their data current.
     pub(crate) fn check_reads(&mut self, at: usize) {
         let process = self.machines[at].process.as_mut().unwrap();
-        process.open_reads.retain_mut(|(read, began, committed)| {
-            let Poll::Ready(result) = Pin::new(read).poll(&mut Context::from_waker(Waker::noop())) else {
+        process.open_reads.retain_mut(|Read { view, began, committed, .. }| {
+            let Poll::Ready(result) = Pin::new(view).poll(&mut Context::from_waker(Waker::noop())) else {
                 return true;
             };
             if let Ok(view) = result {

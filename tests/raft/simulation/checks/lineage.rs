@@ -1,7 +1,7 @@
 //! Judges each start, step and stop by the truth. The numbers of the rules are those in `mod.rs`.
 
 use spinney::Error;
-use spinney::internals::lineage::StopKind;
+use spinney::internals::lineage::{Conflict, DataSummary, StopKind, log_proves_divergence};
 use spinney::internals::member::SteppedMember;
 use spinney::internals::raft::{Role, is_initial_member};
 
@@ -148,6 +148,21 @@ impl World {
         }
     }
 
+    /// Compares the data of a member with earlier summaries, because the gate compares with a greeting of any age.
+    pub(super) fn check_no_false_divergence(&mut self, at: usize) {
+        let summaries = &mut self.truth.summaries;
+        self.machines[at].process.as_ref().unwrap().replica(|replica| {
+            let own = DataSummary::of(replica);
+            summaries.push(own.clone());
+            for earlier in summaries.iter().rev().take(3).chain([self.random.pick(summaries)]) {
+                let conflict = own.conflict_with(earlier).or(earlier.conflict_with(&own));
+                let has_diverged =
+                    conflict == Some(Conflict::Diverged) || log_proves_divergence(replica, earlier);
+                assert!(!has_diverged, "false alarm: {own:?} and {earlier:?}");
+            }
+        });
+    }
+
     pub(crate) fn handle_failed_open(&mut self, at: usize, error: &Error) {
         let text = error.to_string();
         let known = STOP_TEXTS.iter().find(|(words, _)| text.contains(words)).map(|(_, kind)| *kind);
@@ -183,6 +198,9 @@ impl World {
             self.truth.log(format!("m{} stops: {text}", own.machine));
         }
         self.truth.reach(Mark::Stopped(kind));
+        if kind == StopKind::DiskFailed && text.contains("damaged") {
+            self.truth.reach(Mark::FoundDamage);
+        }
         let is_final = match kind {
             StopKind::Removed => self.options.voters.is_none(),
             StopKind::LostData | StopKind::Superseded | StopKind::Forked => true,

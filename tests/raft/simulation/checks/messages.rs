@@ -46,16 +46,11 @@ impl World {
                 assert!(!follows, "rule 15: m{at} would vote, although it has a leader");
                 assert!(!lease_at.is_some_and(is_recent), "rule 15: m{at} would vote during a lease");
             }
-            Message::VoteAnswer { granted: true, .. } => {
-                let first = *self.truth.votes.entry((from, term)).or_insert(to);
-                assert_eq!(first, to, "rule 15: m{at} votes twice in term {term}");
-                if let Some(log) = self.machines[at].durable_log() {
-                    let stored = log.hard_state().unwrap_or_default();
-                    let is_stored = stored.term > term || (stored.term, stored.vote) == (term, Some(to));
-                    assert!(is_stored, "rule 15: m{at} sends a vote that it has not stored");
-                }
+            Message::VoteAnswer { granted: true, .. } => self.check_vote(at, term, to),
+            Message::Vote { last, .. } => {
+                self.check_vote(at, term, from);
+                self.check_stored(at, term, last.index);
             }
-            Message::Vote { last, .. } => self.check_stored(at, term, last.index),
             Message::Append { matched, .. } => {
                 let before = process.promises.matched.insert((term, to), matched);
                 assert!(before <= Some(matched), "rule 15: m{at} forgets what m{peer} has acknowledged");
@@ -82,6 +77,23 @@ impl World {
                 }
             }
             _ => {}
+        }
+    }
+
+    fn check_vote(&mut self, at: usize, term: Term, candidate: MemberId) {
+        let voter = self.process(at).raft.id;
+        let earlier = self.truth.votes.insert((voter, term), candidate);
+        // A member that has lost its disk may forget a vote for itself, because the process that counted it is gone.
+        let is_void = earlier == Some(voter) && self.machines[at].directory.is_damaged;
+        assert!(
+            is_void || earlier.is_none_or(|it| it == candidate),
+            "rule 15: m{at} votes twice in term {term}"
+        );
+
+        if let Some(log) = self.machines[at].durable_log() {
+            let stored = log.hard_state().unwrap_or_default();
+            let is_stored = stored.term > term || (stored.term, stored.vote) == (term, Some(candidate));
+            assert!(is_stored, "rule 15: m{at} sends a vote that it has not stored");
         }
     }
 

@@ -89,6 +89,10 @@ impl World {
             }
         }
 
+        if (now.last, now.term) != (before.last, before.term) && self.is_time_for_slow_check() {
+            self.check_no_false_divergence(at);
+        }
+
         for (mark, is_reached) in [
             (Mark::TruncatedLog, now.last.index < before.last.index),
             (Mark::TruncatedMembership, now.membership < before.membership),

@@ -79,7 +79,8 @@ impl World {
         assert!(messages.len() <= 2 * heartbeats, "rule 18: {} messages at rest", messages.len());
     }
 
-    fn check_log(&self, at: usize) {
+    fn check_log(&mut self, at: usize) {
+        self.machines[at].process.as_ref().unwrap().replica(|replica| self.reference.compare(replica, true));
         let status = self.store(at).unwrap().status();
         let log = status.log.unwrap();
         let applied = (log.applied.get() as usize, status.index);
@@ -89,7 +90,7 @@ impl World {
             "rule 18: m{at} is behind"
         );
         assert!(
-            log.bytes <= 9 * self.options.limits.segment_bytes(),
+            log.bytes <= status.tree_bytes as u64 + 9 * self.options.limits.segment_bytes(),
             "rule 18: the log of m{at} has {} bytes",
             log.bytes
         );

@@ -33,7 +33,7 @@ impl World {
         let Some(process) = &mut machines[random.below(MACHINES as u64) as usize].process else { return };
         let Some(state) = process.replica(|it| Arc::clone(it.state())) else { return };
         if process.store.is_some() && process.watchers.len() < WATCHERS_PER_PROCESS {
-            let key = Key::parse(*random.pick(&["/", "/a", "/a/x", "/queue", "/c"])).unwrap();
+            let key = Key::parse(random.pick::<&str>(&["/", "/a", "/a/x", "/queue", "/c"])).unwrap();
             let is_recursive = random.one_in(2);
             let back = if random.one_in(2) { 0 } else { random.below(20) };
             let next = state.tree().index().get().saturating_sub(back) + 1;

@@ -107,9 +107,11 @@ impl World {
         self.machines[at].fill_disk(0);
         self.pass_until("rule 9: a full disk ends `open`", |world| world.machines[at].exit.is_some());
         self.uninstall(at);
+        self.pass(10);
+        let is_member = |world: &Self| world.membership(1).members().any(|member| !before.contains(&member));
+        assert!(is_member(self), "rule 9: m{at} was not added");
         self.pass(ARRIVAL_TICKS);
-        let is_gone = self.membership(1).members().all(|member| before.contains(&member));
-        assert!(is_gone, "rule 9: a join that has failed leaves a member\n{}", self.describe_all());
+        assert!(!is_member(self), "rule 9: a join that has failed leaves a member\n{}", self.describe_all());
         self.truth.reach(Mark::VanishedAfterJoin);
     }
 }

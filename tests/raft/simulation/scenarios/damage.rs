@@ -4,6 +4,7 @@ use spinney::internals::entry::EntryId;
 use spinney::internals::wal::{Disk, Recovery, WalConfig};
 
 use crate::simulation::plan::Fault;
+use crate::simulation::world::process::Process;
 use crate::simulation::world::{Directory, MACHINES, World};
 
 pub(super) const DAMAGE: [Fault; 3] = [Fault::Rot, Fault::Misdirection, Fault::DiskLoss];
@@ -37,14 +38,18 @@ impl World {
             return;
         }
 
-        self.truth.note_action(fault, format!("m{at}"));
         if fault == Fault::DiskLoss {
             self.replace_directory(at, Directory::default());
+            self.note_damage(at, fault);
         } else if fault == Fault::Rot && self.random.one_in(2) {
             self.rot_under_process(at);
         } else {
             self.damage_between_processes(at, fault);
         }
+    }
+
+    fn note_damage(&mut self, at: usize, fault: Fault) {
+        self.truth.note_action(fault, format!("m{at}"));
         self.machines[at].directory.is_damaged = true;
     }
 
@@ -63,13 +68,11 @@ impl World {
         for _ in 0..if name.ends_with(".wal") { 512 } else { 1 } {
             disk.flip_bit(name, self.random.below(bits) as usize);
         }
+        self.note_damage(at, Fault::Rot);
     }
 
     fn damage_between_processes(&mut self, at: usize, fault: Fault) {
         self.kill(at);
-        let directory = &mut self.machines[at].directory;
-        directory.last_before_damage = directory.last_before_damage.or(directory.log().map(|log| log.last()));
-
         // Damage in the last records can look like a torn write. Opening the log marks them as complete.
         let directory = &self.machines[at].directory;
         let config = WalConfig {
@@ -77,6 +80,7 @@ impl World {
             salt_seed: self.random.next(),
         };
         let log = Recovery::scan(directory.shared_disk()).ok().filter(|log| log.identity().is_some());
+        let last = log.as_ref().map(Recovery::last);
         if log.is_none_or(|log| log.into_wal(config).is_err()) {
             return;
         }
@@ -102,6 +106,8 @@ impl World {
             directory.disk.overwrite(name, meant, &[0; SECTOR_BYTES]);
             directory.disk.overwrite(name, hit, sector(meant));
         }
+        self.machines[at].directory.last_before_damage = last;
+        self.note_damage(at, fault);
     }
 
     pub(super) fn files(&self, at: usize, suffix: &str) -> Vec<String> {
@@ -114,6 +120,13 @@ impl World {
         if self.machines[at].directory.is_damaged {
             (0..MACHINES).for_each(|at| self.heal(at));
             self.pass(100);
+            self.pass_until(
+                "rule 6: a member that has lost data follows a leader, or says why not",
+                |world| {
+                    let is_settled = |process: &Process| process.facts.has_leader || process.explains_wait();
+                    world.awake(at).is_none_or(is_settled)
+                },
+            );
             self.install_anew(at);
         }
     }

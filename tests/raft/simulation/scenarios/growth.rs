@@ -46,6 +46,7 @@ pub(super) fn play(world: &mut World) {
     }
     world.settle();
     world.pass_until("rule 5: one of two clusters stops", World::has_one_cluster);
+    world.pass_until("rule 5: the other one goes on", |world| world.leader().is_some());
 
     if world.options.waits_for_peers && singles < 2 {
         world.check_all_vote(&servers);

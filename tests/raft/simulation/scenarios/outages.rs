@@ -5,7 +5,7 @@ use spinney::internals::member;
 
 use crate::simulation::world::actions::Action;
 use crate::simulation::world::process::Outcome;
-use crate::simulation::world::truth::Mark;
+use crate::simulation::world::truth::{Mark, Service};
 use crate::simulation::world::{Directory, MACHINES, Options, World};
 
 const OUTAGES_PER_RUN: usize = 2;
@@ -57,6 +57,7 @@ pub(super) fn play(world: &mut World) {
         } else {
             world.endure_outage(&serving);
         }
+        world.truth.service = None;
         serving = world.settle();
         world.check_all_are_healthy(&serving);
     }
@@ -86,24 +87,26 @@ impl World {
         self.carry_out(Action::Compact, &[at]);
 
         let has_majority = 2 * voters.iter().filter(|at| sound.contains(at)).count() > voters.len();
-        let began = self.truth.now;
+        if has_majority {
+            self.truth.service =
+                Some(Service { machines: sound.clone(), gap_ticks_max, served_at: self.truth.now });
+        }
         let mut periods_served = 0;
         for _ in 0..PERIODS_MAX {
-            let writers = self.write_and_check_health(serving);
-            let served_at = sound.iter().map(|at| self.machines[*at].acknowledged_at).fold(began, u64::max);
-            if has_majority && self.truth.now - served_at > gap_ticks_max {
-                break;
-            }
+            let elections = self.truth.leaders.len();
+            let writers = self.write_and_check_health(serving, &sound);
             if writers.iter().any(|at| sound.contains(at)) {
                 periods_served += 1;
             } else {
                 periods_served = 0;
             }
-            if periods_served == 2 || !has_majority && writers.is_empty() {
+            if periods_served >= 2 && self.truth.leaders.len() == elections
+                || !has_majority && writers.is_empty()
+            {
                 return;
             }
         }
-        assert!(!has_majority, "rule 10: {sound:?} do not serve\n{}", self.describe_all());
+        assert!(!has_majority, "rule 10: {sound:?} do not serve under one leader\n{}", self.describe_all());
     }
 
     pub(crate) fn voters(&self, serving: &[usize]) -> Vec<usize> {
@@ -125,9 +128,20 @@ impl World {
 
     /// Keeps writing through each member, and checks that those are unhealthy at which all writes fail. Returns the
     /// others.
-    fn write_and_check_health(&mut self, members: &[usize]) -> Vec<usize> {
+    fn write_and_check_health(&mut self, members: &[usize], sound: &[usize]) -> Vec<usize> {
         let began = self.truth.now;
         self.keep_writing(members, HEALTH_TICKS);
+        for &at in sound {
+            let machine = &self.machines[at];
+            let is_steady =
+                machine.failed_at + HEALTH_TICKS < began && machine.acknowledged_at + 25 > self.truth.now;
+            if is_steady
+                && self.truth.service.is_some()
+                && self.leader().is_some_and(|leader| sound.contains(&leader))
+            {
+                assert_eq!(self.complaint_of(at), None, "rule 11: m{at} takes writes, but complains");
+            }
+        }
         let healthy = self.ask_for_health(members);
         // A member is right to call itself healthy if the next write succeeds.
         self.keep_writing(&healthy, HEALTH_READ_TICKS);

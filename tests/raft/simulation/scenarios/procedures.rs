@@ -161,6 +161,7 @@ impl World {
     pub(crate) fn install(&mut self, at: usize, asked: usize) {
         self.replace_directory(at, Directory::default());
         self.machines[at].options = Options::joining_at(at, vec![asked]);
+        self.machines[at].may_be_removed = false;
         self.machines[at].is_installed = true;
     }
 

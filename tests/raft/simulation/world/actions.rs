@@ -47,8 +47,11 @@ impl World {
                     self.lose_power(at);
                     self.machines[at].is_off = true;
                 }
-                Freeze => self.machines[at].is_frozen = true,
-                Partition => self.machines[at].side = self.truth.now,
+                Freeze => {
+                    self.machines[at].is_frozen = true;
+                    self.machines[at].is_busy = false;
+                }
+                Partition => self.machines[at].side = self.truth.events.len() as u64,
                 Heal => self.heal(at),
                 Compact => self.fill_log(at),
                 Remove => self.remove(at),
@@ -111,6 +114,7 @@ impl World {
         self.truth.log(format!("m{at} is emptied, and gets the option `join`"));
         self.replace_directory(at, Directory::default());
         self.machines[at].options = Options::joining(at);
+        self.machines[at].may_be_removed = false;
         self.machines[at].is_installed = true;
     }
 

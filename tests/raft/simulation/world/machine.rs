@@ -69,8 +69,9 @@ pub(crate) struct Machine {
     pub(crate) promised_id: Option<MemberId>,
     /// The tick at which its member has started, or has got a new id.
     pub(crate) identity_since: u64,
-    /// The tick at which a write through it last succeeded.
+    /// The ticks at which a write through it last succeeded, and last failed.
     pub(crate) acknowledged_at: u64,
+    pub(crate) failed_at: u64,
     /// The tick at which the supervisor starts the next process.
     pub(super) restart_at: u64,
 

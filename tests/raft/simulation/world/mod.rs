@@ -265,7 +265,7 @@ impl World {
         if self.process(at).has_work() {
             self.poll_program(at);
         }
-        self.check_open_writes(at);
+        self.check_open_calls(at);
     }
 
     fn poll_program(&mut self, at: usize) {

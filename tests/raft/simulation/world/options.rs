@@ -88,13 +88,15 @@ impl Limits {
 
     fn adjustment(self) -> fn(&mut ReplicaConfig) {
         match self {
-            Self::Usual => |_| {},
+            // That is the default, but `Builder::log_bytes` turns it off.
+            Self::Usual => |config| config.log_grows = true,
             Self::ShortLog => shorten_log,
             Self::TinyMessages => |config| {
                 shorten_log(config);
                 config.raft.message_bytes = 1;
                 config.raft.cache_bytes = 0;
                 config.raft.chunk_bytes = 500;
+                config.raft.inflight_bytes = 1_000;
             },
             Self::TinyQueues => |config| {
                 shorten_log(config);

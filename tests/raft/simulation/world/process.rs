@@ -13,12 +13,13 @@ use spinney::internals::lineage::{StopKind, WaitReason};
 use spinney::internals::member::{self, SteppedMember, Task};
 use spinney::internals::replica::Replica;
 use spinney::internals::wal::Disk;
-use spinney::{Builder, Error, Index, LogIndex, MemberId, Store, View, Waiter};
+use spinney::{Builder, Error, Index, LogIndex, MemberId, Store};
 
 use super::disk_work::DiskWork;
 use super::questions::OpenQuestion;
 use super::sockets::Sockets;
 use super::truth::Facts;
+use crate::simulation::checks::calls::Read;
 use crate::simulation::checks::messages::Promises;
 use crate::simulation::checks::raft::RaftState;
 use crate::simulation::checks::reference_log::Ran;
@@ -73,8 +74,7 @@ pub(crate) struct Process {
     pub(crate) ticks: u64,
     /// The values of `ticks` at which the open writes began, by their numbers.
     pub(crate) open_writes: BTreeMap<usize, u64>,
-    /// Each with the tick at which it began, and the greatest index that any member had then.
-    pub(crate) open_reads: Vec<(Waiter<View>, u64, Index)>,
+    pub(crate) open_reads: Vec<Read>,
     pub(crate) watchers: Vec<Watcher>,
     pub(crate) stop: Option<StopKind>,
     /// The true states of those that have described themselves to this process.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use spinney::internals::lineage::{HistoryId, StopKind};
+use spinney::internals::lineage::{DataSummary, HistoryId, StopKind};
 use spinney::internals::replica::Replica;
 use spinney::internals::wal::Identity;
 use spinney::{ClusterId, Index, MemberId, Term};
@@ -109,10 +109,20 @@ pub(crate) enum Mark {
     UnknownOutcome,
     /// A member has not opened a damaged directory.
     RefusedDamage,
+    /// A running member has found damage in its log.
+    FoundDamage,
     DeletedOnFullDisks,
     Resync,
     GracePeriod,
     LogTimeFromWallClock,
+}
+
+/// Machines of which one has to take a write every so often.
+#[derive(PartialEq)]
+pub(crate) struct Service {
+    pub(crate) machines: Vec<usize>,
+    pub(crate) gap_ticks_max: u64,
+    pub(crate) served_at: u64,
 }
 
 /// The record of a run.
@@ -132,6 +142,9 @@ pub(crate) struct Truth {
     pub(crate) removed: BTreeSet<MemberId>,
     /// Members whose demotion was requested last, and whether that call has succeeded.
     pub(crate) demoted: BTreeMap<MemberId, bool>,
+    pub(crate) service: Option<Service>,
+    /// What members have said about their data at earlier times.
+    pub(crate) summaries: Vec<DataSummary>,
     pub(crate) acknowledged: Vec<u64>,
     pub(crate) leaders: BTreeMap<Term, MemberId>,
     /// The candidate for which each member has voted in each term.
