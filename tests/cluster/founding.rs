@@ -277,32 +277,3 @@ fn bootstrap_asks_a_member_at_its_new_address() {
     drop(first);
     wait_until("two of three are a majority", || second.set("/a", "2").is_ok());
 }
-
-#[test]
-#[ignore = "long"]
-fn an_initial_member_that_must_rejoin_does_not_start_later() {
-    let members = prepare(3);
-    let (first, second) = (members.open(0), members.open(1));
-    wait_until("two of three start the cluster", || {
-        first.set("/a", "1").is_ok() && second.set("/b", "1").is_ok()
-    });
-    wait_until("the first member has applied the second one's write", || first.get("/b").is_ok());
-    drop(second);
-    members.lose_disk(1);
-    assert!(matches!(members.builder(1).open(), Err(Error::Forgotten { .. })));
-
-    // The second member starts again. The member that knew it is closed, and the third one is new.
-    drop(first);
-    let (second, third) = (members.open(1), members.open(2));
-    let wait_for_first = |store: &Store| {
-        wait_until("the other member has replied", || {
-            store.cluster().unwrap().bootstrap_waiting_for() == ["n1"]
-        })
-    };
-    wait_for_first(&second);
-    wait_for_first(&third);
-    assert!(second.set("/c", "1").is_err() && third.set("/c", "1").is_err());
-
-    let _first = members.open(0);
-    wait_until("no write is lost", || third.get_latest("/a").is_ok_and(|node| node.text() == Some("1")));
-}

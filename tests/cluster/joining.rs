@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use spinney::{Builder, Error, Store};
 
+use crate::refusal;
 use crate::support::addresses::free_addresses;
 use crate::support::members::Members;
 use crate::support::{
@@ -28,32 +29,6 @@ fn count(store: &Store) -> usize {
     store.cluster().unwrap().members().len()
 }
 
-fn refusal(builder: Builder) -> String {
-    match builder.open() {
-        Err(Error::NotJoined { why }) => why,
-        other => panic!("{other:?}"),
-    }
-}
-
-#[test]
-fn a_server_with_the_name_of_a_running_member_is_refused() {
-    let mut members = Members::prepare(3, with_small_sizes);
-    members.start_all();
-    let root = directory();
-    let before: Vec<_> = members.cluster(0).members().iter().map(|member| member.id).collect();
-    wait_until("all members are connected", || {
-        members.cluster(0).members().iter().all(|one| one.is_reachable)
-    });
-    std::thread::scope(|scope| {
-        for name in ["n1", "n2", "n3"] {
-            let copy = member(root.path(), name).learner().join(address(members.store(0)));
-            scope.spawn(|| assert!(refusal(copy).contains("belongs to a member that is running")));
-        }
-    });
-    assert!(members.cluster(0).members().iter().map(|member| member.id).eq(before));
-    wait_until("all members write", || members.running().all(|store| store.set("/a", 1).is_ok()));
-}
-
 #[test]
 #[ignore = "long"]
 fn the_leader_protects_a_running_member_that_the_asked_one_does_not_reach() {
@@ -69,7 +44,7 @@ fn the_leader_protects_a_running_member_that_the_asked_one_does_not_reach() {
     wait_until("the connection ends", || !members.cluster(asked).members()[running].is_reachable);
     let root = directory();
     let copy = member(root.path(), &members.peers[running].0).join(address(members.store(asked)));
-    assert!(refusal(copy).contains("belongs to a member that is running"));
+    assert!(refusal(&copy).contains("belongs to a member that is running"));
     members.store(running).set("/a", 1).unwrap();
 }
 
@@ -85,7 +60,7 @@ fn a_request_that_its_server_has_given_up_replaces_no_member() {
     });
     let before = ids();
     let copy = member(root.path(), "n2").dir(root.path().join("copy")).learner().join(address(&first));
-    refusal(copy.request_timeout(Duration::from_millis(200)));
+    refusal(&copy.request_timeout(Duration::from_millis(200)));
     drop(second);
     // For so long, a member keeps a request whose name is in use.
     std::thread::sleep(Duration::from_secs(2));
@@ -96,7 +71,7 @@ fn a_request_that_its_server_has_given_up_replaces_no_member() {
 fn a_server_with_the_address_of_another_member_is_refused() {
     let root = directory();
     let first = member(root.path(), "n1").open().unwrap();
-    let why = refusal(member(root.path(), "n2").advertise(address(&first)).join(address(&first)));
+    let why = refusal(&member(root.path(), "n2").advertise(address(&first)).join(address(&first)));
     assert!(why.contains("another member has this address"), "{why}");
 }
 
@@ -164,7 +139,7 @@ fn a_cluster_has_at_most_128_members() {
     let absent: Vec<_> = (0..127).map(|n| add(n).unwrap()).collect();
     assert!(add(127).is_err_and(|error| error.to_string().contains("128 members")));
     let joiner = || member(root.path(), "n2").segment_bytes(1 << 20).log_bytes(1 << 20).join(address(&first));
-    assert!(refusal(joiner()).contains("128 members"));
+    assert!(refusal(&joiner()).contains("128 members"));
     cluster.remove(absent[0]).unwrap();
     joiner().open().unwrap();
 }

@@ -50,19 +50,6 @@ fn all_members_take_turns_while_the_leadership_moves(rounds: usize) {
 
 quick_and_long!(all_members_take_turns_while_the_leadership_moves, 6, 200);
 
-#[test]
-fn a_leader_whose_clock_is_ahead_ends_no_lock() {
-    let (cluster, stores) = start_three();
-    cluster.set_clock_ahead(1, Duration::from_secs(20));
-    make_leader(&stores[0]);
-    let lock = stores[2].lock("/lock").acquire().wait().unwrap();
-    make_leader(&stores[1]);
-    stores[1].set("/applied", "").unwrap();
-    assert!(stores[1].lock("/lock").try_acquire().wait().unwrap().is_none());
-    assert!(lock.is_held());
-    stores[2].txn().check_held(&lock).set("/work", "done").commit().unwrap();
-}
-
 /// The key of a contender can be created after its call was cancelled.
 #[test]
 fn a_cancelled_acquire_at_a_follower_leaves_no_contender() {

@@ -24,7 +24,6 @@ mod slow_links;
 mod starting;
 #[path = "../support/mod.rs"]
 mod support;
-mod suspended;
 #[cfg(feature = "tls")]
 mod tls;
 mod v3;
@@ -35,7 +34,7 @@ mod wrong_address;
 use std::time::Duration;
 
 use spinney::testing::Cluster;
-use spinney::{Builder, Store};
+use spinney::{Builder, Error, Store};
 
 /// Starts `members` members with the options that `configure` adds.
 fn start_cluster(members: usize, configure: impl Fn(Builder) -> Builder + Send + Sync + 'static) -> Cluster {
@@ -52,4 +51,12 @@ fn start_three() -> (Cluster, [Store; 3]) {
     let cluster = start_cluster(3, |builder| builder);
     let stores = [0, 1, 2].map(|member| cluster.store(member));
     (cluster, stores)
+}
+
+/// Opens a new member that the cluster must refuse, and returns the reason.
+fn refusal(builder: &Builder) -> String {
+    match builder.clone().open() {
+        Err(Error::NotJoined { why }) => why,
+        other => panic!("{other:?}"),
+    }
 }

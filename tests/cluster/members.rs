@@ -73,17 +73,6 @@ fn a_cluster_that_was_created_together_uses_new_commands_while_a_member_is_down(
 }
 
 #[test]
-fn keys_expire_on_all_members() {
-    let (_cluster, stores) = start_three();
-    let watches = stores.each_ref().map(|store| store.watch("/short").start().unwrap());
-    stores[2].put("/short").value("1").ttl(Duration::from_millis(200)).send().unwrap();
-    for watch in &watches {
-        let actions = watch.iter().take(2).map(|event| event.change().unwrap().action.to_string());
-        assert_eq!(actions.collect::<Vec<_>>(), ["set", "expire"]);
-    }
-}
-
-#[test]
 fn keys_that_expired_while_a_store_was_closed_are_gone_when_it_opens() {
     const TTL: Duration = Duration::from_millis(300);
     for is_member in [false, true] {

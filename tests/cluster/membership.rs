@@ -7,7 +7,7 @@ use crate::support::addresses::{free_addresses, is_free};
 use crate::support::links::Links;
 use crate::support::members::Members;
 use crate::support::{directory, wait_until, with_quick_sizes};
-use crate::{start_cluster, with_steady_leader};
+use crate::{refusal, start_cluster, with_steady_leader};
 use spinney::{Builder, Error, LeaderError, MemberId, NetError, Store};
 use tempfile::TempDir;
 
@@ -192,14 +192,6 @@ fn enable_auth(store: &Store) {
     store.set("/_spinney/auth/enabled", "true").unwrap();
 }
 
-/// Returns the reason why a new member was refused.
-fn refusal(opened: Result<Store, Error>) -> String {
-    match opened {
-        Err(Error::NotJoined { why }) => why,
-        other => panic!("{other:?}"),
-    }
-}
-
 #[test]
 fn a_cluster_with_authentication_takes_only_members_that_were_added() {
     let first = Member::open("n1", None);
@@ -211,28 +203,28 @@ fn a_cluster_with_authentication_takes_only_members_that_were_added() {
             .dir(directory.path().join(folder))
             .member(name)
             .listen(&address);
-        builder.join(asked.address()).learner().open()
+        builder.join(asked.address()).learner()
     };
     for asked in [&second, &first] {
-        let why = refusal(joining("n3", "new", asked));
+        let why = refusal(&joining("n3", "new", asked));
         assert!(why.contains(&format!("`spinney -u root member add n3 http://{address}`")), "{why}");
         let ids = || first.cluster().members().iter().map(|member| member.id).collect::<Vec<_>>();
         let before = ids();
         let name = if asked.id() == first.id() { "n2" } else { "n1" };
-        let why = refusal(joining(name, "new", asked));
+        let why = refusal(&joining(name, "new", asked));
         assert!(why.contains("member remove"), "{why}");
         assert_eq!(ids(), before, "the new server does not replace a member");
     }
 
     first.cluster().add("", [address.clone()]).unwrap();
-    let third = joining("n3", "new", &second).unwrap();
+    let third = joining("n3", "new", &second).open().unwrap();
     assert_eq!(third.get("/_spinney/auth/enabled").unwrap().text(), Some("true"));
     third.set("/a", "1").unwrap();
     drop(third);
-    let why = refusal(joining("n3", "another", &first));
+    let why = refusal(&joining("n3", "another", &first));
     assert!(why.contains("member remove"), "its place is taken: {why}");
     // A member needs no right to start again.
-    assert_eq!(joining("n3", "new", &first).unwrap().get("/a").unwrap().text(), Some("1"));
+    assert_eq!(joining("n3", "new", &first).open().unwrap().get("/a").unwrap().text(), Some("1"));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::refusal;
 use crate::support::addresses::free_addresses;
 use crate::support::certificates::Authority;
 use crate::support::members::Members;
@@ -54,14 +55,6 @@ impl Place {
     /// Options of a member that joins by way of `other`.
     fn joining(&self, name: &str, other: &Self) -> Builder {
         self.builder(name).join(other.address.to_string())
-    }
-}
-
-/// Returns the reason why no member accepts a new one.
-fn refusal(builder: &Builder) -> String {
-    match builder.clone().open() {
-        Err(Error::NotJoined { why }) => why,
-        other => panic!("{other:?}"),
     }
 }
 

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -16,6 +16,7 @@ use crate::support::http_client::{Client, Reply};
 pub(crate) use crate::support::launcher::spinney;
 use crate::support::launcher::{Launch as _, Process, clean_command, signal_process};
 use crate::support::links::Links;
+use crate::support::run::Run as _;
 use crate::support::{MALLOC_VARIABLES, becomes_true, directory, directory_on_disk, wait_until};
 
 /// Timeout of a request. It is longer than the timeout of the members.
@@ -275,6 +276,20 @@ impl Cluster {
         members.iter().map(|member| (text(&member["name"]), text(&member["id"]))).collect()
     }
 
+    /// Returns the id of `member` in the list of the member `at`.
+    pub(crate) fn id(&self, at: usize, member: usize) -> String {
+        let name = &self.members[member].name;
+        self.listed(at).into_iter().find(|(listed, _)| listed == name).unwrap().1
+    }
+
+    /// Runs `spinney` with a member as its only endpoint, and returns its stdout. The command must succeed.
+    pub(crate) fn run(&self, member: usize, words: &[&str]) -> String {
+        let endpoint = url(self.members[member].clients);
+        let (code, out, err) = outcome(spinney().args(["--endpoints", &endpoint, "--no-sync"]).args(words));
+        assert_eq!(code, Some(0), "{words:?}: {err}");
+        out
+    }
+
     /// Waits until one of `members` knows the leader, and returns it.
     pub(crate) fn leader(&self, members: &[usize]) -> usize {
         let mut leader = None;
@@ -288,6 +303,13 @@ impl Cluster {
         });
         leader.unwrap()
     }
+}
+
+/// Runs a command to its end. Returns exit code, stdout and stderr.
+pub(crate) fn outcome(command: &mut Command) -> (Option<i32>, String, String) {
+    let Output { status, stdout, stderr } = command.run();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    (status.code(), text(stdout), text(stderr))
 }
 
 /// Sends a request on a new connection.

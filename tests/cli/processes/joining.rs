@@ -1,15 +1,7 @@
 //! New members of a cluster with authentication.
 
-use super::cluster::{Cluster, spinney, url};
-use crate::support::run::Run as _;
+use super::cluster::Cluster;
 use crate::support::wait_until;
-
-/// Runs `spinney` with these words at a member. The command must succeed.
-fn run(cluster: &Cluster, member: usize, words: &[&str]) {
-    let endpoint = url(cluster.members[member].clients);
-    let output = spinney().args(["--endpoints", &endpoint, "--no-sync"]).args(words).run();
-    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
-}
 
 /// Starts a member with an empty directory, which must be refused. Returns the commands that its log
 /// recommends, without `spinney -u root`.
@@ -26,8 +18,8 @@ fn recommended(cluster: &mut Cluster, member: usize) -> Vec<String> {
 #[ignore = "long"]
 fn with_authentication_root_decides_which_members_join() {
     let mut cluster = Cluster::of_three(&[]);
-    run(&cluster, 0, &["user", "add", "root:pw"]);
-    run(&cluster, 0, &["auth", "enable"]);
+    cluster.run(0, &["user", "add", "root:pw"]);
+    cluster.run(0, &["auth", "enable"]);
     let new = cluster.new_member();
     cluster.kill(2);
     std::fs::remove_dir_all(cluster.data(2)).unwrap();
@@ -38,7 +30,7 @@ fn with_authentication_root_decides_which_members_join() {
         assert_eq!(commands.len(), changes, "{commands:?}");
         for command in commands {
             let words: Vec<_> = ["-u", "root:pw"].into_iter().chain(command.split(' ')).collect();
-            run(&cluster, 0, &words);
+            cluster.run(0, &words);
         }
         cluster.start(member, "existing");
         wait_until("it takes part", || cluster.set(member, "/a", "1"));

@@ -1,18 +1,12 @@
 //! `spinney member transfer`, and what a server without a cluster says to changes of its members.
 
-use std::process::Output;
-
-use super::cluster::{Cluster, STEADY_LEADER, json, spinney, url};
+use super::cluster::{Cluster, STEADY_LEADER, json, outcome, spinney, url};
 use crate::servers::Server;
-use crate::support::run::Run as _;
 use crate::support::wait_until;
 
 /// Runs `spinney` with these words at one server. Returns exit code, stdout and stderr.
 fn run(endpoint: &str, words: &[&str]) -> (Option<i32>, String, String) {
-    let Output { status, stdout, stderr } =
-        spinney().args(["--endpoints", endpoint, "--no-sync"]).args(words).run();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    (status.code(), text(stdout), text(stderr))
+    outcome(spinney().args(["--endpoints", endpoint, "--no-sync"]).args(words))
 }
 
 #[test]
@@ -22,10 +16,7 @@ fn leadership_moves_to_the_member_that_is_named() {
     let endpoint = |member: usize| url(cluster.members[member].clients);
     let leader = cluster.leader(&all);
     let (next, last) = ((leader + 1) % 3, (leader + 2) % 3);
-    let id = |member: usize| {
-        let name = &cluster.members[member].name;
-        cluster.listed(0).into_iter().find(|(listed, _)| listed == name).unwrap().1
-    };
+    let id = |member: usize| cluster.id(0, member);
 
     // By name, asked of a member that takes no part in it.
     let name = cluster.members[next].name.as_str();

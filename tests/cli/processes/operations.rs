@@ -130,14 +130,6 @@ impl Operations<'_> {
         result
     }
 
-    /// Runs a command of `spinney` with a member as endpoint. The command must succeed.
-    fn run(&self, member: usize, words: &[&str]) -> String {
-        let endpoint = url(self.cluster.members[member].clients);
-        let output = spinney().args(["--endpoints", &endpoint, "--no-sync"]).args(words).run();
-        assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).unwrap()
-    }
-
     /// Waits as an administrator does before the next step.
     fn wait_until_healthy(&self) {
         self.cluster.wait_until_well();
@@ -178,13 +170,13 @@ impl Operations<'_> {
             let name = self.cluster.members[member].name.clone();
             let peers = url(self.cluster.members[member].peers);
             // The command is optional.
-            let added =
-                (member % 2 == 1).then(|| self.run(self.members[0], &["member", "add", &name, &peers]));
+            let added = (member % 2 == 1)
+                .then(|| self.cluster.run(self.members[0], &["member", "add", &name, &peers]));
             self.start(member);
             self.members.push(member);
             self.wait_until_healthy();
             if let Some(added) = added {
-                let (_, id) = self.cluster.listed(member).into_iter().find(|(it, _)| *it == name).unwrap();
+                let id = self.cluster.id(member, member);
                 assert!(
                     added.contains(&format!("with ID {id} ")) && added.contains("=\"existing\""),
                     "{added}"
@@ -198,10 +190,8 @@ impl Operations<'_> {
         while self.members.len() > 3 {
             let leader = self.cluster.leader(&self.members);
             let others = self.others(leader);
-            let name = &self.cluster.members[leader].name;
-            let listed = self.cluster.listed(others[0]);
-            let (_, id) = listed.iter().find(|(listed, _)| listed == name).unwrap();
-            self.run(others[0], &["member", "remove", id]);
+            let id = self.cluster.id(others[0], leader);
+            self.cluster.run(others[0], &["member", "remove", &id]);
             assert_eq!(self.cluster.ended(leader), Some(1), "{}", self.cluster.said(leader));
             self.members = others;
             self.wait_until_healthy();
@@ -256,7 +246,7 @@ impl Operations<'_> {
     fn transfer_leadership(&mut self) {
         for &member in &self.members {
             let name = &self.cluster.members[member].name;
-            let said = self.run(self.members[0], &["member", "transfer", name]);
+            let said = self.cluster.run(self.members[0], &["member", "transfer", name]);
             assert!(said.ends_with(&format!("({name}) leads the cluster\n")), "{said}");
             self.load.progress(PROGRESS, "with another leader");
         }
@@ -268,11 +258,11 @@ impl Operations<'_> {
         let (file, data) = (scratch.path().join("backup.snap"), scratch.path().join("data"));
         let (file, data) = (file.to_str().unwrap(), data.to_str().unwrap());
         let begun = self.load.moment();
-        self.run(member, &["snapshot", "save", file]);
-        let status = self.run(member, &["snapshot", "status", file]);
+        self.cluster.run(member, &["snapshot", "save", file]);
+        let status = self.cluster.run(member, &["snapshot", "status", file]);
         assert!(status.contains("\nchecksums: valid\n"), "{status}");
         let index = status.lines().find_map(|line| line.strip_prefix("index: ")).unwrap().parse().unwrap();
-        self.run(member, &["snapshot", "restore", file, "--data-dir", data]);
+        self.cluster.run(member, &["snapshot", "restore", file, "--data-dir", data]);
 
         let server = Server::spinney_in(scratch, &[]);
         let address: SocketAddr = server.url.strip_prefix("http://").unwrap().parse().unwrap();

@@ -1,17 +1,12 @@
 //! Recovery after two of three members are lost for good.
 
-use std::process::Output;
-
-use super::cluster::{Cluster, spinney};
+use super::cluster::{Cluster, outcome, spinney};
 use crate::support::run::Run as _;
 use crate::support::{is_long_run, wait_until};
 
 /// Runs `spinney recover …` on the directory of a member. Returns exit code, stdout and stderr.
 fn recover(cluster: &Cluster, member: usize, flags: &[&str]) -> (Option<i32>, String, String) {
-    let Output { status, stdout, stderr } =
-        spinney().arg("recover").args(flags).arg(cluster.data(member)).run();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    (status.code(), text(stdout), text(stderr))
+    outcome(spinney().arg("recover").args(flags).arg(cluster.data(member)))
 }
 
 /// Starts three members, writes a key and kills two of them.

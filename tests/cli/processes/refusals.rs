@@ -15,12 +15,6 @@ fn refused(cluster: &Cluster, at: usize, words: &[&str]) -> (Option<i32>, String
     (status.code(), String::from_utf8(stderr).unwrap())
 }
 
-/// Returns the id of a member in the list of `at`.
-fn id(cluster: &Cluster, at: usize, member: usize) -> String {
-    let name = &cluster.members[member].name;
-    cluster.listed(at).into_iter().find(|(listed, _)| listed == name).unwrap().1
-}
-
 #[test]
 #[ignore = "long"]
 fn a_change_without_a_reachable_majority_is_rejected_at_once() {
@@ -34,13 +28,13 @@ fn a_change_without_a_reachable_majority_is_rejected_at_once() {
     });
     for at in [leader, other] {
         let alive = cluster.members[at].clients;
-        let target = format!("/v2/members/{}", id(&cluster, at, other));
+        let target = format!("/v2/members/{}", cluster.id(at, other));
         let reply = cluster.ask(at, "DELETE", &target, None).unwrap();
         let why = "the leader refuses: too few of the voters would be reachable: first start the unreachable members, or remove them";
         assert_eq!(json(&reply)["message"], why);
 
         // The clients wait for at most two seconds, and have their own message for this status.
-        let id = id(&cluster, at, other);
+        let id = cluster.id(at, other);
         let said = format!(
             "Received an error trying to remove member {id}: client: etcd cluster is unavailable or misconfigured; \
              error #0: client: etcd member {} cannot do it: {why}\n",
@@ -52,7 +46,7 @@ fn a_change_without_a_reachable_majority_is_rejected_at_once() {
     assert!(cluster.set(other, "/a", "1"));
 
     // The lost member can be removed. Then both remaining members are needed for a majority.
-    let id = id(&cluster, leader, lost);
+    let id = cluster.id(leader, lost);
     wait_until("the lost member is removed", || {
         cluster
             .ask(other, "DELETE", &format!("/v2/members/{id}"), None)
@@ -67,7 +61,7 @@ fn a_change_without_a_reachable_majority_is_rejected_at_once() {
 fn without_a_leader_changes_fail_at_once() {
     let mut cluster = Cluster::of_three(&[]);
     let survivor = 2;
-    let id = id(&cluster, survivor, 0);
+    let id = cluster.id(survivor, 0);
     cluster.kill(0);
     cluster.kill(1);
     wait_until("there is no leader", || {

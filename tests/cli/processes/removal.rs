@@ -11,9 +11,7 @@ use crate::support::wait_until;
 
 /// Removes a member through `other`.
 pub(super) fn remove(cluster: &Cluster, other: usize, member: usize) {
-    let name = &cluster.members[member].name;
-    let listed = cluster.listed(other);
-    let (_, id) = listed.iter().find(|(listed, _)| listed == name).unwrap();
+    let id = cluster.id(other, member);
     let mut status = 0;
     wait_until("the member is removed", || {
         let reply = cluster.ask(other, "DELETE", &format!("/v2/members/{id}"), None);

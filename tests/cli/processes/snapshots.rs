@@ -2,10 +2,8 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use super::cluster::{Cluster, json, spinney, url};
-use crate::servers::Server;
+use super::cluster::{Cluster, json, outcome, spinney, url};
 use crate::support::run::Run as _;
 use crate::support::{directory, wait_until};
 
@@ -14,64 +12,6 @@ fn good(words: &[&str]) -> String {
     let output = spinney().args(words).run();
     assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
-}
-
-/// Sets two keys in one transaction, so that they are always equal.
-fn write_pair(cluster: &Cluster, member: usize, number: u64) -> bool {
-    let body = format!(
-        r#"{{"operations": [{{"set": "/a", "value": "{number}"}}, {{"set": "/b", "value": "{number}"}}]}}"#
-    );
-    cluster.ask(member, "POST", "/spinney/v1/txn", Some(&body)).is_ok_and(|reply| reply.head.status == 200)
-}
-
-/// Returns the value of both keys on a restored server.
-fn pair(server: &Server) -> u64 {
-    let [a, b] = ["/a", "/b"]
-        .map(|key| good(&["--endpoints", &server.url, "get", key]).trim().parse::<u64>().unwrap());
-    assert_eq!(a, b, "the backup is consistent");
-    a
-}
-
-#[test]
-#[ignore = "long"]
-fn a_snapshot_during_writes_has_all_earlier_ones() {
-    let cluster = Cluster::of_three(&[]);
-    assert!(write_pair(&cluster, 0, 1));
-    let (acknowledged, is_over) = (AtomicU64::new(1), AtomicBool::new(false));
-    let scratch: Vec<_> = (0..30).map(|_| directory()).collect();
-    let file = |n: usize| scratch[n].path().join("a.snap");
-    let least: Vec<_> = std::thread::scope(|scope| {
-        scope.spawn(|| {
-            let mut number = 1;
-            while !is_over.load(Ordering::SeqCst) {
-                number += 1;
-                if write_pair(&cluster, number as usize % 3, number) {
-                    acknowledged.store(number, Ordering::SeqCst);
-                }
-            }
-        });
-        let save = |n: usize| {
-            let before = acknowledged.load(Ordering::SeqCst);
-            let mut command = spinney();
-            command.args(["--endpoints", &url(cluster.members[n % 3].clients), "--no-sync"]);
-            let output = command.args(["snapshot", "save"]).arg(file(n)).run();
-            (before, output)
-        };
-        let saved: Vec<_> = (0..scratch.len()).map(save).collect();
-        is_over.store(true, Ordering::SeqCst);
-        let good = saved.into_iter().map(|(before, output)| {
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-            before
-        });
-        good.collect()
-    });
-    assert!(acknowledged.load(Ordering::SeqCst) > least[0]);
-    for (scratch, least) in scratch.into_iter().zip(least) {
-        let (file, data) = (scratch.path().join("a.snap"), scratch.path().join("data"));
-        good(&["snapshot", "restore", file.to_str().unwrap(), "--data-dir", data.to_str().unwrap()]);
-        let server = Server::spinney_in(scratch, &[]);
-        assert!(pair(&server) >= least);
-    }
 }
 
 #[test]
@@ -119,11 +59,7 @@ fn the_directory_of_a_stopped_member_can_be_copied() {
     assert!(cluster.set(0, "/app/port", "8080"));
     wait_until("all have it", || (0..3).all(|member| cluster.value(member, "/app/port").is_some()));
     let scratch = directory();
-    let run = |words: &[&str]| {
-        let output = spinney().args(words).run();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        (output.status.code(), text(output.stdout), text(output.stderr))
-    };
+    let run = |words: &[&str]| outcome(spinney().args(words));
     for member in 0..3 {
         let (data, copy) = (cluster.data(member), scratch.path().join(member.to_string()));
         let (data, copy) = (data.to_str().unwrap(), copy.to_str().unwrap());

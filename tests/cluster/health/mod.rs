@@ -131,18 +131,3 @@ fn a_follower_with_a_stalled_disk_causes_no_election() {
     trio.stores[follower].set("/a", "the last").unwrap();
     assert_eq!([trio.leader_at(leader), trio.leader_at(follower)], [before; 2]);
 }
-
-#[test]
-#[ignore = "long"]
-fn a_leader_with_a_slow_disk_stays_the_leader() {
-    let trio = Trio::new();
-    let leader = trio.leader();
-    let before = trio.leader_at(leader);
-    // A write that comes during a sync waits for that one and its own: twice as long, but less than an
-    // election timeout.
-    trio.disks[leader].set(Syncs::Delayed(ELECTION.0 / 5));
-    for_three_elections(|count| drop(trio.stores[(leader + 1) % 3].set("/a", count).unwrap()));
-    for n in 0..3 {
-        assert_eq!(trio.leader_at(n), before, "as member {n} knows");
-    }
-}

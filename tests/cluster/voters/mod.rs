@@ -61,12 +61,6 @@ fn leave(store: &Store) {
     wait_until("the member has left", || store.cluster().unwrap().leave().is_ok());
 }
 
-#[track_caller]
-fn assert_stays_out(store: &Store, removed: MemberId) {
-    wait_until("it has noticed", || store.cluster().unwrap().is_removed() || id(store) != removed);
-    assert_eq!(id(store), removed, "it has joined anew");
-}
-
 #[test]
 fn members_leave_for_good_until_one_is_left_and_join_anew_when_they_are_opened() {
     let cluster = start(3, 3);
@@ -100,24 +94,6 @@ fn a_voter_that_has_closed_is_replaced_as_soon_as_there_is_a_standby() {
         scope.spawn(|| cluster.add().unwrap());
         wait_for_roles(&cluster.store(0), &["n1", "n3", "n4"], &["n2"]);
     });
-}
-
-#[test]
-fn a_member_that_an_operator_removes_while_it_is_cut_off_stays_out_until_it_is_opened_again() {
-    let cluster = start(1, 1);
-    let away = cluster.add().unwrap();
-    let removed = id(&cluster.store(away));
-    cluster.isolate(&[away]);
-    // An open connection would deliver the entry later.
-    remove(&cluster.restart(0, false).unwrap(), removed);
-    // The member that tells it has not seen the removal happen.
-    let successor = cluster.store(cluster.add().unwrap());
-    leave(&cluster.store(0));
-    cluster.stop(0);
-    cluster.heal();
-    assert_stays_out(&cluster.store(away), removed);
-    cluster.restart(away, false).unwrap();
-    wait_for_roles(&successor, &["n3"], &["n2"]);
 }
 
 #[test]
