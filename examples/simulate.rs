@@ -42,6 +42,10 @@ fn main() -> ExitCode {
         }
     };
 
+    // The sweep prints the message of each panic with its story.
+    if sweep.shrinks {
+        std::panic::set_hook(Box::new(|_| {}));
+    }
     let report = sweep.run(|report| {
         if report.seeds.is_multiple_of(PROGRESS_SEEDS) {
             eprintln!("{} seeds, {} violations", report.seeds, report.violations);
@@ -63,9 +67,11 @@ fn sweep_from(mut arguments: impl Iterator<Item = String>) -> Result<Sweep, Stri
             "--seeds" => count = number(&value()?)?,
             "--seed" => first = number(&value()?)?,
             "--scenario" => sweep.scenario = Some(scenario(&value()?)?),
-            "--only" => {
-                sweep.faults = faults(&value()?)?;
-                sweep.scenario = Some(Scenario::Chaos);
+            "--only" => sweep.faults = faults(&value()?)?,
+            "--help" => {
+                return Err(
+                    "tests/raft/simulation/ describes the scenarios, and its plan.rs the faults.".to_owned()
+                );
             }
             "--twice" => sweep.twice = true,
             "--first" => {
@@ -76,12 +82,15 @@ fn sweep_from(mut arguments: impl Iterator<Item = String>) -> Result<Sweep, Stri
             _ => return Err(format!("unknown argument {argument:?}")),
         }
     }
+    if sweep.faults != Fault::ALL && *sweep.scenario.get_or_insert(Scenario::Chaos) != Scenario::Chaos {
+        return Err("--only works only with the scenario chaos".to_owned());
+    }
     sweep.seeds = first..first.checked_add(count).ok_or("the last seed is too large")?;
     Ok(sweep)
 }
 
 fn number(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| format!("{text:?} is not a number"))
+    text.parse().map_err(|_| format!("{text:?} is not a whole number from 0 on"))
 }
 
 fn scenario(name: &str) -> Result<Scenario, String> {

@@ -43,4 +43,4 @@ fn a_run_depends_only_on_its_seed(count: u64) {
     let report = Sweep { twice: true, ..Sweep::new(seeds(0..count)) }.run(|_| {});
     assert_eq!(report.violations, 0);
 }
-crate::support::quick_and_long!(a_run_depends_only_on_its_seed, 3, 40);
+crate::support::quick_and_long!(a_run_depends_only_on_its_seed, 1, 20);

@@ -116,13 +116,14 @@ fn run(scenario: Scenario, seed: u64, faults: &[Fault]) -> Result<Truth, String>
     let text = cause.downcast_ref::<String>().map(String::as_str).or(cause.downcast_ref::<&str>().copied());
     let Truth { events, now, .. } = &world.truth;
     let story = events[events.len().saturating_sub(STORY_EVENTS_MAX)..].join("\n");
-    let mut arguments = format!("--scenario {scenario} --seed {seed} --seeds 1");
+    let mut arguments = format!("--scenario {scenario} --seed {seed} --seeds 1 --first");
     if scenario == Scenario::Chaos {
         let names: Vec<_> = faults.iter().map(|fault| fault.name()).collect();
         arguments += &format!(" --only '{}'", names.join(","));
     }
     Err(format!(
-        "{:?}\n{story}\nseed {seed} of {scenario} fails at tick {now}: {}\n\
+        "{:?}\n tick (10 ms), and what happened to the machines m0 to m4:\n{story}\nseed {seed} of {scenario} fails at tick {now}: {}\n\
+         the rules are in tests/raft/simulation/checks/mod.rs\n\
          replay: cargo run --profile sweep --features testing --example simulate -- {arguments}",
         world.options,
         text.unwrap_or("a panic without a message"),
@@ -155,17 +156,20 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seeds, ticks, steps, major_actions, survived, reached, missing, violations } = self;
+        if *violations > 0 {
+            return write!(f, "{violations} of {seeds} seeds have failed");
+        }
         for (title, counts) in [("survived", survived), ("reached", reached)] {
             let counts: Vec<_> = counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
             writeln!(f, "{title}: {}\n", counts.join(", "))?;
         }
         if !missing.is_empty() {
-            writeln!(f, "never happened: {}\n", missing.join(", "))?;
+            writeln!(f, "never happened, so these seeds prove nothing about it: {}\n", missing.join(", "))?;
         }
         let hours = TICK.as_secs_f64() * *ticks as f64 / 3600.0;
         write!(
             f,
-            "{seeds} seeds, {hours:.1} simulated hours, {steps} steps, {major_actions} faults and actions, {violations} violations"
+            "{seeds} seeds, {hours:.1} simulated hours, {steps} steps, {major_actions} faults and actions beyond single messages and syncs, 0 violations"
         )
     }
 }

@@ -122,7 +122,7 @@ impl World {
         let earlier = self.truth.names.entry(member).or_insert(name.clone());
         assert_eq!(*earlier, name, "rule 8: two servers have the id {member}");
         if let Some(promised) = promised {
-            assert_eq!(member, promised, "rule 8: `add` has returned another id for {name}");
+            assert!(member == promised, "rule 8: `add` has returned {promised}, but {name} gets {member}");
             self.truth.reach(Mark::TookReservedId);
         }
     }
@@ -268,7 +268,7 @@ impl World {
             };
             let members: Vec<_> = membership.contacts.iter().map(|(id, known)| entry((*id, known))).collect();
             format!(
-                "m{at} as {} among {}, {:?} in term {}, applied {} of {}, history {:?}",
+                "m{at} as {} among [{}], {:?} in term {}, applied {} of {}, history {:?}",
                 raft.id(),
                 members.join(" "),
                 raft.role(),

@@ -14,7 +14,7 @@ const SETTLE_ROUNDS_MAX: usize = 100;
 impl World {
     /// Returns the machines that serve afterwards.
     pub(crate) fn settle(&mut self) -> Vec<usize> {
-        self.truth.log("all faults end".to_owned());
+        self.truth.log("any faults end, and the cluster has to settle".to_owned());
         (0..MACHINES).for_each(|at| self.heal(at));
 
         let mut problem = String::new();

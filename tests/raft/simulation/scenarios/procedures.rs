@@ -113,7 +113,9 @@ impl World {
             return;
         }
 
-        self.truth.note_action(procedure, format!("m{at}, through m{asked}"));
+        let subject =
+            if matches!(procedure, Grow | GrowUnderNewLeader | AddAndStart) { unused[0] } else { at };
+        self.truth.note_action(procedure, format!("m{subject}, through m{asked}"));
         match procedure {
             Grow => self.grow(&unused, asked),
             GrowUnderNewLeader => self.grow_under_new_leader(&unused, serving),
