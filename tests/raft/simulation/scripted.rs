@@ -19,3 +19,23 @@ fn a_member_that_has_no_address_to_ask_says_what_it_waits_for() {
         world.awake(1).is_some_and(|it| it.explains_wait())
     });
 }
+
+/// Peers that have met its first start would refuse a lower boot id for good.
+#[test]
+fn a_member_that_gets_its_id_again_counts_its_starts_on() {
+    let mut world = World::new(1, &[]);
+    world.uninstall(3);
+    world.settle();
+    world.install_anew(3);
+
+    // It dies before it has received anything, and then asks another member.
+    let [first, second] = [0, 1].map(|asked| {
+        world.machines[3].options.join = vec![asked];
+        world.pass_until("it joins", |world| world.awake(3).is_some_and(|it| it.has_started));
+        let start = world.process(3).replica(|it| (it.raft().id(), it.raft().boot())).unwrap();
+        world.kill(3);
+        world.machines[3].clock.wall_error_ms -= 60_000;
+        start
+    });
+    assert!(second.0 == first.0 && second.1 > first.1, "{first:?}, then {second:?}");
+}

@@ -19,7 +19,7 @@ use crate::state::replica::{Replica, StartMode};
 const CLUSTER_ID_CONTEXT: &str = "spinney cluster id, version 1";
 
 /// Returns the identity of the member that owns the directory, or `None` if the directory is to be treated as
-/// new. A leftover log without entries is deleted in that case.
+/// new. A leftover log without entries is then deleted, here or after the join.
 pub(super) fn existing_member(
     disk: &Arc<dyn Disk>,
     cluster: &ClusterConfig,
@@ -33,7 +33,10 @@ pub(super) fn existing_member(
     let has_joined = !is_initial_member(existing.member);
     let may_join = !cluster.join.is_empty() || cluster.waits_for_peers().is_some();
     if has_joined && may_join && recovery.has_no_entries() {
-        recovery.discard_replaced()?;
+        // With `join`, the log stays until the cluster has answered, because the member may get the same id again.
+        if cluster.join.is_empty() {
+            recovery.discard_replaced()?;
+        }
         return Ok(None);
     }
     if has_entries || has_joined {

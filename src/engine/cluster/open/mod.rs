@@ -233,8 +233,12 @@ impl MemberOpener<'_> {
     }
 
     fn start_joined(&self, identity: Identity, net: BoundListeners) -> Result<OpenAttempt, Error> {
-        // An earlier attempt to start as an initial member may have left an empty log with the old identity.
-        Recovery::scan(Arc::clone(&self.disk))?.discard_replaced()?;
+        // An earlier attempt may have left a log without entries. If it has this identity, it stays, because it counts
+        // the member's starts, and peers refuse a count that goes back.
+        let recovery = Recovery::scan(Arc::clone(&self.disk))?;
+        if recovery.identity() != Some(identity) {
+            recovery.discard_replaced()?;
+        }
         self.start_new(identity, StartMode::Join, net)
     }
 
