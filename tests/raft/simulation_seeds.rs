@@ -31,7 +31,7 @@ long_sweeps! {
     chaos: Chaos, 150;
     tampering: Tampering, 200;
     mistakes: Mistakes, 40;
-    procedures: Procedures, 80;
+    procedures: Procedures, 120;
     outages: Outages, 60;
     space: Space, 30;
     deploys: Deploys, 30;

@@ -40,6 +40,10 @@ impl World {
 
         if fault == Fault::DiskLoss {
             self.replace_directory(at, Directory::default());
+            if self.options.founders == 1 {
+                // Options that name nobody else would create another cluster.
+                self.install_anew(at);
+            }
             self.note_damage(at, fault);
         } else if fault == Fault::Rot && self.random.one_in(2) {
             self.rot_under_process(at);

@@ -2,7 +2,7 @@
 
 use spinney::internals::entry::MemberAddresses;
 use spinney::internals::member;
-use spinney::internals::raft::Change;
+use spinney::internals::raft::{Change, is_initial_member};
 use spinney::internals::wal::Disk;
 use spinney::{Error, MemberId};
 
@@ -67,7 +67,7 @@ pub(super) const PROCEDURES: [&[Procedure]; 5] = [
         Transfer,
     ],
     &[Grow, Grow, FailToLeave, FailToLeave, TakeDown, TakeDown, RemoveWhileCutOff, Move],
-    &[Grow, RemoveWhileOff, Replace, Replace, Replace, Replace, SwitchOn],
+    &[Grow, RemoveWhileOff, Replace, Replace, Replace, Replace, Replace],
     &[GrowUnderNewLeader, Leave],
     &[Restart, Restart, Grow, Leave, Demote, Replace],
 ];
@@ -89,11 +89,15 @@ pub(super) fn play(world: &mut World) {
 
 impl World {
     fn follow(&mut self, procedure: Procedure, serving: &[usize]) {
-        // A learner has the most to get wrong when it takes back its wish to leave.
-        let learner = serving
-            .iter()
-            .find(|at| self.machines[**at].options.is_learner && matches!(procedure, FailToLeave));
-        let at = *learner.unwrap_or(self.random.pick(serving));
+        let suits = |at: &&usize| match procedure {
+            // A learner has the most to get wrong when it takes back its wish to leave.
+            FailToLeave => self.machines[**at].options.is_learner,
+            // So a member that was away may find none of its peers again.
+            Replace => is_initial_member(self.member_at(**at)),
+            _ => false,
+        };
+        let preferred = serving.iter().find(suits);
+        let at = *preferred.unwrap_or(self.random.pick(serving));
         let member = self.member_at(at);
         let others: Vec<_> = serving.iter().copied().filter(|other| *other != at).collect();
         let asked = if others.is_empty() { at } else { *self.random.pick(&others) };

@@ -69,10 +69,26 @@ impl World {
             action @ (Remove | CopyToSpare | Restore | Recover) => {
                 let at = self.random.below(SPARE as u64) as usize;
                 self.carry_out(action, &[at]);
+                if self.random.one_in(3) {
+                    self.interrupt_start(at);
+                }
             }
             action => self.carry_out(action, &chosen),
         }
         self.pass(ticks);
+    }
+
+    /// Lets a member start while it reaches nobody, and kills it soon after it has begun to listen.
+    fn interrupt_start(&mut self, at: usize) {
+        self.carry_out(Partition, &[at]);
+        for _ in 0..100 {
+            if !self.awake(at).is_some_and(|process| process.has_started) {
+                self.pass(1);
+            }
+        }
+        self.pass(10);
+        self.carry_out(Crash, &[at]);
+        self.carry_out(Heal, &Vec::from_iter(0..MACHINES));
     }
 
     /// Starts the cluster while one of its initial members is off. With `wait_for_peers`, the others have to wait.
