@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use spinney::internals::raft::{AppendOutcome, Envelope, Message};
+use spinney::internals::raft::{AppendOutcome, Envelope, Message, Role};
 use spinney::{LogIndex, MemberId, Term, Timestamp};
 
 use crate::simulation::world::World;
@@ -49,7 +49,10 @@ impl World {
             Message::VoteAnswer { granted: true, .. } => self.check_vote(at, term, to),
             Message::Vote { last, .. } => {
                 self.check_vote(at, term, from);
-                self.check_stored(at, term, last.index);
+                // While the request waited for the disk, the winner of this term may have truncated the log.
+                if self.process(at).replica(|it| it.raft().role()) == Some(Role::Candidate) {
+                    self.check_stored(at, term, last.index);
+                }
             }
             Message::Append { matched, .. } => {
                 let before = process.promises.matched.insert((term, to), matched);
