@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use spinney::internals::codec;
-use spinney::internals::entry::Entry;
+use spinney::internals::entry::{Entry, Payload};
 use spinney::internals::replica::Replica;
 use spinney::internals::tree::{Command, Effect, Tree, v3};
-use spinney::{Change, Edit, Error, Index, LogIndex, Node, Term, Timestamp};
+use spinney::{Change, Edit, Error, Index, LogIndex, MemberId, Node, Term, Timestamp};
 
 use super::dedup_model::DedupModel;
 use super::grace_laws::GraceLaws;
@@ -45,6 +45,7 @@ pub(crate) struct ReferenceLog {
     pub(super) effects: Vec<Effect>,
     /// All edits that any member has shown.
     edits: BTreeMap<Index, Edit>,
+    members: Vec<MemberId>,
     proposals: DedupModel,
     grace_laws: GraceLaws,
 }
@@ -77,6 +78,11 @@ impl ReferenceLog {
         );
         assert!(entry.time >= time, "rule 17: log time goes back at {id:?}");
 
+        // A sole voter can apply a removal while it opens, before any step is observed.
+        if let Payload::Membership(membership) = &entry.payload {
+            truth.removed.extend(self.members.iter().filter(|member| !membership.contains(**member)));
+            self.members = membership.members().collect();
+        }
         let command = self.proposals.admit(entry);
         if command.is_none() && entry.proposal_id.is_some() {
             truth.reach(Mark::RepeatedProposal);

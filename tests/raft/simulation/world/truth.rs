@@ -138,7 +138,7 @@ pub(crate) struct Truth {
     pub(crate) healthy: Vec<usize>,
     /// The name with which each id has run.
     pub(crate) names: BTreeMap<MemberId, String>,
-    /// Members that have left some applied membership.
+    /// Members whose removal is committed.
     pub(crate) removed: BTreeSet<MemberId>,
     /// Members whose demotion was requested last, and whether that call has succeeded.
     pub(crate) demoted: BTreeMap<MemberId, bool>,
