@@ -39,3 +39,21 @@ fn a_member_that_gets_its_id_again_counts_its_starts_on() {
     });
     assert!(second.0 == first.0 && second.1 > first.1, "{first:?}, then {second:?}");
 }
+
+/// Health knows only of the late writes that have reached Raft.
+#[test]
+fn a_write_does_not_wait_in_the_queue_for_a_very_slow_sync() {
+    let mut world = World::new(1, &[]);
+    world.options.has_default_timeouts = true;
+    world.settle();
+    let leader = world.leader().unwrap();
+    let follower = (leader + 1) % 3;
+    world.machines[follower].sync_ticks = 300;
+    world.write(leader);
+    world.pass(200);
+
+    let write = world.next_write(follower);
+    world.write(follower);
+    world.pass(30);
+    assert!(world.facts(leader).writes.contains(&write));
+}

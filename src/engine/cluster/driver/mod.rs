@@ -440,9 +440,11 @@ impl Driver {
         let has_round = self.local.requests.reads() > 0;
         // While the log is being synced, keep new writes queued, so that they go out as one batch. Sending
         // each at once would cost more, because every message makes several threads work on every member.
-        // Under load, one sync follows another without a gap, so a write waits for only one of them.
+        // Under load, one sync follows another without a gap, so a write waits for only one of them. On a very slow
+        // disk it could time out here, unseen by Raft, and the member would still call itself healthy.
         let has_sync_ended = std::mem::take(&mut self.has_sync_ended);
-        let is_syncing = self.local.replica.is_syncing() && !has_sync_ended;
+        let is_syncing =
+            self.local.replica.is_syncing() && !has_sync_ended && !self.local.replica.raft().is_disk_slow();
         for (kind, is_collecting) in
             [(RequestKind::Read, has_round), (RequestKind::Write, is_syncing), (RequestKind::ToLeader, false)]
         {
