@@ -39,6 +39,10 @@ impl World {
             return;
         }
         self.log_times.appended.entry(raft.last).or_insert(self.truth.now);
+        // A candidate can win after a later term has got its leader. It commits nothing.
+        if self.truth.leaders.last_key_value().is_some_and(|(newest, _)| raft.term < *newest) {
+            return;
+        }
         if is_elected && !process.has_followed {
             self.log_times.restarted = self.log_times.restarted.max(raft.term);
         }
