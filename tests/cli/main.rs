@@ -14,9 +14,6 @@ mod files_of_programs;
 mod first_version;
 mod guards;
 mod history;
-#[path = "../support/linearizability.rs"]
-#[allow(unreachable_pub, reason = "the simulator has it as a public module")]
-mod linearizability;
 mod manual;
 mod migration;
 mod operating;

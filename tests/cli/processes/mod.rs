@@ -10,6 +10,7 @@ mod founders;
 mod health;
 mod joining;
 mod leadership;
+mod linearizability;
 mod load;
 #[cfg(all(target_os = "linux", feature = "connect"))]
 mod mirrors;

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::cluster::json;
+use super::linearizability::{self, Call, Operation, Verdict};
 use super::load::{Alarm, Caller, Load, Outcome, PAUSE};
 use super::watchers::WatchedChange;
-use crate::linearizability::{self, Call, Operation, Verdict};
 use crate::support::Random;
 
 /// Number of registers in use at the same time.

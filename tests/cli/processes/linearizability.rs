@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 /// A call on the register, with the result that the client received.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Call {
+pub(crate) enum Call {
     /// A read that returned this value.
     Read(Option<u64>),
     /// An unconditional write of this value.
@@ -22,13 +22,13 @@ pub enum Call {
 
 /// One call and when it happened.
 #[derive(Clone, Debug)]
-pub struct Operation {
+pub(crate) struct Operation {
     /// Time at which the client made the call.
-    pub called: u64,
+    pub(crate) called: u64,
     /// Time of the response, or `None` if none arrived. Such a call may have taken effect at any later time, or never.
-    pub answered: Option<u64>,
+    pub(crate) answered: Option<u64>,
     /// The call and its result.
-    pub call: Call,
+    pub(crate) call: Call,
 }
 
 /// Maximum number of steps before the search gives up with [`Verdict::Unknown`].
@@ -36,7 +36,7 @@ const STEPS_MAX: u64 = 2_000_000;
 
 /// The result of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// Some order of the operations explains all results.
     Linearizable,
     /// No order of the operations explains all results.
@@ -48,7 +48,7 @@ pub enum Verdict {
 /// Searches for an order of `operations` that explains every result, starting from an empty register. If one operation
 /// was answered before another was called, it must come first.
 #[must_use]
-pub fn check(operations: &[Operation]) -> Verdict {
+pub(crate) fn check(operations: &[Operation]) -> Verdict {
     let mut operations = operations.to_vec();
     operations.sort_by_key(|operation| operation.called);
     let mut search = Search {
