@@ -9,9 +9,7 @@ use spinney::{Builder, Error, Store};
 use crate::refusal;
 use crate::support::addresses::free_addresses;
 use crate::support::members::Members;
-use crate::support::{
-    becomes_true, directory, in_own_process, small_builder, thread_count, wait_until, with_small_sizes,
-};
+use crate::support::{directory, in_own_process, small_builder, thread_count, wait_until, with_small_sizes};
 
 /// Timeout of requests that must succeed, also on a busy machine.
 const LONG: Duration = Duration::from_secs(60);
@@ -75,37 +73,18 @@ fn a_server_with_the_address_of_another_member_is_refused() {
     assert!(why.contains("another member has this address"), "{why}");
 }
 
-/// Opens a server whose published address leads to a listener that never responds. Returns when that has failed.
-fn fail_to_join(root: &Path, first: &Store) {
-    let silent = TcpListener::bind(free_addresses(1)[0]).unwrap();
-    let joiner = member(root, "n2").advertise(silent.local_addr().unwrap().to_string()).join(address(first));
-    let joiner = joiner.request_timeout(Duration::from_millis(500));
-    wait_until("the server is added", || matches!(joiner.clone().open(), Err(Error::NoDataYet { .. })));
-}
-
-#[test]
-#[ignore = "long"]
-fn a_join_that_fails_leaves_no_member() {
-    let root = directory();
-    let first = member(root.path(), "n1").open().unwrap();
-    let reserved = first.cluster().unwrap().add("n3", [free_addresses(1)[0].to_string()]).unwrap();
-    fail_to_join(root.path(), &first);
-    // The member counts 2,000 ticks, which take several times as long on a busy machine.
-    assert!((0..5).any(|_| becomes_true(|| count(&first) == 2)), "the server is never removed");
-    assert_eq!(
-        first.cluster().unwrap().members()[1].id,
-        reserved,
-        "a member that was added in advance stays"
-    );
-    member(root.path(), "n2").join(address(&first)).open().unwrap().set("/a", 1).unwrap();
-}
-
 #[test]
 #[ignore = "long"]
 fn a_server_whose_join_has_failed_joins_with_a_corrected_address() {
     let root = directory();
     let first = member(root.path(), "n1").open().unwrap();
-    fail_to_join(root.path(), &first);
+    // The address that it publishes leads to a listener that never responds.
+    let silent = TcpListener::bind(free_addresses(1)[0]).unwrap();
+    let joiner = member(root.path(), "n2").advertise(silent.local_addr().unwrap().to_string());
+    let joiner = joiner.join(address(&first)).request_timeout(Duration::from_millis(500));
+    wait_until("the server is added", || matches!(joiner.clone().open(), Err(Error::NoDataYet { .. })));
+    drop(silent);
+
     let second = member(root.path(), "n2").join(address(&first)).open().unwrap();
     second.set("/a", 1).unwrap();
     assert_eq!(count(&first), 2);

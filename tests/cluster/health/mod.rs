@@ -3,7 +3,6 @@
 
 mod full_disks;
 mod logs;
-mod stalls;
 mod trio;
 
 use std::time::Duration;
@@ -130,4 +129,23 @@ fn a_follower_with_a_stalled_disk_causes_no_election() {
     trio.disks[follower].set(Syncs::Normal);
     trio.stores[follower].set("/a", "the last").unwrap();
     assert_eq!([trio.leader_at(leader), trio.leader_at(follower)], [before; 2]);
+}
+
+/// A blocked write to the log holds up the event loop, as a long entry does.
+#[test]
+#[ignore = "long"]
+fn busy_members_keep_their_leader() {
+    let trio = Trio::with(|builder| builder.request_timeout(Duration::from_secs(60)));
+    let leader = trio.leader();
+    let before = trio.leader_at(leader);
+    for busy in [vec![leader], vec![(leader + 1) % 3, (leader + 2) % 3]] {
+        busy.iter().for_each(|member| trio.disks[*member].set(Syncs::BlockedWithWrites));
+        std::thread::scope(|scope| {
+            scope.spawn(|| trio.stores[leader].set("/a", "1").unwrap());
+            std::thread::sleep(ELECTION.1 + ELECTION.0 / 2);
+            busy.iter().for_each(|member| trio.disks[*member].set(Syncs::Normal));
+        });
+        assert!(busy.iter().all(|member| trio.disks[*member].has_blocked_write()));
+        assert_eq!([0, 1, 2].map(|n| trio.leader_at(n)), [before; 3]);
+    }
 }

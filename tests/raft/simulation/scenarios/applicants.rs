@@ -110,8 +110,11 @@ impl World {
         self.pass(10);
         let is_member = |world: &Self| world.membership(1).members().any(|member| !before.contains(&member));
         assert!(is_member(self), "rule 9: m{at} was not added");
+        let is_reserved = |world: &Self| world.membership(1).contacts.contains_key(&before[RESERVED]);
+        let was_reserved = is_reserved(self);
         self.pass(ARRIVAL_TICKS);
         assert!(!is_member(self), "rule 9: a join that has failed leaves a member\n{}", self.describe_all());
+        assert_eq!(is_reserved(self), was_reserved, "rule 9: a member that was added in advance is gone");
         self.truth.reach(Mark::VanishedAfterJoin);
     }
 }

@@ -195,8 +195,12 @@ impl World {
         let at = *self.random.pick(serving);
         self.keep_writing(&[at], HEALTH_TICKS + HEALTH_READ_TICKS);
         for &at in serving {
-            let names_cause = self.complaint_of(at).is_some_and(|why| why.contains("stalls"));
+            let why = self.complaint_of(at).unwrap_or_default();
+            let is_named = |other: &usize| why.contains(&format!("the disk of member n{other} stalls"));
+            let names_cause = serving.iter().filter(|other| **other != spared).any(is_named);
             assert!(names_cause, "rule 11: m{at} does not name the stalled disks\n{}", self.describe_all());
+            let problems = self.store(at).unwrap().status().problems;
+            assert!(problems.iter().any(|it| it.contains(&why)), "rule 18: m{at} reports {problems:?}");
         }
     }
 
