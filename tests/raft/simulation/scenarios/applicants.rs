@@ -49,7 +49,7 @@ pub(super) fn play(world: &mut World) {
     let may_join = was_added || !authenticates && namesake >= STOPPED && is_address_free;
     world.apply(at, namesake);
     if is_slow {
-        world.machines[at].delay_ticks = 6;
+        world.machines[at].delay_ticks = 4;
     }
     if may_join && !was_added && world.random.one_in(4) {
         return world.vanish_after_join(at, &ids);
