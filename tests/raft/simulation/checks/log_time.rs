@@ -20,7 +20,7 @@ pub(crate) struct LogTimes {
     ahead_ms: Option<u64>,
     /// Tick at which a leader has appended the entries up to this one.
     appended: BTreeMap<EntryId, u64>,
-    /// Newest term whose leader had followed no other, and may have started from its wall clock.
+    /// Newest term whose leader had got no other leader's entry since its start, so that its wall clock still counted.
     restarted: Term,
     /// Whether a wall clock was set ahead. One that is always wrong by the same time is no excuse for a jump.
     pub(crate) was_clock_set_ahead: bool,
@@ -34,8 +34,9 @@ impl World {
         let process = self.machines[at].process.as_mut().unwrap();
         let raft = process.raft;
         if !raft.is_leader {
-            process.has_followed |=
-                raft.leader.is_some() && raft.leader == process.promises.handles_append_of;
+            let follows = raft.leader.is_some() && raft.leader == process.promises.handles_append_of;
+            process.has_followed |= follows;
+            process.has_leader_entry |= follows && raft.last.term == raft.term;
             return;
         }
         self.log_times.appended.entry(raft.last).or_insert(self.truth.now);
@@ -43,7 +44,7 @@ impl World {
         if self.truth.leaders.last_key_value().is_some_and(|(newest, _)| raft.term < *newest) {
             return;
         }
-        if is_elected && !process.has_followed {
+        if is_elected && !process.has_leader_entry {
             self.log_times.restarted = self.log_times.restarted.max(raft.term);
         }
 

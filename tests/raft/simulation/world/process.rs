@@ -65,6 +65,8 @@ pub(crate) struct Process {
     pub(crate) client_urls: Vec<String>,
     /// Whether a leader has told it the log time.
     pub(crate) has_followed: bool,
+    /// Whether its log has also ended with an entry of such a leader.
+    pub(crate) has_leader_entry: bool,
     /// Whether the member has come as far as listening, and was judged for that.
     pub(crate) has_started: bool,
     /// The tick at which the process began, and the greatest index that any member had then. `None` for an initial
