@@ -26,10 +26,7 @@ fn a_log_works_in_real_files() {
     for index in 1..=500 {
         wal.append(&append_of(index, 300)).unwrap();
         if index % 100 == 0 {
-            let snapshot = wal.last();
-            wal.append(&mark(snapshot)).unwrap();
-            wal.sync().unwrap();
-            wal.release(snapshot.index);
+            release_all(&mut wal);
         }
         if let Some(job) = wal.next_spare_job() {
             std::thread::spawn(|| job.run()).join().unwrap().unwrap();

@@ -77,11 +77,8 @@ fn releasing_entries_frees_space_on_a_full_disk() {
     disk.set_capacity(Some(4 * SEGMENT));
     for _ in 0..20 {
         fill(&mut wal, true);
-        let snapshot = wal.last();
         wal.ensure_space(100, WriteClass::Freeing).unwrap();
-        wal.append(&mark(snapshot)).unwrap();
-        wal.sync().unwrap();
-        wal.release(snapshot.index);
+        release_all(&mut wal);
         run_jobs(&mut wal);
         wal.ensure_space(600, WriteClass::Ordinary).unwrap();
     }
@@ -152,9 +149,7 @@ fn segments_are_removed_in_order_despite_failures(syncs: u64) {
         for index in 1..=150 {
             wal.append(&append_of(index, 500)).unwrap();
         }
-        wal.append(&mark(id(1, 150))).unwrap();
-        wal.sync().unwrap();
-        wal.release(LogIndex::new(150));
+        release_all(&mut wal);
         let mut failures = 0;
         // More attempts than segments: a failure must not prevent later removals.
         for _ in 0..10 {

@@ -85,10 +85,7 @@ fn a_recycled_small_file_is_no_reserve_for_a_member() {
     disk.set_capacity(Some(disk.bytes()));
     wal.append(&append_of(2, 600 * KIB)).unwrap();
 
-    let snapshot = wal.last();
-    wal.append(&mark(snapshot)).unwrap();
-    wal.sync().unwrap();
-    wal.release(snapshot.index);
+    release_all(&mut wal);
     run_jobs(&mut wal);
     assert_eq!(sizes(&disk), [2048, 256]);
     assert!(matches!(wal.ensure_space(1, WriteClass::Ordinary), Err(WalError::NoSpace { .. })));
@@ -167,10 +164,7 @@ fn a_log_without_a_spare_recycles_a_small_file() {
     disk.set_capacity(Some(disk.bytes()));
     wal.append(&append_of(1, 300 * KIB)).unwrap();
 
-    let snapshot = wal.last();
-    wal.append(&mark(snapshot)).unwrap();
-    wal.sync().unwrap();
-    wal.release(snapshot.index);
+    release_all(&mut wal);
     run_jobs(&mut wal);
     assert_eq!(sizes(&disk), [512, 256]);
 }
@@ -183,10 +177,7 @@ fn a_much_smaller_spare_is_no_reserve_for_a_single_store() {
     disk.set_capacity(Some(disk.bytes()));
     wal.append(&append_of(1, 600 * KIB)).unwrap();
 
-    let snapshot = wal.last();
-    wal.append(&mark(snapshot)).unwrap();
-    wal.sync().unwrap();
-    wal.release(snapshot.index);
+    release_all(&mut wal);
     run_jobs(&mut wal);
     assert_eq!(sizes(&disk), [2048, 256]);
     write(&mut wal, 300 * KIB, WriteClass::Ordinary).unwrap();

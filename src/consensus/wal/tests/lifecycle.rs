@@ -167,10 +167,7 @@ fn released_segments_are_recycled() {
     for index in 1..=2_000 {
         wal.append(&append_of(index, 300)).unwrap();
         if index % 50 == 0 {
-            let snapshot = wal.last();
-            wal.append(&mark(snapshot)).unwrap();
-            wal.sync().unwrap();
-            wal.release(snapshot.index);
+            release_all(&mut wal);
         }
         run_jobs(&mut wal);
         most = most.max(disk.names().unwrap().len());
@@ -455,9 +452,7 @@ fn a_change_of_options_takes_effect_with_the_next_segment() {
         wal.append(&append_of(index, 500)).unwrap();
     }
     wal.append(&append_of(201, 40_000)).unwrap();
-    wal.append(&mark(id(1, 201))).unwrap();
-    wal.sync().unwrap();
-    wal.release(LogIndex::new(201));
+    release_all(&mut wal);
     run_jobs(&mut wal);
     drop(wal);
     assert_eq!(scan(&disk).unwrap().last(), id(1, 201));

@@ -46,6 +46,14 @@ fn mark(snapshot: EntryId) -> LogAppend {
     LogAppend { snapshot: Some(snapshot), ..LogAppend::default() }
 }
 
+/// Marks a snapshot of all entries, and releases them.
+fn release_all(wal: &mut Wal) {
+    let snapshot = wal.last();
+    wal.append(&mark(snapshot)).unwrap();
+    wal.sync().unwrap();
+    wal.release(snapshot.index);
+}
+
 fn arc(disk: &SimulatedDisk) -> Arc<dyn Disk> {
     Arc::new(disk.clone())
 }
