@@ -17,7 +17,7 @@ use super::quorum::{VoteResult, is_quorum, tally};
 use super::{Lease, LogSpace, Message, Output, Raft, RaftConfig, RoleState};
 use crate::base::collections::SmallMap;
 use crate::base::model::entry::{EntryId, HardState};
-use crate::base::model::ids::{BootId, MemberId, Term, Timestamp};
+use crate::base::model::ids::{BootId, LogIndex, MemberId, Term, Timestamp};
 use crate::base::model::random::Random;
 
 /// The answers that a candidate has received in an election or a pre-vote. `true` means that the vote was
@@ -63,9 +63,10 @@ pub(super) struct ElectionTimer {
     /// True if a candidate with an older log has asked for this member's vote, and no leader was heard since.
     /// This member may then be the only one that can win, so it campaigns even if it is not a voter.
     is_needed: bool,
-    /// For this many more ticks the member does not campaign if its log is full, so that voters with space can
-    /// win first. Counts from the loss of the leader.
-    full_delay: u32,
+    /// Ticks since this member has led or heard any leader, or `u32::MAX` if it never has.
+    ticks_leaderless: u32,
+    /// The commit index at which this member last stepped down [to unblock the log](Raft::can_unblock_log).
+    pub(super) blocked_at: Option<LogIndex>,
 }
 
 impl ElectionTimer {
@@ -80,7 +81,8 @@ impl ElectionTimer {
             vote_delay: 0,
             has_backed_off: false,
             is_needed: false,
-            full_delay: 0,
+            ticks_leaderless: u32::MAX,
+            blocked_at: None,
         };
 
         // A lease that was granted before the restart may still be running. That is impossible in term 0,
@@ -153,7 +155,7 @@ impl ElectionTimer {
 
     fn note_any_leader(&mut self, config: &RaftConfig, random: &mut Random) {
         self.is_needed = false;
-        self.full_delay = config.store_ticks();
+        self.ticks_leaderless = 0;
         if self.is_disconnected {
             self.is_disconnected = false;
             self.restart(config, random);
@@ -161,9 +163,9 @@ impl ElectionTimer {
     }
 
     /// Prepares the timer for the time after this member has led.
-    pub(super) fn become_leader(&mut self, config: &RaftConfig) {
+    pub(super) fn become_leader(&mut self) {
         self.is_needed = false;
-        self.full_delay = config.store_ticks();
+        self.ticks_leaderless = 0;
     }
 
     /// Advances the timer by one tick. Returns whether it has expired.
@@ -171,7 +173,7 @@ impl ElectionTimer {
         self.elapsed = self.elapsed.saturating_add(1);
         self.ticks_since_leader = self.ticks_since_leader.saturating_add(1);
         self.vote_delay = self.vote_delay.saturating_sub(1);
-        self.full_delay = self.full_delay.saturating_sub(1);
+        self.ticks_leaderless = self.ticks_leaderless.saturating_add(1);
 
         let has_expired = self.elapsed >= self.timeout;
         if has_expired {
@@ -264,12 +266,18 @@ impl Raft {
         !self.is_stopped && self.counts_as_voter() && is_log_complete && is_disk_responsive
     }
 
-    /// Whether this member lets others campaign first, because its log is full. It does not wait for ever,
-    /// because deletes and reads need a leader.
+    /// Whether this member lets others campaign first. Voters with space come first, then those with a full log, and
+    /// last those whose entries have blocked the log. None waits for ever, because deletes and reads need a leader.
     fn defers_campaign(&self) -> bool {
+        let ElectionTimer { ticks_leaderless, blocked_at, .. } = self.election;
+        if blocked_at == Some(self.committed) && self.log.last().index > self.committed {
+            return ticks_leaderless.saturating_sub(self.config.store_ticks())
+                < 3 * self.config.election_ticks_max;
+        }
+
         self.space_of(self.id) == LogSpace::Full
             && !self.memberships.current().has_sole_voter(self.id)
-            && self.election.full_delay > 0
+            && ticks_leaderless < self.config.store_ticks()
     }
 
     /// Whether a candidate whose log ends with `last` is up to date enough to get this member's vote. Its log

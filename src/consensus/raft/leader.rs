@@ -39,7 +39,7 @@ impl Raft {
     /// earlier terms. The entry is a no-op, except in an empty log, where it records the membership.
     pub(super) fn become_leader(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         self.become_follower(self.hard_state.term, Some(self.id));
-        self.election.become_leader(&self.config);
+        self.election.become_leader();
         let last = self.log.last();
         let peers = self.memberships.current().members().filter(|&member| member != self.id);
         self.state = RoleState::Leader(Box::new(Leader {
@@ -131,7 +131,11 @@ impl Raft {
         }
 
         self.tick_stuck();
-        if !self.has_active_quorum() || self.must_give_up() {
+        if !self.has_active_quorum() || self.is_replacement_overdue() {
+            return self.step_down_and_truncate(outputs);
+        }
+        if self.can_unblock_log() {
+            self.election.blocked_at = Some(self.committed);
             return self.step_down_and_truncate(outputs);
         }
 
@@ -172,14 +176,18 @@ impl Raft {
     /// the copy here.
     fn step_down_and_truncate(&mut self, outputs: &mut Vec<Output>) {
         let RoleState::Leader(leader) = &self.state else { return };
-        let known = leader.peers.values().map(|peer| peer.matched).max().unwrap_or_default();
-        let from = known.max(self.committed).next().max(leader.first);
+        let from = self.first_to_truncate(leader);
         self.step_down();
         if from <= self.log.last().index {
             self.log.truncate(from);
             self.memberships.truncate(from);
             self.persist(LogAppend { truncate_from: Some(from), ..LogAppend::default() }, outputs);
         }
+    }
+
+    pub(super) fn first_to_truncate(&self, leader: &Leader) -> LogIndex {
+        let known = leader.peers.values().map(|peer| peer.matched).max().unwrap_or_default();
+        known.max(self.committed).next().max(leader.first)
     }
 
     /// Becomes a follower in the same term.

@@ -136,19 +136,28 @@ impl Raft {
         leader.ticks_replaceable = count(leader.ticks_replaceable, is_replaceable);
     }
 
-    /// Whether this stuck leader has to step down by itself.
-    pub(super) fn must_give_up(&self) -> bool {
+    /// Whether this unfit leader has to step down by itself. Voters before 0.6 wait for it to go, and so do fit
+    /// voters that reach only the leader.
+    pub(super) fn is_replacement_overdue(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
+        leader.ticks_replaceable > 2 * self.config.election_ticks_max
+    }
 
-        // Voters before 0.6 wait for the leader to go. So do fit voters that reach only the leader.
-        let is_not_replaced = leader.ticks_replaceable > 2 * self.config.election_ticks_max;
+    /// Whether entries that the followers cannot store block all deletes, and stepping down can remove them.
+    ///
+    /// Either this leader truncates them, or the followers that lack them elect one of their own, who overwrites them.
+    /// A member tries that only once, because each election takes some of the followers' last space.
+    pub(super) fn can_unblock_log(&self) -> bool {
+        let RoleState::Leader(leader) = &self.state else { return false };
+        let has_tried = self.election.blocked_at == Some(self.committed);
+        if has_tried || !self.is_commit_overdue() || !self.lacks_space_quorum() {
+            return false;
+        }
 
-        // The followers' logs became full while entries were on their way. Those block all deletes, until stepping
-        // down truncates them. It would keep entries that a follower has, and those of earlier terms.
-        let has_blocked_log = self.is_commit_overdue()
-            && self.lacks_space_quorum()
-            && self.has_committed_in_term()
-            && leader.peers.values().all(|peer| peer.matched <= self.committed);
-        is_not_replaced || has_blocked_log
+        let kept = self.first_to_truncate(leader).previous();
+        let lacks_entries = |member| {
+            leader.peers.get(&member).is_some_and(|peer| peer.is_active(&self.config) && peer.matched < kept)
+        };
+        kept == self.committed || is_quorum(self.memberships.current(), lacks_entries)
     }
 }

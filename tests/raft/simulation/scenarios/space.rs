@@ -11,8 +11,9 @@ use crate::simulation::world::options::Limits;
 use crate::simulation::world::truth::Mark;
 use crate::simulation::world::workload::{delete, filler, put};
 
-/// Number of ticks within which a delete has to succeed.
-const DELETE_TICKS_MAX: u64 = 1_000;
+/// Number of ticks within which a delete has to succeed. It may have to wait 5 s for each of two blocked leaders, and
+/// as long for a full member to campaign.
+const DELETE_TICKS_MAX: u64 = 2_000;
 
 const TREE_BYTES: usize = 40_000;
 
@@ -85,7 +86,10 @@ impl World {
                 self.machines[leader].is_off = false;
             }
             let at = *self.random.pick(serving);
-            self.fill(at, bytes);
+            if !self.fill(at, bytes) && self.random.one_in(2) {
+                // After a restart, the leader may no longer truncate a write that its followers could not store.
+                self.carry_out(Action::Crash, self.leader().as_slice());
+            }
         }
     }
 
@@ -95,7 +99,7 @@ impl World {
         while !self.submit_and_wait(at, delete("/filler")) {
             // A follower that could not store a large write cannot answer its callers either.
             at = self.leader().unwrap_or(at);
-            if self.awake(at).and_then(|process| process.replica(has_minority_kept_entries)) == Some(true) {
+            if self.awake(at).and_then(|process| process.replica(are_voters_split)) == Some(true) {
                 return false;
             }
             assert!(
@@ -121,9 +125,11 @@ impl World {
     }
 }
 
-/// Whether a leader can neither commit some entries nor truncate them, because a follower has stored them.
-fn has_minority_kept_entries(leader: &Replica) -> bool {
+/// Whether exactly half of the voters have some entry, so that no majority can commit it, and none can overwrite it.
+fn are_voters_split(leader: &Replica) -> bool {
     let raft = leader.raft();
-    let is_ahead = |member| member != raft.id() && raft.matched(member) > Some(raft.committed());
-    raft.is_commit_overdue() && raft.membership().members().any(is_ahead)
+    let stored_by = |voter| if voter == raft.id() { Some(raft.durable()) } else { raft.matched(voter) };
+    let mut stored: Vec<_> = raft.membership().voters.iter().copied().map(stored_by).collect();
+    stored.sort();
+    raft.is_commit_overdue() && stored[(stored.len() - 1) / 2] < stored[stored.len() / 2]
 }
