@@ -65,7 +65,7 @@ pub(super) struct ElectionTimer {
     is_needed: bool,
     /// Ticks since this member has led or heard any leader, or `u32::MAX` if it never has.
     ticks_leaderless: u32,
-    /// The commit index at which this member last stepped down [to unblock the log](Raft::can_unblock_log).
+    /// The commit index at which this member last stepped down so that others overwrite its entries.
     pub(super) blocked_at: Option<LogIndex>,
 }
 
@@ -270,7 +270,7 @@ impl Raft {
     /// last those whose entries have blocked the log. None waits for ever, because deletes and reads need a leader.
     fn defers_campaign(&self) -> bool {
         let ElectionTimer { ticks_leaderless, blocked_at, .. } = self.election;
-        if blocked_at == Some(self.committed) && self.log.last().index > self.committed {
+        if blocked_at == Some(self.committed) {
             return ticks_leaderless.saturating_sub(self.config.store_ticks())
                 < 3 * self.config.election_ticks_max;
         }

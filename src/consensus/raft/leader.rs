@@ -135,7 +135,9 @@ impl Raft {
             return self.step_down_and_truncate(outputs);
         }
         if self.can_unblock_log() {
-            self.election.blocked_at = Some(self.committed);
+            if !self.has_committed_in_term() {
+                self.election.blocked_at = Some(self.committed);
+            }
             return self.step_down_and_truncate(outputs);
         }
 
@@ -176,18 +178,14 @@ impl Raft {
     /// the copy here.
     fn step_down_and_truncate(&mut self, outputs: &mut Vec<Output>) {
         let RoleState::Leader(leader) = &self.state else { return };
-        let from = self.first_to_truncate(leader);
+        let known = leader.peers.values().map(|peer| peer.matched).max().unwrap_or_default();
+        let from = known.max(self.committed).next().max(leader.first);
         self.step_down();
         if from <= self.log.last().index {
             self.log.truncate(from);
             self.memberships.truncate(from);
             self.persist(LogAppend { truncate_from: Some(from), ..LogAppend::default() }, outputs);
         }
-    }
-
-    pub(super) fn first_to_truncate(&self, leader: &Leader) -> LogIndex {
-        let known = leader.peers.values().map(|peer| peer.matched).max().unwrap_or_default();
-        known.max(self.committed).next().max(leader.first)
     }
 
     /// Becomes a follower in the same term.

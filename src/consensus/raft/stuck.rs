@@ -12,6 +12,7 @@
 //! Members learn of each other's state from the owner, which attaches a report to each message.
 
 use super::leader::Leader;
+use super::progress::Progress;
 use super::quorum::is_quorum;
 use super::{LogSpace, Raft, RoleState};
 use crate::base::model::ids::MemberId;
@@ -144,20 +145,23 @@ impl Raft {
     }
 
     /// Whether entries that the followers cannot store block all deletes, and stepping down can remove them.
-    ///
-    /// Either this leader truncates them, or the followers that lack them elect one of their own, who overwrites them.
-    /// A member tries that only once, because each election takes some of the followers' last space.
     pub(super) fn can_unblock_log(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
-        let has_tried = self.election.blocked_at == Some(self.committed);
-        if has_tried || !self.is_commit_overdue() || !self.lacks_space_quorum() {
+        if !self.is_commit_overdue() || !self.lacks_space_quorum() {
             return false;
         }
+        if self.has_committed_in_term() {
+            // It can truncate them, unless a follower has one. Then it stays, because a successor could serve no reads.
+            return leader.peers.values().all(|peer| peer.matched <= self.committed);
+        }
 
-        let kept = self.first_to_truncate(leader).previous();
-        let lacks_entries = |member| {
-            leader.peers.get(&member).is_some_and(|peer| peer.is_active(&self.config) && peer.matched < kept)
-        };
-        kept == self.committed || is_quorum(self.memberships.current(), lacks_entries)
+        // It must keep entries of earlier terms, but the followers that lack them can elect a leader that overwrites
+        // them. It tries that only once, because each election takes some of their last space.
+        let inherited = leader.first.previous();
+        let lacks_entry = |peer: &Progress| peer.is_active(&self.config) && peer.matched < inherited;
+        let (_, membership) = self.memberships.as_of(self.committed);
+        inherited > self.committed
+            && self.election.blocked_at != Some(self.committed)
+            && is_quorum(membership, |member| leader.peers.get(&member).is_some_and(lacks_entry))
     }
 }

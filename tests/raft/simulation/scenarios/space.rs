@@ -99,7 +99,7 @@ impl World {
         while !self.submit_and_wait(at, delete("/filler")) {
             // A follower that could not store a large write cannot answer its callers either.
             at = self.leader().unwrap_or(at);
-            if self.awake(at).and_then(|process| process.replica(are_voters_split)) == Some(true) {
+            if self.awake(at).and_then(|process| process.replica(has_minority_kept_entries)) == Some(true) {
                 return false;
             }
             assert!(
@@ -125,11 +125,9 @@ impl World {
     }
 }
 
-/// Whether exactly half of the voters have some entry, so that no majority can commit it, and none can overwrite it.
-fn are_voters_split(leader: &Replica) -> bool {
+/// Whether a leader can neither commit some entries nor truncate them, because a follower has stored them.
+fn has_minority_kept_entries(leader: &Replica) -> bool {
     let raft = leader.raft();
-    let stored_by = |voter| if voter == raft.id() { Some(raft.durable()) } else { raft.matched(voter) };
-    let mut stored: Vec<_> = raft.membership().voters.iter().copied().map(stored_by).collect();
-    stored.sort();
-    raft.is_commit_overdue() && stored[(stored.len() - 1) / 2] < stored[stored.len() / 2]
+    let is_ahead = |member| member != raft.id() && raft.matched(member) > Some(raft.committed());
+    raft.is_commit_overdue() && raft.membership().members().any(is_ahead)
 }
