@@ -23,8 +23,7 @@ pub(super) struct ClockReading {
     pub(super) log_time: Timestamp,
 }
 
-/// A connection's own estimate of the cluster's clock (log time). Unlike the member's estimate, it never
-/// moves backwards.
+/// A connection's own estimate of log time, which never moves backwards.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionClock {
     /// The log time at which the connection began. Each clock reading gives an estimate of that moment, and
@@ -40,19 +39,21 @@ impl ConnectionClock {
         self.began = self.began.max(Timestamp::new(began_ms));
     }
 
-    /// Returns the time until the `deadline` of a mirror's request, or zero if it has passed.
+    /// Returns the time until the `deadline` of a mirror's request by this clock, or zero if it has passed.
     ///
-    /// The deadline refers to the cluster's clock. The member's estimate of that clock, `reading.log_time`,
-    /// can jump backwards, so this uses the connection's own estimate, which only moves forwards.
-    ///
-    /// Returns `None` if the two differ so much that the request gets less than half of the time that the
-    /// member's estimate would give it. The caller must then close the connection, because if the member is
-    /// right, every later request would be cut short too.
-    pub(super) fn time_left(&mut self, deadline: Timestamp, reading: ClockReading) -> Option<Duration> {
+    /// Returns `None` if the member's estimate, `reading.log_time`, lags behind by more than that time, and
+    /// by more than `tolerance`. The caller must then close the connection, because if the member is right,
+    /// every later request would be cut short too.
+    pub(super) fn time_left(
+        &mut self,
+        deadline: Timestamp,
+        reading: ClockReading,
+        tolerance: Duration,
+    ) -> Option<Duration> {
         self.observe(reading);
-        let left = deadline.since(self.began.after(reading.running));
-        let left_by_log_time = deadline.since(reading.log_time);
-        if left < left_by_log_time / 2 {
+        let now = self.began.after(reading.running);
+        let left = deadline.since(now);
+        if now.since(reading.log_time) > left.max(tolerance) {
             return None;
         }
         Some(left.min(TIME_LEFT_MAX))
@@ -73,10 +74,11 @@ mod tests {
     fn old_heartbeats_give_a_request_no_new_time() {
         let mut deadlines = ConnectionClock::default();
         deadlines.observe(reading(0, 50_000));
-        let mut left =
-            |reading| deadlines.time_left(Timestamp::new(55_000), reading).map(|left| left.as_millis());
+        let (deadline, tolerance) = (Timestamp::new(55_000), Duration::from_secs(1));
+        let mut left = |reading| Some(deadlines.time_left(deadline, reading, tolerance)?.as_millis());
         assert_eq!(left(reading(1_000, 51_000)), Some(4_000));
         assert_eq!(left(reading(1_000, 50_900)), Some(4_000));
+        assert_eq!(left(reading(5_000, 54_999)), Some(0), "a late request is no jump of the clock");
         assert_eq!(left(reading(60_000, 51_000)), None);
         assert_eq!(left(reading(60_000, 110_000)), Some(0));
     }
@@ -96,7 +98,7 @@ mod tests {
             deadlines.observe(reading(running, steps[0].1));
             for &(pause, log_time) in &steps[1..] {
                 running += pause;
-                let left = deadlines.time_left(deadline, reading(running, log_time)).unwrap_or_default();
+                let left = deadlines.time_left(deadline, reading(running, log_time), Duration::MAX).unwrap();
                 prop_assert!(left <= Duration::from_millis(end.saturating_sub(running)));
                 prop_assert!(left <= deadline.since(Timestamp::new(log_time)));
             }

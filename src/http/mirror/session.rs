@@ -304,8 +304,9 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         // Read the engine's clock first. If the process is paused between the two readings, the deadline then
         // moves earlier and never later.
         let deadline_after = self.context.store().deadline_from_now();
-        let reading = self.read_clocks();
-        let Some(left) = self.deadlines.time_left(deadline, reading) else {
+        // The clocks always differ a little. This tolerates at most half of the mirror's `request_timeout`.
+        let tolerance = Duration::from_millis(self.hello.timeout_ms);
+        let Some(left) = self.deadlines.time_left(deadline, self.read_clocks(), tolerance) else {
             // The member's log time has jumped far back. A new connection starts with a new clock.
             self.start_draining(None);
             return;
