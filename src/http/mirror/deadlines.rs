@@ -77,7 +77,7 @@ mod tests {
         let (deadline, tolerance) = (Timestamp::new(55_000), Duration::from_secs(1));
         let mut left = |reading| Some(deadlines.time_left(deadline, reading, tolerance)?.as_millis());
         assert_eq!(left(reading(1_000, 51_000)), Some(4_000));
-        assert_eq!(left(reading(1_000, 50_900)), Some(4_000));
+        assert_eq!(left(reading(1_000, 49_000)), Some(4_000));
         assert_eq!(left(reading(5_000, 54_999)), Some(0), "a late request is no jump of the clock");
         assert_eq!(left(reading(60_000, 51_000)), None);
         assert_eq!(left(reading(60_000, 110_000)), Some(0));

@@ -66,9 +66,9 @@ pub struct Hello {
     /// If an earlier connection broke while writes were unanswered, this asks the member to make the cluster
     /// reject those writes, so that they cannot be applied after newer ones.
     pub fence: Option<Fence>,
-    /// How long the member may wait, in milliseconds, for the two things that it does before it responds:
-    /// making a linearizable read, and making the cluster reject the unanswered writes of an earlier
-    /// connection, if `fence` asks for that.
+    /// How long the member may wait before it responds: for a linearizable read, and for the cluster to
+    /// accept `fence`. The member also keeps the connection while its log time lags by no more than this,
+    /// which shortens each request. So it must be at most half of the mirror's `request_timeout`.
     pub timeout_ms: u64,
 }
 
