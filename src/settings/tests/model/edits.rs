@@ -173,7 +173,9 @@ impl World<'_> {
         let verdict = judge::verdicts_with(&self.store, &dir(), None, index, |_| self.fleet(None)).pop();
         self.note(format!("{verdict:?}"));
         let Some(verdict) = verdict else {
-            assert!(self.floor <= Some(0), "there is no verdict, although replicas have used the directory");
+            let has_reports = self.replicas.iter().any(|replica| replica.committed.is_some());
+            let is_used = self.floor > Some(0) && (has_reports || self.remembers_mirrors);
+            assert!(!is_used, "there is no verdict, although replicas have used the directory");
             return;
         };
         self.check_verdict(&verdict, index);

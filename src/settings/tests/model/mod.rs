@@ -90,6 +90,8 @@ fn rare_deletions_keep_the_invariants() {
     for seed in [1_250_404, 1_251_067, 1_252_010, 1_260_457, 1_260_625, 1_320_260, 1_332_741, 1_341_333] {
         run_seed(seed, &programs);
     }
+    // Here, the only mirror runs while the directory is deleted, so the next edit needs no verdict.
+    run_seed(179_870_161_900_637, &programs);
 }
 
 /// In this seed, a mirror starts from a member's record, and later needs its cache to start without a member.

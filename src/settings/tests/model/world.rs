@@ -43,6 +43,8 @@ pub(super) struct World<'a> {
     pub(super) states: Vec<(Index, Node)>,
     /// The newest settings that any replica has published as applied, as a position in `states`.
     pub(super) floor: Option<usize>,
+    /// Whether the store must know that mirrors have used the directory, even after all have stopped.
+    pub(super) remembers_mirrors: bool,
     pub(super) replicas: Vec<Replica>,
     servers: Vec<Server>,
     last_mark: Option<Index>,
@@ -87,7 +89,7 @@ impl Process {
 struct Server {
     tally: Tally,
     /// The newest settings that a mirror has told this server it applied, as a position in `World::states`.
-    /// It is kept even if that mirror disconnects.
+    /// It is kept until the next write, even if that mirror disconnects.
     newest_applied: Option<usize>,
     now: Duration,
 }
@@ -119,6 +121,7 @@ impl<'a> World<'a> {
             has_edit_log,
             states: vec![(Index::default(), directory::empty(&dir()))],
             floor: None,
+            remembers_mirrors: false,
             replicas: (0..REPLICAS).map(replica).collect(),
             servers: (0..SERVERS).map(|_| Server::default()).collect(),
             last_mark: None,
@@ -238,7 +241,13 @@ impl<'a> World<'a> {
             .submit(&self.store, &dir(), MemberId::new(number as u64))
             .wait()
             .record_in(&mut server.tally, server.now);
-        self.floor = self.floor.max(server.newest_applied);
+        let applied = server.newest_applied.take();
+        self.floor = self.floor.max(applied);
+        if applied > Some(0) {
+            // Once the edits have dropped its deletion, a directory is like one that has never existed.
+            self.remembers_mirrors |=
+                !directory::is_missing(&self.content()) || self.is_in_history(self.current_state() - 1);
+        }
         self.note(format!("server {number} has written"));
 
         let has_space = copies::list(&self.store.view(), &dir()).len() < 3;
