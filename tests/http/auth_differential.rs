@@ -8,11 +8,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use crate::etcd::Etcd;
-use crate::harness;
+use crate::harness::{self, basic};
 use crate::support::Random;
 use crate::support::http_client::{Client, Reply};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use spinney::Store;
 
 /// Default number of requests, and default seed. Each request with a password takes long, because etcd hashes
@@ -160,11 +158,6 @@ fn role(random: &mut Random, name: &str) -> Vec<u8> {
         }
     }
     object(random, &fields)
-}
-
-/// Returns the `Authorization` header for credentials in the form `name:password`.
-fn basic(credentials: &str) -> String {
-    format!("Basic {}", STANDARD.encode(credentials))
 }
 
 /// Returns a random `Authorization` header. Most have the user `root`, whose password is `p` or `q`.

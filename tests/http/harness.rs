@@ -2,6 +2,8 @@
 
 use std::net::{SocketAddr, TcpListener};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use spinney::Store;
 use spinney::http::{Cors, Running, Server};
@@ -18,6 +20,11 @@ pub(crate) fn start(server: Server) -> (Running, SocketAddr) {
     let running = server.listen(listener).start().unwrap();
     let address = running.addresses()[0];
     (running, address)
+}
+
+/// Returns the `Authorization` header for `name:password`.
+pub(crate) fn basic(credentials: &str) -> String {
+    format!("Basic {}", STANDARD.encode(credentials))
 }
 
 /// Sends a request with `user` as its `Authorization` header. Returns the status and the body of the response.

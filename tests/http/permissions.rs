@@ -2,20 +2,13 @@
 
 use std::net::SocketAddr;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use spinney::Store;
 use spinney::http::Running;
 
-use crate::harness::{call_as, serve};
+use crate::harness::{basic, call_as, serve};
 
 const UNAUTHORIZED: u16 = 401;
-
-/// Returns the `Authorization` header for `name:password`.
-fn basic(credentials: &str) -> String {
-    format!("Basic {}", STANDARD.encode(credentials))
-}
 
 /// Server with the users `root` and `amy`. Amy may read and write `/app/*` and the directory `/exact` itself, and
 /// read `/public/*`. Guests may read `/public/*`.

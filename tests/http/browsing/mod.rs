@@ -13,13 +13,11 @@ mod search;
 
 use std::net::SocketAddr;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use spinney::Store;
 use spinney::http::{Cors, Running, Server};
 
-use crate::harness::{call_as, start};
+use crate::harness::{basic, call_as, start};
 use crate::support::http_client::Client;
 
 /// A server with the page, and the user who sends the requests.
@@ -97,10 +95,6 @@ impl Iterator for Stream {
     fn next(&mut self) -> Option<Value> {
         self.0.chunk().unwrap().map(|line| serde_json::from_slice(&line).unwrap())
     }
-}
-
-fn basic(credentials: &str) -> String {
-    format!("Basic {}", STANDARD.encode(credentials))
 }
 
 /// Returns the keys in a list of nodes.
