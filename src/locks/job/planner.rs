@@ -149,7 +149,11 @@ impl Planner {
 
     /// Takes the outcome of the last action, and returns the next action. `running` is the time since this
     /// replica has started the job, by its monotonic clock.
-    pub fn step(&mut self, event: JobEvent, running: Duration) -> JobAction {
+    pub fn step(&mut self, mut event: JobEvent, running: Duration) -> JobAction {
+        if let JobEvent::Read(reading) = &mut event {
+            self.observe(reading);
+        }
+
         match (mem::replace(&mut self.phase, JobPhase::Idle), event) {
             (JobPhase::Acquiring, JobEvent::Succeeded) => self.enter(JobPhase::Rechecking, JobAction::Read),
 
@@ -181,6 +185,19 @@ impl Planner {
         }
     }
 
+    /// Remembers the record of `reading`, or removes it from `reading` if it lies too far in the future.
+    fn observe(&mut self, reading: &mut JobReading) {
+        // A restore rolls back the results of the job, so what this replica remembers is no longer true.
+        if reading.cluster != self.cluster {
+            self.cluster = reading.cluster;
+            self.remembered = None;
+        }
+
+        let is_plausible = |done: &Timestamp| done.since(reading.now) <= RECORD_LEAD_MAX;
+        reading.done = reading.done.filter(is_plausible);
+        self.remembered = reading.done.or(self.remembered.filter(is_plausible));
+    }
+
     fn enter(&mut self, phase: JobPhase, action: JobAction) -> JobAction {
         self.phase = phase;
         action
@@ -189,22 +206,13 @@ impl Planner {
     /// Decides whether the current period has to be run. Earlier periods are never considered, so missed
     /// ones do not pile up.
     fn decide(&mut self, reading: JobReading, holds_lock: bool, running: Duration) -> JobAction {
-        let JobReading { done, now, cluster } = reading;
+        let JobReading { done, now, .. } = reading;
         let started = earlier_by(now, running);
         let length = self.schedule.period_length();
 
-        // A restore rolls back the results of the job, so what this replica remembers is no longer true.
-        if cluster != self.cluster {
-            self.cluster = cluster;
-            self.remembered = None;
-        }
-
-        let is_plausible = |done: &Timestamp| done.since(now) <= RECORD_LEAD_MAX;
-        let Some(done) = done.filter(is_plausible) else {
-            let remembered = self.remembered.filter(is_plausible);
-            return JobAction::Repair(remembered.unwrap_or(self.first_record(started)));
+        let Some(done) = done else {
+            return JobAction::Repair(self.remembered.unwrap_or(self.first_record(started)));
         };
-        self.remembered = Some(done);
 
         if self.span == JobSpan::OnePeriod {
             let intended = self.schedule.period_at(started.after(EARLY_START_MAX.min(length / 2)));
@@ -257,7 +265,7 @@ impl Planner {
     }
 
     fn complete(&mut self, period: Timestamp) -> JobAction {
-        self.remembered = Some(period);
+        self.remembered = self.remembered.max(Some(period));
         self.backoff = None;
         match self.span {
             JobSpan::Forever => JobAction::Read,

@@ -96,6 +96,25 @@ fn a_replica_forgets_the_record_when_a_backup_is_restored() {
 }
 
 #[test]
+fn the_read_after_a_failed_commit_is_judged_like_any_other() {
+    let (previous, period, next) = (at(10, 4), at(10, 5), at(10, 6));
+    for (cluster, record, action, remembered) in [
+        (1, at(99, 0), JobAction::ReportUnrecorded, previous),
+        (1, next, JobAction::Read, next),
+        (2, period, JobAction::Read, period),
+    ] {
+        let mut replica = TimedPlanner::start("every 1h", JobSpan::Forever, period);
+        assert_eq!(replica.runs(period, previous), Some(period));
+        assert_eq!(replica.step(period, JobEvent::Succeeded), JobAction::Commit(period));
+        replica.step(period, JobEvent::Failed);
+
+        replica.cluster = ClusterId::new(cluster);
+        assert_eq!(replica.read(next, Some(record)), action);
+        assert_eq!(replica.read(next, None), JobAction::Repair(remembered));
+    }
+}
+
+#[test]
 fn hosts_whose_cron_is_early_or_late_mean_the_same_period() {
     let border = at(10, 2);
     let early = Timestamp::new(border.get() - 20_000);
