@@ -58,8 +58,8 @@ struct JobReplica {
     ready_at: u64,
     token: Option<u64>,
     last_read: Option<Timestamp>,
-    /// The last valid record that this replica has read or written.
-    known: Option<Timestamp>,
+    /// The last valid record that this replica has read or written, and the cluster that had it.
+    known: (Option<Timestamp>, u128),
     paused_until: u64,
     cut_off_until: u64,
     /// The error of its estimate of the cluster's time, plus `SKEW_MAX`.
@@ -94,7 +94,7 @@ impl JobWorld {
             ready_at: self.now,
             token: None,
             last_read: None,
-            known: None,
+            known: (None, self.cluster),
             paused_until: 0,
             cut_off_until: 0,
             skew: self.random.below(2 * SKEW_MAX),
@@ -240,7 +240,7 @@ impl JobWorld {
             JobAction::Read => {
                 replica.last_read = self.record;
                 if self.record.is_some_and(|done| done.get() < self.now + PERIOD) {
-                    replica.known = self.record;
+                    replica.known = (self.record, self.cluster);
                 }
                 let now = Timestamp::new(self.now + replica.skew - SKEW_MAX);
                 JobEvent::Read(JobReading { done: self.record, now, cluster: ClusterId::new(self.cluster) })
@@ -248,8 +248,8 @@ impl JobWorld {
             JobAction::Repair(period) => {
                 if self.record == replica.last_read {
                     self.record = Some(period);
-                    // A replica cannot restore a record that it has never seen.
-                    if replica.known != self.completed.last().copied() {
+                    // A replica cannot repair a record that it has not seen since the last restore.
+                    if replica.known != (self.completed.last().copied(), self.cluster) {
                         self.roll_back(period);
                     }
                 }
@@ -287,7 +287,7 @@ impl JobWorld {
         if !self.commit(token, period) {
             return JobEvent::Failed;
         }
-        replica.known = Some(period);
+        replica.known = (Some(period), self.cluster);
         JobEvent::Succeeded
     }
 
