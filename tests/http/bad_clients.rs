@@ -5,7 +5,7 @@ use std::io::Write;
 use std::net::{Shutdown, SocketAddr};
 use std::time::Duration;
 
-use crate::harness;
+use crate::harness::{self, open_watch};
 use crate::support::http_client::Client;
 use crate::support::{NEW_STORE_INDEX, wait_until};
 use spinney::Store;
@@ -35,14 +35,6 @@ fn assert_serves(address: SocketAddr) {
 
 fn watchers(store: &Store) -> usize {
     store.status().watches.watchers
-}
-
-/// Starts a watch.
-fn open_watch(address: SocketAddr, target: &str) -> Client {
-    let mut client = Client::new(address).unwrap();
-    client.send("GET", target, &[], None).unwrap();
-    assert_eq!(client.head().unwrap().status, 200);
-    client
 }
 
 #[test]

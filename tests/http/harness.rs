@@ -22,6 +22,14 @@ pub(crate) fn start(server: Server) -> (Running, SocketAddr) {
     (running, address)
 }
 
+/// Starts a watch.
+pub(crate) fn open_watch(address: SocketAddr, target: &str) -> Client {
+    let mut client = Client::new(address).unwrap();
+    client.send("GET", target, &[], None).unwrap();
+    assert_eq!(client.head().unwrap().status, 200);
+    client
+}
+
 /// Returns the `Authorization` header for `name:password`.
 pub(crate) fn basic(credentials: &str) -> String {
     format!("Basic {}", STANDARD.encode(credentials))

@@ -1,19 +1,9 @@
 //! Watches over HTTP: behaviour that differs from etcd's, or that the recorded cases do not cover.
 
-use std::net::SocketAddr;
-
-use crate::harness;
+use crate::harness::{self, open_watch};
 use crate::support::http_client::Client;
 use crate::support::quick_and_long;
 use spinney::Store;
-
-/// Starts a watch.
-fn open(address: SocketAddr, target: &str) -> Client {
-    let mut client = Client::new(address).unwrap();
-    client.send("GET", target, &[], None).unwrap();
-    assert_eq!(client.head().unwrap().status, 200);
-    client
-}
 
 /// Returns the index of the next event, which is one chunk of the body.
 fn next_index(client: &mut Client) -> u64 {
@@ -38,7 +28,7 @@ fn a_stream_with_an_old_index_sends_the_history_then_new_events() {
         store.set("/a", n).unwrap();
         store.set("/b", n).unwrap();
     }
-    let mut stream = open(address, "/v2/keys/a?wait=true&stream=true&waitIndex=44");
+    let mut stream = open_watch(address, "/v2/keys/a?wait=true&stream=true&waitIndex=44");
     for expected in (44..103).step_by(2) {
         assert_eq!(next_index(&mut stream), expected);
     }
@@ -64,7 +54,7 @@ fn a_gap_in_the_history_is_an_error() {
     assert_eq!(reply.text(), expected);
 
     // The client reads nothing until there are more events than the socket buffers and the history can hold.
-    let mut stream = open(address, "/v2/keys/a?wait=true&stream=true");
+    let mut stream = open_watch(address, "/v2/keys/a?wait=true&stream=true");
     let value = "x".repeat(100 << 10);
     for _ in 0..400 {
         store.set("/a", &value).unwrap();
@@ -86,7 +76,7 @@ fn waiting_clients_need_no_threads_and_get_only_events_of_their_key(clients_max:
     let waiting = clients_max.min(descriptors_max().saturating_sub(200) / 2);
     let threads_before = crate::support::thread_count();
     let mut clients: Vec<Client> =
-        (0..waiting).map(|n| open(address, &format!("/v2/keys/k{}?wait=true", n % 100))).collect();
+        (0..waiting).map(|n| open_watch(address, &format!("/v2/keys/k{}?wait=true", n % 100))).collect();
     assert_eq!(store.status().watches.watchers, waiting);
     let threads = crate::support::thread_count();
     assert!(threads <= threads_before + 4, "threads: {threads_before}, then {threads}");
@@ -109,7 +99,7 @@ fn clients_cannot_access_the_reserved_directory() {
     let store = Store::in_memory();
     let (_running, address) = harness::serve(&store);
     let mut client = Client::new(address).unwrap();
-    let mut watch = open(address, "/v2/keys/?wait=true&recursive=true&stream=true");
+    let mut watch = open_watch(address, "/v2/keys/?wait=true&recursive=true&stream=true");
     let user = client.send("PUT", "/v2/auth/users/u", &[], Some(br#"{"user":"u","password":"p"}"#));
     user.and_then(|()| client.reply("PUT")).unwrap();
     assert!(store.get("/_spinney/auth/users/u").is_ok());
@@ -132,6 +122,6 @@ fn clients_cannot_access_the_reserved_directory() {
     let written = store.set("/visible", "1").unwrap().index().get();
     assert_eq!(next_index(&mut watch), written, "a watch of the root gets no events of hidden keys");
     // As in etcd, a search of the history finds hidden keys. It does not find the reserved directory.
-    let mut past = open(address, "/v2/keys/?wait=true&recursive=true&waitIndex=1");
+    let mut past = open_watch(address, "/v2/keys/?wait=true&recursive=true&waitIndex=1");
     assert_eq!(next_index(&mut past), written - 1);
 }

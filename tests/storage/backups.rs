@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::support::{directory_on_disk, retry_while_locked};
+use crate::support::{backup_of, directory_on_disk, retry_while_locked};
 use spinney::Store;
 
 #[test]
@@ -34,16 +34,14 @@ fn a_restore_keeps_the_remaining_ttls() {
 #[test]
 fn each_restore_has_indexes_that_no_client_has_seen() {
     let (directory, store) = (directory_on_disk(), Store::in_memory());
-    let backup_of = |store: &Store| {
+    let later_backup = |store: &Store| {
         // The clock gives a new index each millisecond.
         sleep(Duration::from_millis(2));
-        let mut backup = Vec::new();
-        store.backup(&mut backup).unwrap();
-        backup
+        backup_of(store)
     };
-    let mut backups = vec![backup_of(&store)];
+    let mut backups = vec![later_backup(&store)];
     let mut seen = store.set("/day", "tuesday").unwrap().index();
-    backups.push(backup_of(&store));
+    backups.push(later_backup(&store));
     // The newer backup, the older one, the same again, one of a restored store, and the oldest.
     for (attempt, chosen) in [1, 0, 0, 2, 0].into_iter().enumerate() {
         let path = directory.path().join(attempt.to_string());
@@ -51,6 +49,6 @@ fn each_restore_has_indexes_that_no_client_has_seen() {
         assert!(restored.index > seen && restored.index.get() < 1 << 53, "{restored:?} after {seen}");
         let store = retry_while_locked(|| Store::open(&path)).unwrap();
         seen = store.set("/attempt", attempt).unwrap().index();
-        backups.push(backup_of(&store));
+        backups.push(later_backup(&store));
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::support::small_file_system::SmallFileSystem;
 use crate::support::{
-    SMALL_SEGMENT_BYTES, directory_bytes, directory_on_disk, in_own_process, quick_and_long,
+    SMALL_SEGMENT_BYTES, backup_of, directory_bytes, directory_on_disk, in_own_process, quick_and_long,
     retry_while_locked, run_seeds_in_parallel, small_builder, store_threads, wait_until,
 };
 use spinney::internals::open_on;
@@ -205,8 +205,7 @@ fn a_store_on_a_full_disk_can_be_read_and_backed_up(seeds: u64) {
         disk.set_capacity(Some(0));
         let store = open(&disk);
         assert_eq!((store.index(), store.list("/n").unwrap().len() as u64), (index, count));
-        let mut backup = Vec::new();
-        store.backup(&mut backup).unwrap();
+        let backup = backup_of(&store);
         // A snapshot that was complete before the power loss makes room for this write.
         if let Err(error) = store.set("/again", "1") {
             assert!(is_full(&error) && !store.status().problems.is_empty());

@@ -26,7 +26,7 @@ use spinney::internals::tree::{
 };
 use spinney::{Index, Key, LogIndex, MemberId, Store, Term, Timestamp};
 
-use crate::support::{directory, small_builder, wait_until};
+use crate::support::{backup_of, directory, small_builder, wait_until};
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -260,8 +260,7 @@ fn backups() {
     let store = Store::in_memory();
     store.set("/a", "1").unwrap();
     store.set("/a", "2").unwrap();
-    let mut backup = Vec::new();
-    store.backup(&mut backup).unwrap();
+    let backup = backup_of(&store);
     // The store's first command adds some changes.
     let times = [("/_spinney", 1), ("/a", 4), ("/a", 5)].map(|(key, index)| {
         let watch = store.watch(key).since(index).start().unwrap();
@@ -305,8 +304,7 @@ fn grace_periods() {
     let block = format!("{name} fdffffffffffffffff fdffffffffffffffff 00 01 15 {keys}");
     assert!(hex(&snapshot).contains(&block.replace(' ', "")), "{}", hex(&snapshot));
 
-    let mut backup = Vec::new();
-    store.backup(&mut backup).unwrap();
+    let backup = backup_of(&store);
     assert_eq!(backup[8], 3, "the number of the format");
     assert!(!hex(&backup).contains(&name));
 }

@@ -11,8 +11,8 @@ use std::thread;
 use std::time::Duration;
 
 use crate::support::{
-    NEW_STORE_INDEX, Random, SMALL_SEGMENT_BYTES, directory_bytes, directory_on_disk, in_own_process, now,
-    quick_and_long, retry_while_locked, small_builder, store_threads, wait_until,
+    NEW_STORE_INDEX, Random, SMALL_SEGMENT_BYTES, backup_of, directory_bytes, directory_on_disk,
+    in_own_process, now, quick_and_long, retry_while_locked, small_builder, store_threads, wait_until,
 };
 use spinney::{BackupInfo, Error, Event, RESTORE_INDEX_JUMP, Store, WalError};
 
@@ -341,12 +341,6 @@ fn verifying_changes_nothing() {
     assert!(content(directory.path()) == before);
     open(directory.path()).unwrap();
     assert!(!unfinished.exists(), "opening removes unfinished files");
-}
-
-fn backup_of(store: &Store) -> Vec<u8> {
-    let mut backup = Vec::new();
-    store.backup(&mut backup).unwrap();
-    backup
 }
 
 fn a_backup_is_consistent_during_writes(backups: usize) {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{SMALL_SEGMENT_BYTES, directory_on_disk, quick_and_long};
+use crate::support::{SMALL_SEGMENT_BYTES, backup_of, directory_on_disk, quick_and_long};
 use spinney::internals::BootId;
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Membership, Payload, ProposalId};
@@ -317,8 +317,7 @@ fn a_backup_is_restored_only_to_an_empty_directory() {
     let store = Store::open(directory.path()).unwrap();
     store.set("/a", "1").unwrap();
     store.snapshot().unwrap();
-    let mut backup = Vec::new();
-    store.backup(&mut backup).unwrap();
+    let backup = backup_of(&store);
     drop(store);
     assert!(matches!(Store::restore(&backup[..], directory.path()), Err(Error::Backup { .. })));
     // A directory with a snapshot but no log is not empty either.

@@ -12,7 +12,7 @@ use spinney::{Author, Error, RESTORE_INDEX_JUMP, Store};
 use crate::support::v3::{
     get, grant, open, put, put_with_lease, revision, revoke, run, try_run, txn_of, value_and_lease, write,
 };
-use crate::support::{directory, retry_while_locked, small_builder, wait_until};
+use crate::support::{backup_of, directory, retry_while_locked, small_builder, wait_until};
 
 /// Writes a key that moves, and one with the lease 1.
 fn fill(store: &Store) {
@@ -21,12 +21,6 @@ fn fill(store: &Store) {
     run(store, grant(1));
     write(store, put_with_lease("/a/lock", "me", 1));
     run(store, Action::Compact { revision: 2 });
-}
-
-fn backup_of(store: &Store) -> Vec<u8> {
-    let mut backup = Vec::new();
-    store.backup(&mut backup).unwrap();
-    backup
 }
 
 /// Returns the format version of the newest snapshot.

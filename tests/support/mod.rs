@@ -89,6 +89,12 @@ impl Random {
     }
 }
 
+pub(crate) fn backup_of(store: &Store) -> Vec<u8> {
+    let mut backup = Vec::new();
+    store.backup(&mut backup).unwrap();
+    backup
+}
+
 /// Returns a builder with sizes so small that the store fills a segment and takes a snapshot every few dozen writes.
 pub(crate) fn small_builder() -> Builder {
     with_small_sizes(Store::builder())

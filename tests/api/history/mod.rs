@@ -7,7 +7,7 @@ use std::time::Duration;
 use spinney::{Error, Index, NOTE_BYTES_MAX, Store};
 
 use crate::any_store_with;
-use crate::support::{directory, retry_while_locked, wait_until};
+use crate::support::{backup_of, directory, retry_while_locked, wait_until};
 
 const TTL: Duration = Duration::from_secs(900);
 
@@ -152,8 +152,7 @@ fn edits_survive_restarts_snapshots_backups_and_imports() {
     let store = open(data.path());
     check(&store);
 
-    let mut backup = Vec::new();
-    store.backup(&mut backup).unwrap();
+    let backup = backup_of(&store);
     Store::restore(&backup[..], restored.path()).unwrap();
     let store = open(restored.path());
     check(&store);
@@ -166,8 +165,7 @@ fn edits_survive_restarts_snapshots_backups_and_imports() {
 fn a_backup_has_the_name_of_a_store_without_a_cluster() {
     let (store, restored) = (Store::builder().member("old").open().unwrap(), directory());
     store.set("/a", 1).unwrap();
-    let mut backup = Vec::new();
-    store.backup(&mut backup).unwrap();
+    let backup = backup_of(&store);
     Store::restore(&backup[..], restored.path()).unwrap();
     let store = retry_while_locked(|| Store::builder().dir(restored.path()).member("new").open()).unwrap();
     store.set("/a", 2).unwrap();

@@ -14,7 +14,7 @@ use spinney::{Error, Event, Store};
 
 use super::{Member, PATIENCE, is_unknown, text, url, wait_for_problem, wait_for_text};
 use crate::support::proxy::Direction;
-use crate::support::{directory, retry_while_locked, small_builder, wait_until};
+use crate::support::{backup_of, directory, retry_while_locked, small_builder, wait_until};
 
 fn members_of(cluster: &Cluster) -> Vec<Member> {
     (0..3).map(|number| Member::of(&number.to_string(), cluster.store(number))).collect()
@@ -175,8 +175,7 @@ fn a_mirror_follows_a_restored_cluster_and_its_leases_end() {
     let mirror = member.mirror("/");
     let lock = mirror.lock("/lock").acquire().wait().unwrap();
     mirror.set("/a", "saved").unwrap();
-    let mut backup = Vec::new();
-    member.store.backup(&mut backup).unwrap();
+    let backup = backup_of(&member.store);
     mirror.set("/a", "lost").unwrap();
 
     let watch = mirror.watch("/a").start().unwrap();

@@ -6,7 +6,7 @@ use spinney::{Error, Store};
 
 use super::{Member, PATIENCE, text, wait_for_problem, wait_for_text};
 use crate::support::jobs::LONG_TTL;
-use crate::support::{directory, retry_while_locked, wait_until};
+use crate::support::{backup_of, directory, retry_while_locked, wait_until};
 
 /// Starts a member of a new store that has written `value` to `/a` so many `times`.
 fn member_with(value: &str, times: usize) -> Member {
@@ -44,8 +44,7 @@ fn a_mirror_of_a_wiped_store_continues_when_a_backup_is_restored() {
     let mirror = member.mirror("/");
     member.link.cut();
     original.set("/a", "saved").unwrap();
-    let mut backup = Vec::new();
-    original.backup(&mut backup).unwrap();
+    let backup = backup_of(&original);
 
     member.replace("n1", member_with("wiped", 50).store);
     member.link.heal();
@@ -69,8 +68,7 @@ fn registrations_and_releases_continue_when_a_wiped_store_is_restored() {
     let mirror = member.mirror("/");
     let lease = mirror.lease(LONG_TTL).wait().unwrap();
     lease.put("/released", "").wait().unwrap();
-    let mut backup = Vec::new();
-    member.store.backup(&mut backup).unwrap();
+    let backup = backup_of(&member.store);
     let here = mirror.register("/here", "up", LONG_TTL).wait().unwrap();
 
     member.replace("n1", member_with("wiped", 50).store);
