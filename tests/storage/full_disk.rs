@@ -205,7 +205,7 @@ fn a_store_on_a_full_disk_can_be_read_and_backed_up(seeds: u64) {
         disk.set_capacity(Some(0));
         let store = open(&disk);
         assert_eq!((store.index(), store.list("/n").unwrap().len() as u64), (index, count));
-        let backup = backup_of(&store);
+        Store::verify_backup(&backup_of(&store)[..]).unwrap();
         // A snapshot that was complete before the power loss makes room for this write.
         if let Err(error) = store.set("/again", "1") {
             assert!(is_full(&error) && !store.status().problems.is_empty());
