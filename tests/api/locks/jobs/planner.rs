@@ -97,7 +97,7 @@ fn a_replica_forgets_the_record_when_a_backup_is_restored() {
 
 #[test]
 fn the_read_after_a_failed_commit_is_judged_like_any_other() {
-    let (previous, period, next) = (at(10, 4), at(10, 5), at(10, 6));
+    let (previous, period, next) = (at(10, 2), at(10, 5), at(10, 6));
     for (cluster, record, action, remembered) in [
         (1, at(99, 0), JobAction::ReportUnrecorded, previous),
         (1, next, JobAction::Read, next),
