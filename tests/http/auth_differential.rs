@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use crate::differential::pick;
 use crate::etcd::Etcd;
 use crate::harness::{self, basic};
 use crate::support::Random;
@@ -55,10 +56,6 @@ struct Request {
     target: String,
     headers: Vec<(&'static str, String)>,
     body: Option<Vec<u8>>,
-}
-
-fn pick<'a>(random: &mut Random, list: &[&'a str]) -> &'a str {
-    list[random.below(list.len() as u64) as usize]
 }
 
 fn encoded(name: &str) -> String {

@@ -24,7 +24,7 @@ struct Request {
     body: Option<String>,
 }
 
-fn pick<'a>(random: &mut Random, list: &[&'a str]) -> &'a str {
+pub(crate) fn pick<'a>(random: &mut Random, list: &[&'a str]) -> &'a str {
     list[random.below(list.len() as u64) as usize]
 }
 

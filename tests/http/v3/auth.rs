@@ -14,7 +14,7 @@ use spinney::http::Running;
 
 use super::client::{Client, Error, b64};
 use super::requests::{etcd_error, items, key, manage, merged, pair, range};
-use crate::harness::call_as;
+use crate::harness::{basic, call_as};
 
 /// Server with the users `root` and `amy`, who has the role `app`. Guests may read `/public/*`.
 struct Protected {
@@ -68,10 +68,6 @@ impl Protected {
         let all = self.root.call("kv/range", range("\0", "\0")).unwrap();
         items(&all["kvs"]).iter().map(|kv| (bytes(&kv["key"]), kv.clone())).collect()
     }
-}
-
-fn basic(credentials: &str) -> String {
-    format!("Basic {}", b64(credentials))
 }
 
 fn bytes(field: &Value) -> Vec<u8> {

@@ -7,12 +7,9 @@ use spinney::Store;
 
 use super::client::{Client, Stream, b64, number, text};
 use super::requests::{by_both, items, keys_of, merged, pair, range, revision};
+use super::watch::next;
 use super::{serve, serve_store, serve_with};
 use crate::support::{http_client, wait_until};
-
-fn next(stream: &mut Stream) -> Value {
-    stream.next().unwrap().expect("the stream goes on")
-}
 
 /// Returns a request to watch the keys below `/d`, unless `options` name other keys.
 fn create_request(options: Value) -> Value {

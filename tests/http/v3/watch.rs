@@ -9,7 +9,7 @@ use super::client::{Client, Stream, b64, number, text};
 use super::requests::{manage, revision};
 use super::{serve, serve_store, serve_with};
 
-fn next(stream: &mut Stream) -> Value {
+pub(super) fn next(stream: &mut Stream) -> Value {
     stream.next().unwrap().expect("the stream goes on")
 }
 
