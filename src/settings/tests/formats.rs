@@ -90,3 +90,15 @@ fn at_the_limit_of_marks_only_that_of_a_deleted_directory_makes_space() {
     assert_eq!(mark::read(&store.view(), &dir()), Some(applied));
     assert!(store.get("/_spinney/applied/%2F7").is_err());
 }
+
+#[test]
+fn a_directory_gets_a_mark_if_its_only_known_edit_is_a_later_deletion() {
+    let store = Store::builder().edits(1).history(1).open().unwrap();
+    assert!(mark::submit(&store, &dir(), store.index()).is_none());
+
+    let applied = store.set("/a/b", 1).unwrap().index();
+    store.set("/other", 1).unwrap();
+    store.remove("/a").recursive().submit().wait().unwrap();
+    mark::submit(&store, &dir(), applied).unwrap().wait().unwrap();
+    assert_eq!(mark::read(&store.view(), &dir()), Some(applied));
+}

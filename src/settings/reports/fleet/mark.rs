@@ -79,17 +79,14 @@ pub(crate) fn submit(store: &Store, dir: &Key, applied: Index) -> Option<Pending
         Ok(_) if read(&view, dir) >= Some(edit) => None,
         Ok(mark) => Some(put.if_index(mark.modified()).submit()),
         Err(_) => {
-            // We are about to create the key that records the newest applied edit of `dir`. It limits how far
-            // back a process may go if it starts while the settings are invalid. Only `MARKS_MAX` such keys
-            // are allowed, so skip it if `dir` has never existed, as there is nothing to go back to.
-            let has_existed = view.get(dir).is_ok() || !timeline.edits.is_empty();
+            // Marks are limited, and a directory that has never existed has nothing to go back to. `timeline`
+            // cannot tell that, because it ends at `applied`, and the only known edit may be a later deletion.
+            let now = store.index();
+            let has_existed = view.get(dir).is_ok() || !Timeline::read(store, dir, now, now).edits.is_empty();
             if !has_existed {
                 return None;
             }
 
-            // The store keeps one key per settings directory to record its newest applied edit, up to
-            // `MARKS_MAX` keys. At that limit, make room by removing the key for a deleted directory, or give
-            // up if all those directories still exist.
             if are_full(&view) {
                 drop(store.remove(mark_of_deleted_directory(&view)?).submit());
             }
