@@ -53,7 +53,7 @@ pub fn write(disk: &dyn Disk, reason: &StopReason) -> Result<(), WalError> {
     disk.sync_directory().and(written).map_err(io_error(disk, "write", STOP_FILE))
 }
 
-/// Returns the stored reason, if the member has stopped before.
+/// Returns the stored reason, if the member has stopped before, and makes that stop durable.
 pub fn read(disk: &dyn Disk) -> Result<Option<StopReason>, WalError> {
     let directory = disk.path("");
     if !exists(disk, STOP_FILE)? {
@@ -64,6 +64,9 @@ pub fn read(disk: &dyn Disk) -> Result<Option<StopReason>, WalError> {
             "this member was restored or recovered, and refused because its former cluster still ran";
         return Ok(Some(StopReason::refused_restore(finding.to_owned(), &directory, REFUSED_FILE)));
     }
+
+    // The writer may have died before it synced. An error here must not hide the reason.
+    let _ = disk.sync_directory();
 
     let mut text = String::new();
     let read = disk.open(STOP_FILE).and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text));
@@ -120,7 +123,17 @@ fn io_error(disk: &dyn Disk, action: &'static str, file: &str) -> impl FnOnce(io
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::wal::FileDisk;
+    use crate::consensus::wal::{FileDisk, SimulatedDisk};
+
+    #[test]
+    fn a_stop_that_has_refused_a_start_survives_a_loss_of_power() {
+        let disk = SimulatedDisk::default();
+        disk.create(STOP_FILE).unwrap();
+        assert!(read(&disk.durable()).unwrap().is_none());
+
+        assert!(read(&disk).unwrap().is_some());
+        assert!(read(&disk.durable()).unwrap().is_some());
+    }
 
     #[test]
     fn a_refused_restore_names_the_file_that_keeps_it_out() {
