@@ -26,11 +26,7 @@ use spinney::internals::tree::{
 };
 use spinney::{Index, Key, LogIndex, MemberId, Store, Term, Timestamp};
 
-use crate::support::{backup_of, directory, small_builder, wait_until};
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
+use crate::support::{backup_of, directory, hex, small_builder, wait_until};
 
 /// Checks that `value` has this encoding, and that it can be decoded.
 fn assert_golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, bytes: &str) {

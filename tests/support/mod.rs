@@ -95,6 +95,10 @@ pub(crate) fn backup_of(store: &Store) -> Vec<u8> {
     backup
 }
 
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 /// Returns a builder with sizes so small that the store fills a segment and takes a snapshot every few dozen writes.
 pub(crate) fn small_builder() -> Builder {
     with_small_sizes(Store::builder())

@@ -17,12 +17,12 @@ pub(crate) fn open(builder: Builder) -> Store {
     store
 }
 
-pub(crate) fn put(key: &str, value: impl AsRef<[u8]>) -> Op {
+pub(crate) fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Op {
     put_with_lease(key, value, 0)
 }
 
-pub(crate) fn put_with_lease(key: &str, value: impl AsRef<[u8]>, lease: LeaseId) -> Op {
-    Op::Put(Put { key: key.into(), value: Some(Value::new(value.as_ref())), lease: Some(lease) })
+pub(crate) fn put_with_lease(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lease: LeaseId) -> Op {
+    Op::Put(Put { key: key.as_ref().into(), value: Some(Value::new(value.as_ref())), lease: Some(lease) })
 }
 
 pub(crate) fn delete(key: &str) -> Op {

@@ -29,16 +29,15 @@ fn a_guard_refuses_puts_deletions_and_moves() {
     for (dir, prefix) in [("/app", "/app"), ("/~/app", "app")] {
         let store = open(Store::builder());
         let key = |rest: &str| format!("{prefix}{rest}");
-        write(&store, put(&key("/port"), "80"));
+        write(&store, put(key("/port"), "80"));
         let _guard = store.guard(dir, check).wait().unwrap();
         let everything = Op::Delete(KeyRange::new([0], [0]));
         // The last put would move the port to `port/_%value`.
-        for op in
-            [put(&key("/port"), "http"), delete(&key("/port")), everything, put(&key("/port/tls"), "443")]
+        for op in [put(key("/port"), "http"), delete(&key("/port")), everything, put(key("/port/tls"), "443")]
         {
             assert_eq!(refusal(&store, txn_of([op])), "the port must be a number");
         }
-        let action = txn_of([put(&key("/port"), "81"), put(&key("-other"), "x")]);
+        let action = txn_of([put(key("/port"), "81"), put(key("-other"), "x")]);
         let author = Some(Author::User("ann".to_owned()));
         assert_eq!(submit_v3(&store, action, author.clone()).wait().unwrap().unwrap().revision, 3);
         assert_eq!(store.edits(dir).wait().unwrap()[1].author, author);

@@ -46,7 +46,7 @@ fn a_full_tree_still_renews_revokes_and_deletes() {
     let store = open(Store::builder().tree_bytes(64 << 10));
     run(&store, grant(1));
     write(&store, put_with_lease("/lock", "me", 1));
-    let full = (0..200).find_map(|n| try_run(&store, txn_of([put(&format!("/n/{n}"), [0; 1_000])])).err());
+    let full = (0..200).find_map(|n| try_run(&store, txn_of([put(format!("/n/{n}"), [0; 1_000])])).err());
     assert!(matches!(full, Some(Error::NoSpace { .. })), "{full:?}");
     let copy = Op::Put(Put { key: b"/n/0".into(), value: None, lease: Some(1) });
     for action in [grant(2), txn_of([copy])] {
@@ -63,7 +63,7 @@ fn a_full_tree_still_renews_revokes_and_deletes() {
 #[test]
 fn a_short_key_with_many_parts_cannot_overfill_the_tree() {
     let store = open(Store::builder().tree_bytes(256 << 10));
-    let refused = try_run(&store, txn_of([put(&"/".repeat(900), "")]));
+    let refused = try_run(&store, txn_of([put("/".repeat(900), "")]));
     assert!(matches!(refused, Err(Error::NoSpace { .. })), "{refused:?}");
-    write(&store, put(&"/".repeat(100), ""));
+    write(&store, put("/".repeat(100), ""));
 }

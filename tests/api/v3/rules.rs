@@ -7,26 +7,17 @@ use spinney::internals::tree::{
     Check, Command, Delete, Expect, NodeImages, Operation, Put, PutMode, Transaction, Tree, Value,
 };
 
+use crate::support::hex;
+use crate::support::v3::{delete, put, txn_of};
+
 pub(super) fn run(tree: &mut Tree, command: impl Into<v3::Command>) -> Result<Reply, Error> {
     let reply = tree.apply_v3(Timestamp::new(0), command.into(), &mut Vec::new());
     tree.update_derived(usize::MAX);
     reply
 }
 
-pub(super) fn txn(ops: impl IntoIterator<Item = Op>) -> Action {
-    Action::Txn(branches(ops, []))
-}
-
-pub(super) fn put(key: impl AsRef<[u8]>, value: &str) -> Op {
-    Op::Put(v3::Put { key: key.as_ref().to_vec(), value: Some(Value::new(value.as_bytes())), lease: Some(0) })
-}
-
 fn branches(success: impl IntoIterator<Item = Op>, failure: impl IntoIterator<Item = Op>) -> Txn {
     Txn { compares: Vec::new(), success: Vec::from_iter(success), failure: Vec::from_iter(failure) }
-}
-
-fn delete(key: &str) -> Op {
-    Op::Delete(KeyRange::single(key))
 }
 
 fn enabled() -> Tree {
@@ -43,10 +34,6 @@ fn directory(tree: &mut Tree, path: &str, mode: PutMode, ttl_ms: Option<u64>) {
 
 fn paths(tree: &Tree) -> Vec<&str> {
     tree.root().descendants_with_hidden().map(|node| node.key().as_str()).collect()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[test]
@@ -75,7 +62,7 @@ fn keys_have_these_paths() {
 fn a_file_moves_into_a_directory_and_back() {
     let (mut tree, mut effects) = (enabled(), Vec::new());
     for op in [put("/a", "1"), put("/a/b/c", "2"), delete("/a/b/c")] {
-        tree.apply_v3(Timestamp::new(0), txn([op]).into(), &mut effects).unwrap();
+        tree.apply_v3(Timestamp::new(0), txn_of([op]).into(), &mut effects).unwrap();
     }
     let seen =
         effects.iter().map(|one| format!("{} {} {}", one.change.action, one.change.key(), one.revision));
@@ -96,13 +83,13 @@ fn a_file_moves_into_a_directory_and_back() {
 fn directories_of_the_library_and_those_with_a_ttl_stay() {
     let mut tree = enabled();
     directory(&mut tree, "/library", PutMode::Create, None);
-    run(&mut tree, txn([put("/library/v3/x", ""), put("/ttl/x", ""), put("/v3/x", "")])).unwrap();
+    run(&mut tree, txn_of([put("/library/v3/x", ""), put("/ttl/x", ""), put("/v3/x", "")])).unwrap();
     directory(&mut tree, "/ttl", PutMode::Update, Some(1_000));
-    run(&mut tree, txn([Op::Delete(KeyRange::prefix("/"))])).unwrap();
+    run(&mut tree, txn_of([Op::Delete(KeyRange::prefix("/"))])).unwrap();
     assert_eq!(paths(&tree), ["/library", "/ttl"]);
 
     // A put removes the TTL of a file, but not that of its directory.
-    run(&mut tree, txn([put("/ttl", ""), put("/ttl/x", "")])).unwrap();
+    run(&mut tree, txn_of([put("/ttl", ""), put("/ttl/x", "")])).unwrap();
     let revision = tree.revision();
     tree.apply(Timestamp::new(1_000), Command::Expire, &mut Vec::new()).unwrap();
     assert_eq!((paths(&tree), tree.revision()), (vec!["/library"], revision + 1));
@@ -122,9 +109,9 @@ fn set(path: &str) -> Put {
 #[test]
 fn a_file_without_a_key_does_not_move() {
     let mut tree = enabled();
-    run(&mut tree, txn([put("a", "")])).unwrap();
+    run(&mut tree, txn_of([put("a", "")])).unwrap();
     tree.apply(Timestamp::new(0), Command::Put(set("/~/_%value")), &mut Vec::new()).unwrap();
-    run(&mut tree, txn([delete("a")])).unwrap();
+    run(&mut tree, txn_of([delete("a")])).unwrap();
     assert_eq!(paths(&tree), ["/~", "/~/_%value"]);
 }
 
@@ -132,7 +119,7 @@ fn a_file_without_a_key_does_not_move() {
 #[test]
 fn a_put_has_the_revision_even_if_its_transaction_removes_the_directory() {
     let (mut tree, mut effects) = (enabled(), Vec::new());
-    run(&mut tree, txn([put("/d/old", "")])).unwrap();
+    run(&mut tree, txn_of([put("/d/old", "")])).unwrap();
     for (directory, revisions) in [("/d", [3, 3]), ("/without_old_keys", [0, 0])] {
         let remove = Delete { key: directory.parse().unwrap(), dir: true, recursive: true, condition: None };
         let operations = vec![Operation::Put(set(&format!("{directory}/new"))), Operation::Delete(remove)];
@@ -147,9 +134,9 @@ fn a_put_has_the_revision_even_if_its_transaction_removes_the_directory() {
 fn the_deepest_key_has_space_for_its_own_value() {
     let (mut tree, deepest) = (enabled(), vec!["a"; PARTS_MAX].join("/"));
     directory(&mut tree, v3::path_of(deepest.as_bytes()).unwrap().as_str(), PutMode::Create, None);
-    run(&mut tree, txn([put(&deepest, "1")])).unwrap();
+    run(&mut tree, txn_of([put(&deepest, "1")])).unwrap();
     assert_eq!(v3::range(tree.root(), &KeyRange::prefix("a")).count(), 1);
-    assert_eq!(run(&mut tree, txn([put("/b", ""), put(deepest + "/a", "")])), Err(Error::TooDeep));
+    assert_eq!(run(&mut tree, txn_of([put("/b", ""), put(deepest + "/a", "")])), Err(Error::TooDeep));
     assert_eq!((v3::get(tree.root(), b"/b"), tree.revision()), (None, 2));
 }
 
@@ -157,14 +144,14 @@ fn the_deepest_key_has_space_for_its_own_value() {
 #[test]
 fn a_huge_bound_is_no_burden() {
     let mut tree = enabled();
-    run(&mut tree, txn([put("--/a", ""), put("z", "")])).unwrap();
+    run(&mut tree, txn_of([put("--/a", ""), put("z", "")])).unwrap();
     assert_eq!(v3::range(tree.root(), &KeyRange::new(vec![b'-'; 300_000], [0])).count(), 2);
 }
 
 #[test]
 fn a_write_is_stale_if_a_check_fails_or_it_takes_other_branches() {
     let mut tree = enabled();
-    let command = v3::Command::from(txn([put("/a", "1")]));
+    let command = v3::Command::from(txn_of([put("/a", "1")]));
     let checks = vec![Check { key: "/a".parse().unwrap(), expect: Expect::Present }];
     assert_eq!(run(&mut tree, v3::Command { checks, ..command.clone() }), Err(Error::Stale));
     assert_eq!(
@@ -216,7 +203,7 @@ fn size_and_depth_of_a_transaction_are_limited() {
 #[ignore = "long"]
 fn comparisons_look_at_a_million_keys_at_most() {
     let mut tree = enabled();
-    run(&mut tree, txn((0..10_000).map(|number| put(format!("/{number}"), "")))).unwrap();
+    run(&mut tree, txn_of((0..10_000).map(|number| put(format!("/{number}"), "")))).unwrap();
     let compare = v3::Compare {
         range: KeyRange::prefix("/"),
         relation: v3::Relation::Equal,

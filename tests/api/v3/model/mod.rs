@@ -19,7 +19,8 @@ use spinney::internals::tree::v3::{self, Action, Error, KeyRange, Op, Txn};
 use spinney::internals::tree::{Command, Effect, Loader, NodeImages, Tree};
 use spinney::{Key, Node, Timestamp};
 
-use super::rules::{put, run, txn};
+use super::rules::run;
+use crate::support::v3::{put, txn_of};
 use crate::support::{quick_and_long, seeds};
 use flat::{Answer, Entry, Flat, decode, encode, is_in, keys_in, pair};
 use steps::{LEASES, Steps};
@@ -49,7 +50,7 @@ fn ranges_of_large_directories_are_in_byte_order(count: u64) {
         run(&mut tree, Action::Enable).unwrap();
         for _ in 0..if seed == 0 { 1_000 } else { 8_000 } {
             let key = key(&mut steps);
-            run(&mut tree, txn([put(&key, "")])).unwrap();
+            run(&mut tree, txn_of([put(&key, "")])).unwrap();
             keys.insert(key);
         }
         for _ in 0..300 {
