@@ -53,7 +53,7 @@ pub fn write(disk: &dyn Disk, reason: &StopReason) -> Result<(), WalError> {
     disk.sync_directory().and(written).map_err(io_error(disk, "write", STOP_FILE))
 }
 
-/// Returns the stored reason, if the member has stopped before, and makes that stop durable.
+/// Returns the stored reason, if the member has stopped before.
 pub fn read(disk: &dyn Disk) -> Result<Option<StopReason>, WalError> {
     let directory = disk.path("");
     if !exists(disk, STOP_FILE)? {
@@ -65,7 +65,7 @@ pub fn read(disk: &dyn Disk) -> Result<Option<StopReason>, WalError> {
         return Ok(Some(StopReason::refused_restore(finding.to_owned(), &directory, REFUSED_FILE)));
     }
 
-    // The writer may have died before it synced. An error here must not hide the reason.
+    // A crash or a failed sync may have left the file unsynced. An error here must not hide the reason.
     let _ = disk.sync_directory();
 
     let mut text = String::new();
