@@ -241,10 +241,11 @@ fn the_state_of_settings_has_no_values() {
     let (_server, address) = serve(&store);
     let none = json!({"members": [], "keys": {}, "unknown": {}, "unknown_local": [], "unreported": [], "is_truncated": false});
     assert_eq!(call(address, "GET", "/spinney/v1/settings/app"), (200, none));
-    let good = store.set("/app/password", "1234").unwrap().index();
+    let good = store.set("/app/password", "3141592653").unwrap().index();
     let _settings = store.settings::<App>("/app").guard().start().wait().unwrap();
     let (status, state) = call(address, "GET", "/spinney/v1/settings/app");
     let member = &state["members"][0];
     assert_eq!((status, &member["has_guard"], &member["problem"]), (200, &json!(true), &Value::Null));
-    assert!(member["index"].as_u64() >= Some(good.get()) && !state.to_string().contains("1234"), "{state}");
+    assert!(member["index"].as_u64() >= Some(good.get()), "{state}");
+    assert!(!state.to_string().contains("3141592653"), "{state}");
 }

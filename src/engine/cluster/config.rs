@@ -379,6 +379,7 @@ mod tests {
         };
         let printed = format!("{config:?} {config:#?} {:?}", config.net_secret().unwrap());
         assert!(printed.contains("secret: Some(***), previous_secrets: [***]"), "{printed}");
-        assert!(!printed.contains("77") && !printed.contains("78"), "{printed}");
+        // The digits alone can also be in the address of `adjust_limits`.
+        assert!(!printed.contains(" 77,") && !printed.contains(" 78,"), "{printed}");
     }
 }
