@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::go_json::{self, WallClock};
 use crate::support::http_client::{Client, Head, Reply};
 use crate::support::now;
-use crate::support::recorded::expected;
+use crate::support::recorded::{expected, seconds};
 
 /// Headers that are always compared. If a recorded response lacks one, it has to be absent.
 const COMPARED: [&str; 7] =
@@ -267,10 +267,6 @@ fn compare_body(expected: &mut Expected, recorded: &Value, reply: &Reply) -> Res
         return Err(format!("a newline at the end: expected {has_newline}, got {text:?}"));
     }
     go_json::compare(expected, wanted, text.trim_end_matches('\n'))
-}
-
-fn seconds(number: &Value) -> Duration {
-    Duration::from_secs_f64(number.as_f64().expect("seconds"))
 }
 
 fn failed(error: io::Error) -> String {

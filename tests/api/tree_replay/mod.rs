@@ -14,7 +14,7 @@ use spinney::internals::tree::{Command, Delete, Effect, Put, PutMode, Tree, Tree
 use spinney::{Index, Key, Timestamp};
 use watch::{History, Watch};
 
-use crate::support::recorded::expected;
+use crate::support::recorded::{expected, seconds};
 
 /// Tree with its watches and clock: the state behind an HTTP server.
 pub(crate) struct Replay {
@@ -254,8 +254,4 @@ fn compare(answer: &Answer, recorded: &Value, expected: &mut Expected) -> Result
         Some(wanted) => expected.compare(wanted, &answer.body, "body"),
         None => Ok(()),
     }
-}
-
-fn seconds(number: &Value) -> Duration {
-    Duration::from_secs_f64(number.as_f64().expect("seconds"))
 }

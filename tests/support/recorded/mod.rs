@@ -3,6 +3,7 @@
 pub(crate) mod expected;
 
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -17,4 +18,8 @@ pub(crate) fn cases() -> Vec<Value> {
         other => panic!("not a list of cases: {other}"),
     };
     files.into_iter().flat_map(cases).collect()
+}
+
+pub(crate) fn seconds(number: &Value) -> Duration {
+    Duration::from_secs_f64(number.as_f64().expect("seconds"))
 }
