@@ -53,6 +53,8 @@ pub(super) struct LogClock {
     newest: Timestamp,
     /// How far log time was behind the wall clock before this process started.
     recorded_lag: Duration,
+    /// Time of the log's last entry at that moment. It limits the lag, which is huge if its record was damaged.
+    last_entry: Timestamp,
 }
 
 /// Records that log time was `time` when the local monotonic clock showed `at`.
@@ -64,8 +66,8 @@ struct ClockAnchor {
 
 impl LogClock {
     /// Creates the clock of a process that has just started.
-    pub(super) fn new(recorded_lag: Duration) -> Self {
-        Self { recorded_lag, ..Self::default() }
+    pub(super) fn new(recorded_lag: Duration, last_entry: Timestamp) -> Self {
+        Self { recorded_lag, last_entry, ..Self::default() }
     }
 
     /// Creates a clock that showed `time` when the monotonic clock was zero.
@@ -82,8 +84,8 @@ impl LogClock {
     pub(super) fn known(&self, reading: ClockReading) -> Option<Timestamp> {
         match self.known {
             Some(known) => Some(known.time.after(reading.running.saturating_sub(known.at))),
-            None if self.recorded_lag.is_zero() => None,
-            None => Some(reading.wall.before(self.recorded_lag)),
+            None if self.recorded_lag.is_zero() || self.last_entry == Timestamp::default() => None,
+            None => Some(reading.wall.before(self.recorded_lag).max(self.last_entry)),
         }
     }
 
@@ -202,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_recorded_lag_competes_with_the_times_of_peers() {
-        let mut clock = LogClock::new(Duration::from_secs(4));
+        let mut clock = LogClock::new(Duration::from_secs(4), Timestamp::new(1_000));
         clock.note_applied(reading(9_000, 0), Timestamp::new(1_000));
         clock.learn(reading(9_000, 0), Timestamp::new(9_000));
         assert_eq!(clock.known(reading(9_000, 0)), Some(Timestamp::new(5_000)));
@@ -210,13 +212,21 @@ mod tests {
         assert_eq!(clock.lag(reading(9_010, 10)), Some(Duration::from_secs(6)));
     }
 
+    /// A peer with an empty log would adopt a time in 1970, and keep it as the leader.
+    #[test]
+    fn a_damaged_record_yields_the_time_of_the_last_entry_if_there_is_one() {
+        let known = |last_entry| LogClock::new(Duration::MAX, last_entry).known(reading(9_000, 0));
+        assert_eq!(known(Timestamp::new(1_000)), Some(Timestamp::new(1_000)));
+        assert_eq!(known(Timestamp::default()), None);
+    }
+
     #[test]
     fn the_wall_clock_no_longer_counts_once_a_peer_was_heard() {
-        let mut clock = LogClock::new(Duration::from_secs(4));
+        let mut clock = LogClock::new(Duration::from_secs(4), Timestamp::new(1_000));
         clock.follow(reading(9_000, 0), Term::new(1), Timestamp::new(6_000), false);
         assert_eq!(clock.now(reading(90_000, 10)), Timestamp::new(5_010));
 
-        let mut clock = LogClock::new(Duration::from_secs(4));
+        let mut clock = LogClock::new(Duration::from_secs(4), Timestamp::new(1_000));
         clock.learn(reading(9_000, 0), Timestamp::new(6_000));
         assert_eq!(clock.now(reading(90_000, 10)), Timestamp::new(5_010));
     }

@@ -213,7 +213,7 @@ impl Replica {
         seed: u64,
     ) -> Self {
         config.raft.noop_command = codec::encode(&Command::Expire).into();
-        let clock = LogClock::new(recovered.lag());
+        let clock = LogClock::new(recovered.lag(), recovered.raft_state.time());
         let Recovered { raft_state, mut tree, history, revisions, edits, replicated, snapshot, .. } =
             recovered;
         tree.set_default_lineage(identity.cluster);

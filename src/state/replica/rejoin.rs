@@ -74,7 +74,7 @@ impl Replica {
         self.raft = Raft::new(member, self.config.raft.clone(), known, seed);
         self.proposals = WaitingCallers::new(member, self.raft.boot());
         self.snapshots = Snapshots::new(applied);
-        self.clock = LogClock::new(LagFile::read(&*disk)?);
+        self.clock = LogClock::new(LagFile::read(&*disk)?, self.replicated.time);
         self.writes = Default::default();
         self.space_watch = Default::default();
         self.reports.clear();
