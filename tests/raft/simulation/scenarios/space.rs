@@ -15,6 +15,10 @@ use crate::simulation::world::workload::{delete, filler, put};
 /// as long for a full member to campaign.
 const DELETE_TICKS_MAX: u64 = 2_000;
 
+/// The same if followers have stored the blocking entry. Up to three members then step down in turn, 11 s apart, before
+/// a leader overwrites the entry or stays with it.
+const DELETE_TICKS_BEHIND_FOLLOWERS_MAX: u64 = 5_000;
+
 const TREE_BYTES: usize = 40_000;
 
 pub(super) const MARKS: &[Mark] = &[Mark::FullTree, Mark::DeletedOnFullDisks];
@@ -96,14 +100,18 @@ impl World {
     /// Returns false in the one case in which `docs/reference/guarantees.md` lets deletes wait for space.
     fn check_delete(&mut self, mut at: usize) -> bool {
         let began = self.truth.now;
+        let mut ticks_max = DELETE_TICKS_MAX;
         while !self.submit_and_wait(at, delete("/filler")) {
             // A follower that could not store a large write cannot answer its callers either.
             at = self.leader().unwrap_or(at);
             if self.awake(at).and_then(|process| process.replica(has_minority_kept_entries)) == Some(true) {
-                return false;
+                if self.process(at).replica(|leader| leader.raft().is_commit_overdue()) == Some(true) {
+                    return false;
+                }
+                ticks_max = DELETE_TICKS_BEHIND_FOLLOWERS_MAX;
             }
             assert!(
-                self.truth.now - began < DELETE_TICKS_MAX,
+                self.truth.now - began < ticks_max,
                 "rule 10: full disks take no delete\n{}",
                 self.describe_all()
             );
@@ -125,9 +133,9 @@ impl World {
     }
 }
 
-/// Whether a leader can neither commit some entries nor truncate them, because a follower has stored them.
+/// Whether a leader cannot truncate its uncommitted entries, because a follower has stored them.
 fn has_minority_kept_entries(leader: &Replica) -> bool {
     let raft = leader.raft();
     let is_ahead = |member| member != raft.id() && raft.matched(member) > Some(raft.committed());
-    raft.is_commit_overdue() && raft.membership().members().any(is_ahead)
+    raft.membership().members().any(is_ahead)
 }
