@@ -15,7 +15,6 @@
 //! node. A node is printed with its indexes, such as `@2`, or `@1..2` if it was created earlier, and with its
 //! remaining TTL.
 
-use std::error::Error;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -26,14 +25,12 @@ use spinney::internals::tree::{
 };
 use spinney::{Index, Key, Node, Timestamp};
 
-use crate::support::scripts::run_scripts;
+use crate::support::scripts::{Outcome, run_scripts};
 
 #[test]
 fn all_scripts_play_as_written() {
     run_scripts("api/scripts", Runner::new);
 }
-
-type Outcome<T = String> = Result<T, Box<dyn Error>>;
 
 /// Tree with the clock of its log and the open transaction.
 pub(crate) struct Runner {

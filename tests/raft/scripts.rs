@@ -42,21 +42,17 @@
 //!   tree M                print the commands that M has applied
 //! ```
 
-use std::error::Error;
-
 use goldenscript::ArgumentConsumer;
 use spinney::internals::raft::{Change, Input, Lease, LogSpace, Message, Proposal, RaftConfig, Request};
 use spinney::{LogIndex, MemberId, Timestamp};
 
 use crate::cores::{Cluster, Event, contact};
-use crate::support::scripts::run_scripts;
+use crate::support::scripts::{Outcome, key, number, run_scripts};
 
 #[test]
 fn all_scripts_play_as_written() {
     run_scripts("raft/scripts", Runner::new);
 }
-
-type Outcome<T = String> = Result<T, Box<dyn Error>>;
 
 /// Plays one script on a cluster.
 pub(crate) struct Runner {
@@ -182,7 +178,7 @@ impl goldenscript::Runner for Runner {
         let mut out = String::new();
         match command.name.as_str() {
             "cluster" => {
-                let count = number(&mut args)?;
+                let count = number(&mut args, "count")?;
                 self.cluster = Cluster::initial(count, options(&mut args)?);
             }
             "show" => {
@@ -207,7 +203,7 @@ impl goldenscript::Runner for Runner {
                 events = self.step(member, Input::Propose(proposals));
             }
             "read" => {
-                let (member, token) = (member(&mut args)?, number(&mut args)?);
+                let (member, token) = (member(&mut args)?, number(&mut args, "token")?);
                 events = self.step(member, Input::Read { token });
             }
             "add" => {
@@ -256,7 +252,7 @@ impl goldenscript::Runner for Runner {
                 self.tick(&members, count, &mut events);
             }
             "run" => {
-                for _ in 0..number(&mut args)? {
+                for _ in 0..number(&mut args, "count")? {
                     let members: Vec<MemberId> = self.cluster.members.keys().copied().collect();
                     self.tick(&members, 1, &mut events);
                     self.cluster.settle(&mut events);
@@ -358,7 +354,7 @@ impl goldenscript::Runner for Runner {
             }
             "start" => self.cluster.start(member(&mut args)?),
             "join" => self.cluster.join(member(&mut args)?),
-            "lease" => self.cluster.options.lease = Some(lease(number(&mut args)?)),
+            "lease" => self.cluster.options.lease = Some(lease(number(&mut args, "percentage")?)),
             "snapshot" => {
                 let member = member(&mut args)?;
                 let is_full = args.take_key("full").is_some();
@@ -387,12 +383,4 @@ fn parse(text: &str) -> Outcome<MemberId> {
 
 fn member(args: &mut ArgumentConsumer<'_>) -> Outcome<MemberId> {
     parse(args.next_pos().ok_or("which member?")?)
-}
-
-fn number(args: &mut ArgumentConsumer<'_>) -> Outcome<u64> {
-    Ok(args.next_pos().ok_or("which number?")?.parse()?)
-}
-
-fn key(args: &mut ArgumentConsumer<'_>, name: &str) -> Outcome<Option<u64>> {
-    Ok(args.take_key(name).map(str::parse).transpose()?)
 }

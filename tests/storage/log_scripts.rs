@@ -15,22 +15,18 @@
 //!   files                 list the files
 //! ```
 
-use std::error::Error;
 use std::sync::Arc;
 
-use goldenscript::ArgumentConsumer;
 use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Payload};
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, Wal, WalConfig, WriteClass};
 use spinney::{ClusterId, Identity, LogIndex, MemberId, Term, Timestamp, WalError};
 
-use crate::support::scripts::run_scripts;
+use crate::support::scripts::{Outcome, key, number, run_scripts};
 
 #[test]
 fn all_scripts_play_as_written() {
     run_scripts("storage/scripts", Runner::new);
 }
-
-type Outcome<T = String> = Result<T, Box<dyn Error>>;
 
 const OPTIONS: WalConfig = WalConfig { segment_bytes: 16 << 10, salt_seed: 1 };
 
@@ -214,14 +210,6 @@ impl goldenscript::Runner for Runner {
         self.run_jobs();
         Ok(out)
     }
-}
-
-fn number(args: &mut ArgumentConsumer<'_>, what: &str) -> Outcome<u64> {
-    Ok(args.next_pos().ok_or_else(|| format!("the {what} is missing"))?.parse()?)
-}
-
-fn key(args: &mut ArgumentConsumer<'_>, name: &str) -> Outcome<Option<u64>> {
-    Ok(args.take_key(name).map(str::parse).transpose()?)
 }
 
 fn output(outcome: Result<(), WalError>) -> String {

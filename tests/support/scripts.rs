@@ -6,6 +6,10 @@
 
 use std::path::Path;
 
+use goldenscript::ArgumentConsumer;
+
+pub(crate) type Outcome<T = String> = Result<T, Box<dyn std::error::Error>>;
+
 /// Plays every script of `folder`, a path below `tests`, each with a runner of its own.
 pub(crate) fn run_scripts<R: goldenscript::Runner>(folder: &str, runner: impl Fn() -> R) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(folder);
@@ -18,4 +22,12 @@ pub(crate) fn run_scripts<R: goldenscript::Runner>(folder: &str, runner: impl Fn
         println!("{}", script.display());
         goldenscript::run(&mut runner(), &script).unwrap();
     }
+}
+
+pub(crate) fn number(args: &mut ArgumentConsumer<'_>, what: &str) -> Outcome<u64> {
+    Ok(args.next_pos().ok_or_else(|| format!("the {what} is missing"))?.parse()?)
+}
+
+pub(crate) fn key(args: &mut ArgumentConsumer<'_>, name: &str) -> Outcome<Option<u64>> {
+    Ok(args.take_key(name).map(str::parse).transpose()?)
 }

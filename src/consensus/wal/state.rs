@@ -179,10 +179,7 @@ mod tests {
     use super::*;
     use crate::base::model::entry::{Entry, Payload};
     use crate::base::model::ids::Timestamp;
-
-    fn id(term: u64, index: u64) -> EntryId {
-        EntryId { term: Term::new(term), index: LogIndex::new(index) }
-    }
+    use crate::consensus::wal::tests::id;
 
     fn entries(ids: &[(u64, u64)]) -> LogAppend {
         let entry = |&(term, index)| Entry {

@@ -24,7 +24,7 @@ const IDENTITY: Identity = Identity { cluster: ClusterId::new(0xc1), member: Mem
 /// A configuration with the minimum segment size, so that a few records fill a segment.
 const CONFIG: WalConfig = WalConfig { segment_bytes: 16 << 10, salt_seed: 1 };
 
-fn id(term: u64, index: u64) -> EntryId {
+pub(super) fn id(term: u64, index: u64) -> EntryId {
     EntryId { term: Term::new(term), index: LogIndex::new(index) }
 }
 
