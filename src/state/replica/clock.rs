@@ -53,7 +53,7 @@ pub(super) struct LogClock {
     newest: Timestamp,
     /// How far log time was behind the wall clock before this process started.
     recorded_lag: Duration,
-    /// Time of the log's last entry at that moment. It limits the lag, which is huge if its record was damaged.
+    /// Time of the last entry at that moment, or zero for an empty log. It limits the lag of a damaged record.
     last_entry: Timestamp,
 }
 

@@ -133,9 +133,9 @@ impl World {
     }
 }
 
-/// Whether a leader cannot truncate its uncommitted entries, because a follower has stored them.
+/// Whether a leader can neither commit some entries nor truncate them, because a follower has stored them.
 fn has_minority_kept_entries(leader: &Replica) -> bool {
     let raft = leader.raft();
     let is_ahead = |member| member != raft.id() && raft.matched(member) > Some(raft.committed());
-    raft.membership().members().any(is_ahead)
+    (raft.is_commit_overdue() || raft.lacks_space_quorum()) && raft.membership().members().any(is_ahead)
 }
