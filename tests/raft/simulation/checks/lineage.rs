@@ -34,20 +34,22 @@ impl World {
         process.heard.truncate(HEARD_MAX);
     }
 
+    /// Notes the removals that a step has committed. They count even if the process dies in that step.
+    pub(crate) fn note_removals(&mut self, at: usize) {
+        let process = self.machines[at].process.as_mut().unwrap();
+        if let Some(members) = process.replica(|it| it.raft().applied_membership().members().collect()) {
+            let before = std::mem::replace(&mut process.members, members);
+            self.truth.removed.extend(before.iter().filter(|member| !process.members.contains(member)));
+        }
+    }
+
     /// Updates the facts about a member after one of its steps.
     pub(crate) fn observe(&mut self, before: &Facts) {
         let at = before.machine;
         let process = self.machines[at].process.as_mut().unwrap();
         let Some(is_starting) = process.member(SteppedMember::is_starting) else { return };
-        let (mut facts, members) = process
-            .replica(|replica| {
-                let has_leader = replica.raft().leader().is_some() && !is_starting;
-                let members: Vec<_> = replica.raft().applied_membership().members().collect();
-                (Facts { has_leader, ..self.truth.with_data_of(replica, before) }, members)
-            })
-            .unwrap();
-        self.truth.removed.extend(process.members.iter().filter(|member| !members.contains(member)));
-        process.members = members;
+        let mut facts = process.replica(|replica| self.truth.with_data_of(replica, before)).unwrap();
+        facts.has_leader = !is_starting && process.replica(|it| it.raft().leader()).unwrap().is_some();
 
         let stop = process.member(SteppedMember::stop_reason).flatten();
         if facts.usage != Usage::Used && !is_starting && stop.is_none() {

@@ -148,6 +148,7 @@ impl World {
         self.truth.steps += 1;
 
         self.check_reads(at);
+        self.note_removals(at);
         let is_critical = !self.truth.has_tampered && self.check_raft(at);
         // The process was killed in the middle of the step, so nothing else that it has done comes out.
         if self.machines[at].directory.disk.has_stopped() {
