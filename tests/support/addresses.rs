@@ -70,3 +70,7 @@ pub(crate) fn free_addresses(count: usize) -> Vec<SocketAddr> {
 pub(crate) fn initial_members(count: usize) -> Vec<(String, String)> {
     (1..).zip(free_addresses(count)).map(|(n, address)| (format!("n{n}"), address.to_string())).collect()
 }
+
+pub(crate) fn url(address: SocketAddr) -> String {
+    format!("http://{address}")
+}

@@ -11,6 +11,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::servers::set_sizes_of_run;
+pub(crate) use crate::support::addresses::url;
 use crate::support::addresses::{free_address, unique_host};
 use crate::support::http_client::{Client, Reply};
 pub(crate) use crate::support::launcher::spinney;
@@ -45,11 +46,6 @@ pub(crate) struct Cluster {
     directory: TempDir,
     pub(crate) flags: Vec<String>,
     links: Option<Links>,
-}
-
-/// Returns the URL of an address.
-pub(crate) fn url(address: SocketAddr) -> String {
-    format!("http://{address}")
 }
 
 impl Cluster {
