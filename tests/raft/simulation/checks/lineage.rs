@@ -98,10 +98,15 @@ impl World {
         }
         assert_eq!(machine.directory.final_stop, None, "m{} has forgotten why it stopped", own.machine);
 
-        let process = machine.process.as_ref().unwrap();
+        let process = self.process(own.machine);
+        let applied = process.replica(|it| it.applied()).unwrap();
         let is_unused = own.usage == Usage::Unused;
         for peer in process.heard.iter().filter(|peer| peer.history.is_some() && peer.has_leader) {
-            let is_original = peer.identity == own.identity && peer.agrees_with(own);
+            // Two copies that have both run can also differ in entries that hold no client's write.
+            let term =
+                self.awake(peer.machine).and_then(|it| it.replica(|it| it.raft().term_at(applied.index))?);
+            let agrees = peer.agrees_with(own) && term.is_none_or(|term| term == applied.term);
+            let is_original = peer.identity == own.identity && agrees;
             assert!(!is_original, "a copy displaces its original: {own:?} and {peer:?}");
             assert!(!(is_unused && own.supersedes(peer)), "rule 2: {own:?} starts beside {peer:?}");
         }
