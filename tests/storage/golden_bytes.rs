@@ -24,18 +24,14 @@ use spinney::internals::tree::{
     AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, NodeImages, Operation, Put,
     PutMode, Signature, Signed, Transaction, Tree, Value,
 };
-use spinney::{Index, Key, LogIndex, MemberId, Store, Term, Timestamp};
+use spinney::{Index, LogIndex, MemberId, Store, Term, Timestamp};
 
-use crate::support::{backup_of, directory, hex, small_builder, wait_until};
+use crate::support::{backup_of, directory, hex, key, small_builder, wait_until};
 
 /// Checks that `value` has this encoding, and that it can be decoded.
 fn assert_golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, bytes: &str) {
     assert_eq!(hex(&encode(value)), bytes.replace(' ', ""), "{value:?}");
     assert_eq!(&decode::<T>(&encode(value)).unwrap(), value);
-}
-
-fn key(text: &str) -> Key {
-    Key::parse(text).unwrap()
 }
 
 fn put(mode: PutMode) -> Put {

@@ -47,7 +47,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use spinney::{Builder, Error, Store, WalError};
+use spinney::{Builder, Error, Key, Store, WalError};
 use tempfile::TempDir;
 
 use run::Run as _;
@@ -97,6 +97,10 @@ pub(crate) fn backup_of(store: &Store) -> Vec<u8> {
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+pub(crate) fn key(path: &str) -> Key {
+    Key::parse(path).unwrap()
 }
 
 /// Returns a builder with sizes so small that the store fills a segment and takes a snapshot every few dozen writes.

@@ -11,11 +11,11 @@ mod writes;
 
 use std::net::{SocketAddr, TcpListener};
 
+use spinney::Store;
 use spinney::http::{Limits, Running, Server};
-use spinney::{Key, Store};
 
 use crate::support::http_client::{Client, Reply};
-use crate::support::wait_until;
+use crate::support::{key, wait_until};
 
 /// Store with a server.
 struct Member {
@@ -47,8 +47,4 @@ impl Member {
             status["mirrors"] == count
         });
     }
-}
-
-fn key(path: &str) -> Key {
-    Key::parse(path).unwrap()
 }
