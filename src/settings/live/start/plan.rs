@@ -172,9 +172,9 @@ fn is_in_use(index: Index, question: &FallbackQuestion, fleet: &Fleet, timeline:
 
 /// Whether a running replica is known to use the state at `index`.
 fn is_running_with(index: Index, fleet: &Fleet, timeline: &Timeline) -> bool {
-    // All states that the timeline has forgotten have the number 0.
-    let state = timeline.state_number(index);
-    let is_same = |active| active == index || state != 0 && timeline.state_number(active) == state;
+    // A deletion before the timeline leaves no trace, so an earlier index may mean any state.
+    let state = if index < timeline.known_since { None } else { Some(timeline.state_number(index)) };
+    let is_same = |active| active == index || Some(timeline.state_number(active)) == state;
     fleet.copies_in_use.contains(&index)
         || fleet.groups_that_are(&[Presence::Running]).any(|group| is_same(group.standing.active))
 }

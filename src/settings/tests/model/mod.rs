@@ -92,6 +92,8 @@ fn rare_deletions_keep_the_invariants() {
     }
     // Here, the only mirror runs while the directory is deleted, so the next edit needs no verdict.
     run_seed(179_870_161_900_637, &programs);
+    // Here, a stopped member's record has the values from before a deletion that the edits have dropped.
+    run_seed(179_873_604_900_433, &programs);
 }
 
 /// In this seed, a mirror starts from a member's record, and later needs its cache to start without a member.
