@@ -43,6 +43,17 @@ fn a_directory_that_is_made_again_has_nothing_of_the_deleted_one() {
 }
 
 #[test]
+fn a_single_value_is_made_again_after_the_edits_have_dropped_its_deletion() {
+    let store = Store::builder().edits(1).history(1).open().unwrap();
+    store.set("/limit", 5).unwrap();
+    drop(store.settings::<u32>("/limit").start().wait().unwrap());
+    store.remove("/limit").send().unwrap();
+    store.set("/other", 1).unwrap();
+    store.set("/limit", "many").unwrap();
+    assert_unreadable(store.settings::<u32>("/limit").start().wait(), "/limit");
+}
+
+#[test]
 fn a_deleted_directory_that_nobody_has_used_is_not_started() {
     let store = any_store();
     store.set("/app/api_key", "revoked").unwrap();

@@ -179,9 +179,12 @@ fn last_creation(dir: &Key, current: Option<&Node>, edits: &[DirectoryEdit]) -> 
     }
     // A file is created by each `set`, and a deleted directory is left only in its deletion.
     let pair = edits.windows(2).rfind(|pair| pair[0].deletes(dir) && !pair[1].deletes(dir));
-    let replaced = edits.iter().flat_map(|edit| &edit.changes).filter_map(|change| change.prev_node.as_ref());
+    let changes = || edits.iter().flat_map(|edit| &edit.changes);
+    let first_write = changes().rfind(|change| change.key() == dir && change.prev_node.is_none());
+    let made = pair.map(|pair| pair[1].index).max(first_write.map(|change| change.index()));
+    let replaced = changes().filter_map(|change| change.prev_node.as_ref());
     let deleted = replaced.filter(|node| node.is_dir() && dir.is_within(node.key()));
-    deleted.map(Node::created).chain(pair.map(|pair| pair[1].index)).max().unwrap_or_default()
+    deleted.map(Node::created).chain(made).max().unwrap_or_default()
 }
 
 /// Returns a filter for the changes that affect the settings in `dir`: all changes at or below it, except to
