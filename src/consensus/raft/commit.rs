@@ -131,7 +131,7 @@ impl Raft {
         matches!(&self.state, RoleState::Leader(leader) if self.committed >= leader.first)
     }
 
-    /// Whether `member` was removed by a committed and applied membership.
+    /// Whether `member` was removed by a committed membership.
     #[must_use]
     pub fn is_removed(&self, member: MemberId) -> bool {
         let (index, membership) = self.memberships.as_of(self.applied.index);

@@ -473,7 +473,7 @@ impl Raft {
         self.memberships.index()
     }
 
-    /// Returns the membership at the last applied entry, for a snapshot.
+    /// Returns the newest committed membership. If the local disk lags, its entry may not be applied yet.
     #[must_use]
     pub fn applied_membership(&self) -> &Membership {
         self.memberships.as_of(self.applied.index).1
