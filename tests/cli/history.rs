@@ -1,7 +1,7 @@
 //! `history`, `get --at`, `revert` and `settings`.
 
 use std::collections::BTreeMap;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::Stdio;
 
 use spinney::Store;
@@ -9,7 +9,7 @@ use spinney::http::{Running, Server as HttpServer};
 
 use crate::own::{good, run};
 use crate::servers::{Server, spinney};
-use crate::support::addresses::{free_address, unique_host};
+use crate::support::addresses::{free_address, listener, unique_host};
 use crate::support::launcher::{Launch as _, Process};
 use crate::support::members::Members;
 use crate::support::transcripts::transcript;
@@ -184,8 +184,7 @@ fn a_history_needs_the_permission_to_read() {
 
 /// Serves a store of this process, and returns its URL.
 pub(crate) fn serve(store: &Store) -> (Running, String) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let running = HttpServer::new(store.clone()).listen(listener).start().unwrap();
+    let running = HttpServer::new(store.clone()).listen(listener()).start().unwrap();
     let url = format!("http://{}", running.addresses()[0]);
     (running, url)
 }

@@ -29,7 +29,7 @@ fn start_smallest(store: &Store) -> (Running, SocketAddr) {
     start(smallest(store, Duration::from_secs(600)))
 }
 
-fn reserved_bytes(address: SocketAddr) -> usize {
+pub(crate) fn reserved_bytes(address: SocketAddr) -> usize {
     let metrics = Client::new(address).unwrap().call("GET", "/metrics", None).unwrap().text();
     metrics.split_once("\nspinney_http_buffer_bytes ").unwrap().1.lines().next().unwrap().parse().unwrap()
 }

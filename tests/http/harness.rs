@@ -1,6 +1,6 @@
 //! Servers in this process, each on a free port.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,6 +8,7 @@ use serde_json::Value;
 use spinney::Store;
 use spinney::http::{Cors, Running, Server};
 
+use crate::support::addresses::listener;
 use crate::support::http_client::Client;
 
 /// Starts a server for `store`. Like etcd, it allows pages of all origins.
@@ -16,8 +17,7 @@ pub(crate) fn serve(store: &Store) -> (Running, SocketAddr) {
 }
 
 pub(crate) fn start(server: Server) -> (Running, SocketAddr) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let running = server.listen(listener).start().unwrap();
+    let running = server.listen(listener()).start().unwrap();
     let address = running.addresses()[0];
     (running, address)
 }

@@ -1,20 +1,17 @@
 //! The API of `Server`: runtimes, listeners, names, CORS, metrics and shutdown.
 
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::thread;
 
 use crate::harness;
+use crate::support::addresses::listener;
 use crate::support::http_client::{Client, Reply};
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use spinney::Store;
 use spinney::http::{Cors, Server};
 use tower_service::Service;
-
-fn listener() -> TcpListener {
-    TcpListener::bind("127.0.0.1:0").unwrap()
-}
 
 #[test]
 fn run_serves_on_the_callers_runtime_until_its_future_completes() {

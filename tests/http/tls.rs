@@ -1,7 +1,7 @@
 //! TLS listeners: server and client certificates, renewed files, and errors of invalid files.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,6 +13,8 @@ use tempfile::TempDir;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{self, ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned};
+
+use crate::support::addresses::listener;
 
 /// A certificate authority, and a directory for the files that it signs.
 struct Authority {
@@ -53,9 +55,8 @@ impl Authority {
     }
 }
 
-fn serve(tls: Tls) -> (Running, SocketAddr) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let running = Server::new(Store::in_memory()).listen_tls(listener, tls).start().unwrap();
+pub(crate) fn serve(store: &Store, tls: Tls) -> (Running, SocketAddr) {
+    let running = Server::new(store.clone()).listen_tls(listener(), tls).start().unwrap();
     let address = running.addresses()[0];
     (running, address)
 }
@@ -118,7 +119,7 @@ fn exchange(address: SocketAddr, client: Arc<ClientConfig>, head: &str) -> std::
 fn clients_with_the_authority_are_served_and_plain_http_is_refused() {
     let authority = Authority::new();
     let [certificate, key, _] = authority.files();
-    let (_running, address) = serve(Tls::new(certificate, key).unwrap());
+    let (_running, address) = serve(&Store::in_memory(), Tls::new(certificate, key).unwrap());
     let answer = send(address, &authority, None).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.contains("etcdserver"), "{answer}");
 
@@ -139,9 +140,8 @@ fn send_plain(address: SocketAddr) -> String {
 fn one_listener_can_serve_clients_with_and_without_tls() {
     let authority = Authority::new();
     let [certificate, key, _] = authority.files();
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let server = Server::new(Store::in_memory());
-    let running = server.listen_both(listener, Tls::new(certificate, key).unwrap()).start().unwrap();
+    let running = server.listen_both(listener(), Tls::new(certificate, key).unwrap()).start().unwrap();
     let address = running.addresses()[0];
     assert!(send(address, &authority, None).unwrap().contains("etcdserver"));
     assert!(send_plain(address).contains("etcdserver"));
@@ -156,7 +156,7 @@ fn new_connections_use_renewed_files_once_these_are_valid() {
     let reported = Arc::clone(&reports);
     let tls = Tls::new(&certificate, &key).unwrap();
     let (_running, address) =
-        serve(tls.on_report(move |line| reported.lock().unwrap().push(line.to_owned())));
+        serve(&Store::in_memory(), tls.on_report(move |line| reported.lock().unwrap().push(line.to_owned())));
     assert!(send(address, &old, None).is_ok());
 
     // The certificate is replaced before its key.
@@ -180,7 +180,8 @@ fn new_connections_use_renewed_files_once_these_are_valid() {
 fn client_auth_accepts_only_certificates_of_the_authority() {
     let authority = Authority::new();
     let [certificate, key, ca] = authority.files();
-    let (_running, address) = serve(Tls::with_client_auth(certificate, key, ca).unwrap());
+    let (_running, address) =
+        serve(&Store::in_memory(), Tls::with_client_auth(certificate, key, ca).unwrap());
     let answer = send(address, &authority, Some(authority.certificate("client"))).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
     assert!(send(address, &authority, None).is_err());
@@ -195,7 +196,7 @@ fn sessions_are_resumed_only_without_client_certificates() {
     for (tls, resumes) in
         [(Tls::new(&certificate, &key), true), (Tls::with_client_auth(&certificate, &key, ca), false)]
     {
-        let (_running, address) = serve(tls.unwrap());
+        let (_running, address) = serve(&Store::in_memory(), tls.unwrap());
         for version in rustls::ALL_VERSIONS {
             let client = client(&authority, Some(authority.certificate("client")), &[version]);
             let resumed = [(); 2]
@@ -211,7 +212,8 @@ fn client_auth_accepts_a_certificate_that_is_itself_among_the_trusted_ones() {
     let [certificate, key, _] = authority.files();
     let client = other.certificate("client");
     let trusted = authority.file("clients.crt", &client.0.pem());
-    let (_running, address) = serve(Tls::with_client_auth(certificate, key, trusted).unwrap());
+    let (_running, address) =
+        serve(&Store::in_memory(), Tls::with_client_auth(certificate, key, trusted).unwrap());
     assert!(send(address, &authority, Some(client)).unwrap().starts_with("HTTP/1.1 200 OK\r\n"));
     assert!(send(address, &authority, Some(other.certificate("client"))).is_err());
 }
@@ -223,8 +225,10 @@ fn the_report_of_a_refused_client_says_how_its_authority_makes_a_valid_certifica
     let reports = Arc::new(Mutex::new(Vec::new()));
     let reported = Arc::clone(&reports);
     let tls = Tls::with_client_auth(certificate, key, ca).unwrap();
-    let (_running, address) =
-        serve(tls.on_report(move |message| reported.lock().unwrap().push(message.to_owned())));
+    let (_running, address) = serve(
+        &Store::in_memory(),
+        tls.on_report(move |message| reported.lock().unwrap().push(message.to_owned())),
+    );
     let (client_key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let client = params.signed_by(&client_key, &authority.issuer).unwrap();
@@ -247,9 +251,8 @@ fn pages_of_other_origins_do_not_get_the_rights_of_a_certificate() {
     store.set("/_spinney/auth/enabled", "true").unwrap();
     let page = "https://page.example";
     for (cors, is_listed) in [(Cors::Any, false), (Cors::Origins(vec![page.to_owned()]), true)] {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let tls = Tls::with_client_auth(&certificate, &key, &ca).unwrap().users_by_common_name();
-        let running = Server::new(store.clone()).cors(cors).listen_tls(listener, tls).start().unwrap();
+        let running = Server::new(store.clone()).cors(cors).listen_tls(listener(), tls).start().unwrap();
         for (origin, is_allowed) in
             [("", true), ("Origin: https://localhost\r\n", true), (&format!("Origin: {page}\r\n"), is_listed)]
         {
@@ -274,8 +277,7 @@ fn a_certificate_has_the_permissions_of_its_user_and_only_root_may_name_another(
     store.set("/_spinney/auth/users/root", r#"{"user": "root"}"#).unwrap();
     store.txn().set("/_spinney/auth/enabled", "true").set("/app", 1).set("/other", 1).commit().unwrap();
     let tls = Tls::with_client_auth(&certificate, &key, &ca).unwrap().users_by_common_name();
-    let running =
-        Server::new(store).listen_tls(TcpListener::bind("127.0.0.1:0").unwrap(), tls).start().unwrap();
+    let running = Server::new(store).listen_tls(listener(), tls).start().unwrap();
     for (user, named, key, status) in [
         ("amy", None, "app", 200),
         ("amy", None, "other", 401),
@@ -321,8 +323,7 @@ fn the_host_whitelist_applies_only_without_tls() {
     let authority = Authority::new();
     let [certificate, key, _] = authority.files();
     let server = Server::new(Store::in_memory()).host_whitelist(["db.example"]);
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let running = server.listen_both(listener, Tls::new(certificate, key).unwrap()).start().unwrap();
+    let running = server.listen_both(listener(), Tls::new(certificate, key).unwrap()).start().unwrap();
     let address = running.addresses()[0];
     assert!(send(address, &authority, None).unwrap().starts_with("HTTP/1.1 200 OK"));
     let mut plain = crate::support::http_client::Client::new(address).unwrap();
@@ -334,7 +335,7 @@ fn the_host_whitelist_applies_only_without_tls() {
 fn only_a_client_without_http_1_gets_http_2() {
     let authority = Authority::new();
     let [certificate, key, _] = authority.files();
-    let (_running, address) = serve(Tls::new(certificate, key).unwrap());
+    let (_running, address) = serve(&Store::in_memory(), Tls::new(certificate, key).unwrap());
     for (offered, chosen) in [(&["h2", "http/1.1"][..], "http/1.1"), (&["h2"], "h2")] {
         let mut config = Arc::unwrap_or_clone(client(&authority, None, rustls::DEFAULT_VERSIONS));
         config.alpn_protocols = offered.iter().map(|name| name.as_bytes().to_vec()).collect();

@@ -74,3 +74,7 @@ pub(crate) fn initial_members(count: usize) -> Vec<(String, String)> {
 pub(crate) fn url(address: SocketAddr) -> String {
     format!("http://{address}")
 }
+
+pub(crate) fn listener() -> TcpListener {
+    TcpListener::bind("127.0.0.1:0").unwrap()
+}

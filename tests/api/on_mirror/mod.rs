@@ -6,12 +6,12 @@ mod settings;
 mod waiting;
 
 use std::cell::RefCell;
-use std::net::TcpListener;
 use std::time::Duration;
 
 use spinney::http::{Running, Server};
 use spinney::{Connector, Error, Store};
 
+use crate::support::addresses::listener;
 use crate::support::proxy::Proxy;
 use crate::support::run::Run as _;
 use crate::support::this_program;
@@ -34,9 +34,8 @@ impl Member {
     }
 
     fn serve(store: Store) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         // A mirror would learn the real URL, and pass by its proxy.
-        let server = Server::new(store.clone()).client_urls(["unix:none"]).listen(listener);
+        let server = Server::new(store.clone()).client_urls(["unix:none"]).listen(listener());
         Self { server: server.start().unwrap(), store }
     }
 

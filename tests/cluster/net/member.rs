@@ -1,6 +1,6 @@
 //! An endpoint with its owner, and helpers for the tests.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use crossbeam_channel::Receiver;
@@ -10,6 +10,7 @@ use spinney::internals::net::{
 };
 use spinney::{ClusterId, MemberId};
 
+pub(crate) use crate::support::addresses::listener;
 use crate::support::{now, wait_until};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::new(77);
@@ -39,10 +40,6 @@ pub(crate) fn options() -> NetConfig {
 
 pub(crate) fn secret(text: &str) -> Option<Secret> {
     Some(Secret::new(text.as_bytes()).unwrap())
-}
-
-pub(crate) fn listener() -> TcpListener {
-    TcpListener::bind("127.0.0.1:0").unwrap()
 }
 
 /// An address without a listener. No test listens there.

@@ -9,6 +9,7 @@ use super::client::{Client, Stream, b64, number, text};
 use super::requests::{by_both, items, keys_of, merged, pair, range, revision};
 use super::watch::next;
 use super::{serve, serve_store, serve_with};
+use crate::buffers::reserved_bytes;
 use crate::support::{http_client, wait_until};
 
 /// Returns a request to watch the keys below `/d`, unless `options` name other keys.
@@ -33,12 +34,6 @@ fn open_chunked(address: SocketAddr, path: &str, body: &str) -> http_client::Cli
 
 fn next_chunk(connection: &mut http_client::Client) -> Value {
     serde_json::from_slice(&connection.chunk().unwrap().unwrap()).expect("a chunk is exactly one message")
-}
-
-/// Returns the memory that the server has reserved, according to its metrics.
-fn reserved_bytes(address: SocketAddr) -> usize {
-    let metrics = http_client::Client::new(address).unwrap().call("GET", "/metrics", None).unwrap().text();
-    metrics.lines().find_map(|line| line.strip_prefix("spinney_http_buffer_bytes ")).unwrap().parse().unwrap()
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! gRPC over TLS: the choice of the protocol, and certificates of clients.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde_json::json;
 use spinney::Store;
-use spinney::http::{Running, Server, Tls};
+use spinney::http::Tls;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -18,6 +18,7 @@ use super::client::{Client, Error, block_on, text};
 use super::requests::{etcd_error, key, manage};
 use crate::support::certificates::Authority;
 use crate::support::grpc;
+use crate::tls::serve;
 
 /// A CA with certificates for the server and for the user `amy`.
 fn authority() -> Authority {
@@ -25,13 +26,6 @@ fn authority() -> Authority {
     ca.sign("server");
     ca.sign_for_user("amy");
     ca
-}
-
-fn serve(store: &Store, tls: Tls) -> (Running, SocketAddr) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let running = Server::new(store.clone()).listen_tls(listener, tls).start().unwrap();
-    let address = running.addresses()[0];
-    (running, address)
 }
 
 /// Connects with trust in `ca`, and offers `protocols`. With a `signer`, the client has its certificate for `amy`.

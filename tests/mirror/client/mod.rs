@@ -13,13 +13,12 @@ mod model;
 mod simulation;
 mod v3;
 
-use std::net::TcpListener;
 use std::time::Duration;
 
 use spinney::http::{Running, Server};
 use spinney::{Connector, Error, Store};
 
-use crate::support::addresses::url;
+use crate::support::addresses::{listener, url};
 use crate::support::proxy::Proxy;
 use crate::support::wait_until;
 
@@ -64,9 +63,8 @@ impl Member {
 }
 
 fn serve(name: &str, store: &Store) -> Running {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     // Mirrors do not follow this URL, so they cannot get around the link.
-    Server::new(store.clone()).name(name).client_urls(["unix:none"]).listen(listener).start().unwrap()
+    Server::new(store.clone()).name(name).client_urls(["unix:none"]).listen(listener()).start().unwrap()
 }
 
 fn text(store: &Store, key: &str) -> Option<String> {

@@ -9,11 +9,12 @@ mod upgrade;
 mod wire;
 mod writes;
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 
 use spinney::Store;
 use spinney::http::{Limits, Running, Server};
 
+use crate::support::addresses::listener;
 use crate::support::http_client::{Client, Reply};
 use crate::support::{key, wait_until};
 
@@ -30,8 +31,7 @@ impl Member {
     }
 
     fn of(store: Store, limits: Limits) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let server = Server::new(store.clone()).limits(limits).listen(listener).start().unwrap();
+        let server = Server::new(store.clone()).limits(limits).listen(listener()).start().unwrap();
         Self { store, address: server.addresses()[0], server }
     }
 
