@@ -62,6 +62,17 @@ fn a_deleted_directory_that_nobody_has_used_is_not_started() {
 }
 
 #[test]
+fn a_start_steps_back_over_a_whole_transaction_with_its_field_record() {
+    let store = Store::in_memory();
+    store.txn().set("/app/_first_values", "").set("/app/api_key", "k").commit().unwrap();
+    drop(store.settings::<BTreeMap<String, String>>("/app").start().wait().unwrap());
+    // A revert writes both keys in this order.
+    let record = "format 1\nset current 0 /verify_tls\n";
+    store.txn().set("/app/_first_values", record).set("/app/verify_tls", "maybe").commit().unwrap();
+    assert!(start(&store, first()).unwrap().load().verify_tls);
+}
+
+#[test]
 fn a_record_has_large_values_only_while_an_edit_is_refused() {
     let store = Store::builder().edits(0).history(1).open().unwrap();
     let limits: BTreeMap<_, _> = (0..2_000).map(|number| (format!("customer-number-{number}"), 5)).collect();

@@ -40,7 +40,7 @@ pub(crate) struct Timeline {
 /// The changes that one write or transaction has made in the directory.
 #[derive(Debug)]
 pub(crate) struct DirectoryEdit {
-    /// Index just before the first change.
+    /// Index just before the transaction, which may begin with a hidden key such as `_first_values`.
     pub(crate) previous: Index,
     /// Index of the last change.
     pub(crate) index: Index,
@@ -116,7 +116,7 @@ impl Timeline {
         for edit in logged {
             for change in edit.changes {
                 if is_wanted(&change) {
-                    changes.insert(change.index(), (change, Some(edit.index)));
+                    changes.insert(change.index(), (change, Some(edit.previous)));
                 }
             }
         }
@@ -177,11 +177,11 @@ fn last_creation(dir: &Key, current: Option<&Node>, edits: &[DirectoryEdit]) -> 
     if let Some(current) = current.filter(|current| current.is_dir()) {
         return current.created();
     }
-    // A file is created by each `set`, and a deleted directory is left only in its deletion.
+    // Each `set` resets a file's creation index, and a deleted directory is left only in its deletion.
     let pair = edits.windows(2).rfind(|pair| pair[0].deletes(dir) && !pair[1].deletes(dir));
     let changes = || edits.iter().flat_map(|edit| &edit.changes);
-    let first_write = changes().rfind(|change| change.key() == dir && change.prev_node.is_none());
-    let made = pair.map(|pair| pair[1].index).max(first_write.map(|change| change.index()));
+    let new_file = changes().rfind(|change| change.key() == dir && change.prev_node.is_none());
+    let made = pair.map(|pair| pair[1].index).max(new_file.map(|change| change.index()));
     let replaced = changes().filter_map(|change| change.prev_node.as_ref());
     let deleted = replaced.filter(|node| node.is_dir() && dir.is_within(node.key()));
     deleted.map(Node::created).chain(made).max().unwrap_or_default()
@@ -209,7 +209,7 @@ fn complete_since(history: &UndoableHistory) -> Index {
     }
 }
 
-/// Groups changes into one edit per transaction. Each change is paired with the index of its edit, or with
+/// Groups changes into one edit per transaction. Each change is paired with the index before its edit, or with
 /// `None` if the edit log does not contain it.
 fn group_into_edits(changes: &[(Arc<Change>, Option<Index>)]) -> Vec<DirectoryEdit> {
     let groups = changes.chunk_by(|(one, one_edit), (next, next_edit)| match (one_edit, next_edit) {
@@ -221,7 +221,8 @@ fn group_into_edits(changes: &[(Arc<Change>, Option<Index>)]) -> Vec<DirectoryEd
     });
     let to_edit = |group: &[(Arc<Change>, Option<Index>)]| {
         let changes: Vec<_> = group.iter().map(|(change, _)| Arc::clone(change)).collect();
-        let previous = Index::new(changes[0].index().get() - 1);
+        let before_first = Index::new(changes[0].index().get() - 1);
+        let previous = group.iter().filter_map(|(_, previous)| *previous).fold(before_first, Index::min);
         DirectoryEdit { previous, index: changes[changes.len() - 1].index(), changes }
     };
     groups.map(to_edit).collect()
