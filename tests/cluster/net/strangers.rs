@@ -86,7 +86,7 @@ fn strangers_are_refused_with_the_reason_and_counted() {
 }
 
 /// A hello to the member `to`, without a secret.
-fn hello(from: u64, to: u64, boot: u64) -> Hello {
+pub(super) fn hello(from: u64, to: u64, boot: u64) -> Hello {
     Hello {
         version_min: 1,
         version_max: 1,

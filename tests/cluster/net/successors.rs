@@ -6,14 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::support::quick_and_long;
-use spinney::internals::BootId;
 use spinney::internals::net::Rejection::Refused;
 use spinney::internals::net::wire::{
-    CLOSING_BYTES, Challenge, Decoder, FrameMac, GREETING_BYTES, Hello, Kind, Proof, Purpose, Verdict,
+    CLOSING_BYTES, Challenge, Decoder, FrameMac, GREETING_BYTES, Hello, Kind, Proof, Verdict,
 };
 use spinney::internals::net::{NetConfig, Priority, Refusal};
 
-use super::member::{CLUSTER, LONG, Member, id, identity, options};
+use super::member::{LONG, Member, id, identity, options};
 use crate::support::wait_until;
 
 /// A peer that connects to member 2 as member 1, which numbers the sessions of the pair, and reads its
@@ -26,18 +25,7 @@ struct FakePeer {
 
 impl FakePeer {
     fn connect(to: &Member, boot: u64, session: u64) -> Result<Self, Refusal> {
-        let hello = Hello {
-            version_min: 1,
-            version_max: 1,
-            purpose: Purpose::Messages,
-            has_secret: false,
-            cluster: CLUSTER,
-            from: id(1),
-            to: id(2),
-            boot: BootId::new(boot),
-            session,
-            nonce: [3; 32],
-        };
+        let hello = Hello { session, ..super::strangers::hello(1, 2, boot) };
         let mut socket = TcpStream::connect(to.address()).unwrap();
         socket.set_nodelay(true).unwrap();
         socket.set_read_timeout(Some(LONG)).unwrap();
