@@ -98,6 +98,8 @@ fn states_down_to(
     fleet: &Fleet,
     timeline: &Timeline,
 ) -> Vec<Candidate> {
+    // A replica that has stepped back without the edit log, or in version 0.5, may report an index inside a transaction.
+    let floor = timeline.next_edit(floor).map_or(floor, |edit| floor.min(edit.previous));
     let mut states = Vec::new();
 
     // List the version of the settings before each of the last `UNDONE_EDITS_MAX` edits. Of the older
@@ -196,4 +198,20 @@ fn states_before_the_bad_key(question: &FallbackQuestion, timeline: &Timeline) -
     edits
         .map(|edit| Candidate { index: edit.previous, source: StateSource::History, may_be_missing: false })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_floor_inside_a_transaction_allows_the_state_before_it() {
+        let [previous, inside, index] = [10, 11, 12].map(Index::new);
+        let directory = crate::base::model::key::Key::from_canonical("/app");
+        let problem = Problem { key: directory.clone(), index, reason: String::new() };
+        let question = FallbackQuestion { directory, problem, cached: Vec::new() };
+        let edits = vec![DirectoryEdit { previous, index, changes: Vec::new() }];
+        let timeline = Timeline { edits, ..Timeline::default() };
+        assert_eq!(states_down_to(inside, &question, &Fleet::default(), &timeline)[0].index, previous);
+    }
 }

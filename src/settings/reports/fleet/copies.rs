@@ -103,8 +103,9 @@ pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -
         1 => timeline.last_earlier_write,
         _ => timeline.start_of_state(kept),
     };
-    let Some(until) = timeline.next_edit(kept).map(|edit| edit.previous) else { return Ok(()) };
-    let Ok(content) = store.get_at(dir, until) else { return Ok(()) };
+    let Some(edit) = timeline.next_edit(kept) else { return Ok(()) };
+    let Ok(content) = store.get_at(dir, edit.previous) else { return Ok(()) };
+    let until = edit.previous.max(kept);
     let entries: Entries = content.as_ref().map(directory::entries).unwrap_or_default();
     let copy = (FORMAT, Period { from, until }, entries);
 

@@ -40,7 +40,7 @@ pub(crate) struct Timeline {
 /// The changes that one write or transaction has made in the directory.
 #[derive(Debug)]
 pub(crate) struct DirectoryEdit {
-    /// Index just before the transaction, which may begin with a hidden key such as `_first_values`.
+    /// Index just before the transaction. Only the edit log knows if that begins with a hidden key.
     pub(crate) previous: Index,
     /// Index of the last change.
     pub(crate) index: Index,
