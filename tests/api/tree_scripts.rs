@@ -20,11 +20,12 @@ use std::time::Duration;
 
 use goldenscript::ArgumentConsumer;
 use spinney::internals::tree::{
-    AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Effect, Expect, Loader, Mismatch,
-    NodeImages, Operation, Put, PutMode, Transaction, Tree, TreeError, Value,
+    AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Effect, Expect, Mismatch, Operation, Put,
+    PutMode, Transaction, Tree, TreeError, Value,
 };
 use spinney::{Index, Key, Node, Timestamp};
 
+use crate::model::comparison::reload;
 use crate::support::scripts::{Outcome, run_scripts};
 
 #[test]
@@ -96,15 +97,6 @@ impl Runner {
         let in_it = |node: &&&Node| recursive || node.key().parent().as_ref() == Some(key);
         nodes.iter().filter(in_it).map(|node| format_node(node, self.now) + "\n").collect()
     }
-
-    fn reload(&mut self) -> Outcome<()> {
-        let mut loader = Loader::new();
-        for chunk in NodeImages::new(self.tree.root(), 0) {
-            loader.chunk(&chunk[1..])?;
-        }
-        self.tree = loader.finish(self.tree.index(), self.tree.time());
-        Ok(())
-    }
 }
 
 impl goldenscript::Runner for Runner {
@@ -175,7 +167,7 @@ impl goldenscript::Runner for Runner {
                 let (hidden, recursive) = (flag(&mut args, "hidden")?, flag(&mut args, "recursive")?);
                 out = self.list(&key(&mut args)?, hidden, recursive);
             }
-            "reload" => self.reload()?,
+            "reload" => self.tree = reload(&self.tree),
             _ => return Err(format!("unknown command {name}").into()),
         }
         args.reject_next()?;

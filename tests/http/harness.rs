@@ -50,3 +50,10 @@ pub(crate) fn call_as(
     let reply = client.reply(method).unwrap();
     (reply.head.status, serde_json::from_slice(&reply.body).unwrap_or_default())
 }
+
+/// Changes a resource below `/v2/auth` as `root`, whose password is its name.
+pub(crate) fn manage(address: SocketAddr, resource: &str, body: Value) {
+    let target = format!("/v2/auth/{resource}");
+    let (status, answer) = call_as(address, &basic("root:root"), "PUT", &target, Some(body));
+    assert!(status < 300, "{resource}: {answer}");
+}

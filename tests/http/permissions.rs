@@ -2,11 +2,11 @@
 
 use std::net::SocketAddr;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use spinney::Store;
 use spinney::http::Running;
 
-use crate::harness::{basic, call_as, serve};
+use crate::harness::{basic, call_as, manage, serve};
 
 const UNAUTHORIZED: u16 = 401;
 
@@ -25,22 +25,14 @@ impl Protected {
             store.set(key, 1).unwrap();
         }
         let (running, address) = serve(&store);
-        let server = Self { store, address, _running: running };
         let app = json!({"read": ["/app/*", "/exact", "/public/*"], "write": ["/app/*", "/exact"]});
-        server.manage("roles/app", json!({"role": "app", "permissions": {"kv": app}}));
-        server
-            .manage("roles/guest", json!({"role": "guest", "permissions": {"kv": {"read": ["/public/*"]}}}));
-        server.manage("users/root", json!({"user": "root", "password": "root"}));
-        server.manage("users/amy", json!({"user": "amy", "password": "amy", "roles": ["app"]}));
-        server.manage("enable", json!({}));
-        server
-    }
-
-    /// Changes a resource below `/v2/auth` as `root`.
-    fn manage(&self, resource: &str, body: Value) {
-        let target = format!("/v2/auth/{resource}");
-        let (status, answer) = call_as(self.address, &basic("root:root"), "PUT", &target, Some(body));
-        assert!(status < 300, "{resource}: {answer}");
+        manage(address, "roles/app", json!({"role": "app", "permissions": {"kv": app}}));
+        let guest = json!({"read": ["/public/*"]});
+        manage(address, "roles/guest", json!({"role": "guest", "permissions": {"kv": guest}}));
+        manage(address, "users/root", json!({"user": "root", "password": "root"}));
+        manage(address, "users/amy", json!({"user": "amy", "password": "amy", "roles": ["app"]}));
+        manage(address, "enable", json!({}));
+        Self { store, address, _running: running }
     }
 
     /// Sends a request such as `GET /version`, and returns the status of the response.
@@ -111,11 +103,11 @@ fn a_revoked_permission_and_a_replaced_password_end_at_once() {
     let server = Protected::start();
     let amy = basic("amy:amy");
     assert_eq!(server.status(&amy, "PUT /v2/keys/app/a"), 200);
-    server.manage("roles/app", json!({"role": "app", "revoke": {"kv": {"write": ["/app/*"]}}}));
+    manage(server.address, "roles/app", json!({"role": "app", "revoke": {"kv": {"write": ["/app/*"]}}}));
     assert_eq!(server.status(&amy, "PUT /v2/keys/app/a"), UNAUTHORIZED);
 
     assert_eq!(server.status(&amy, "GET /v2/keys/app/a"), 200);
-    server.manage("users/amy", json!({"user": "amy", "password": "new"}));
+    manage(server.address, "users/amy", json!({"user": "amy", "password": "new"}));
     assert_eq!(server.status(&amy, "GET /v2/keys/app/a"), UNAUTHORIZED);
     assert_eq!(server.status(&basic("amy:new"), "GET /v2/keys/app/a"), 200);
 }

@@ -5,7 +5,7 @@ use spinney::Store;
 use spinney::http::{Limits, Server};
 
 use super::Site;
-use crate::harness::start;
+use crate::harness::{manage, start};
 use crate::support::http_client::Client;
 
 #[test]
@@ -71,7 +71,7 @@ fn a_stream_ends_so_that_permissions_are_checked_again() {
     let mut site = Site::with(&[]);
     site.restrict(&["/*"]);
     let stream = site.changes(site.store.index());
-    site.manage("users/amy", json!({"user": "amy", "password": "new"}));
+    manage(site.address, "users/amy", json!({"user": "amy", "password": "new"}));
     assert!(stream.take(200).count() < 200);
     assert_eq!(site.call("changes").0, 401);
 }

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use spinney::Store;
 use spinney::http::{Cors, Running, Server};
 
-use crate::harness::{basic, call_as, start};
+use crate::harness::{basic, call_as, manage, start};
 use crate::support::http_client::Client;
 
 /// A server with the page, and the user who sends the requests.
@@ -45,19 +45,12 @@ impl Site {
 
     /// Enables authentication, with a guest without rights, and continues as `amy`, who may read `patterns`.
     fn restrict(&mut self, patterns: &[&str]) {
-        self.manage("roles/guest", json!({"role": "guest"}));
-        self.manage("roles/app", json!({"role": "app", "permissions": {"kv": {"read": patterns}}}));
-        self.manage("users/root", json!({"user": "root", "password": "root"}));
-        self.manage("users/amy", json!({"user": "amy", "password": "amy", "roles": ["app"]}));
-        self.manage("enable", json!({}));
+        manage(self.address, "roles/guest", json!({"role": "guest"}));
+        manage(self.address, "roles/app", json!({"role": "app", "permissions": {"kv": {"read": patterns}}}));
+        manage(self.address, "users/root", json!({"user": "root", "password": "root"}));
+        manage(self.address, "users/amy", json!({"user": "amy", "password": "amy", "roles": ["app"]}));
+        manage(self.address, "enable", json!({}));
         self.log_in("amy:amy");
-    }
-
-    /// Changes a resource below `/v2/auth` as `root`.
-    fn manage(&self, resource: &str, body: Value) {
-        let target = format!("/v2/auth/{resource}");
-        let (status, answer) = call_as(self.address, &basic("root:root"), "PUT", &target, Some(body));
-        assert!(status < 300, "{resource}: {answer}");
     }
 
     fn log_in(&mut self, credentials: &str) {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use spinney::Store;
 
 use super::{Site, keys};
-use crate::harness::call_as;
+use crate::harness::{call_as, manage};
 use crate::support::wait_until;
 
 /// Longer than any stall of the machine.
@@ -159,10 +159,8 @@ fn a_review_requires_the_rights_of_its_write_and_shows_only_readable_keys() {
     site.store.remove("/exact").recursive().send().unwrap();
     site.restrict(&["/own/*", "/read/*", "/exact"]);
     assert_eq!(site.try_review(&json!({"drafts": []})).0, 401);
-    site.manage(
-        "roles/app",
-        json!({"role": "app", "grant": {"kv": {"write": ["/own/*", "/blind/*", "/exact"]}}}),
-    );
+    let rights = json!({"kv": {"write": ["/own/*", "/blind/*", "/exact"]}});
+    manage(site.address, "roles/app", json!({"role": "app", "grant": rights}));
 
     for intent in [
         site.one_draft("/read/a", Some("2")),

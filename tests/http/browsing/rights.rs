@@ -6,7 +6,7 @@ use proptest::test_runner::{Config, TestRunner};
 use serde_json::json;
 
 use super::{Site, keys};
-use crate::harness::call_as;
+use crate::harness::{call_as, manage};
 use crate::support::http_client::Client;
 
 const FILES: [&str; 8] =
@@ -51,8 +51,9 @@ fn all_routes_agree_with_the_permissions_of_single_keys() {
         "/z/a/*",
     ];
     let check = |patterns: Vec<&str>| {
-        let change =
-            |verb: &str| site.manage("roles/app", json!({"role": "app", verb: {"kv": {"read": patterns}}}));
+        let change = |verb: &str| {
+            manage(site.address, "roles/app", json!({"role": "app", verb: {"kv": {"read": patterns}}}))
+        };
         change("grant");
         let is_readable = |key: &&str| {
             call_as(site.address, &site.authorization, "GET", &format!("/v2/keys{key}"), None).0 == 200
@@ -104,7 +105,7 @@ fn not_even_root_sees_the_users_and_their_hashes() {
 fn a_stored_key_needs_the_permission_for_its_path() {
     let mut site = Site::with(&[]);
     site.restrict(&["/*"]);
-    site.manage("roles/app", json!({"role": "app", "grant": {"kv": {"write": ["/app/*"]}}}));
+    manage(site.address, "roles/app", json!({"role": "app", "grant": {"kv": {"write": ["/app/*"]}}}));
     let write = |key: &str| {
         let body = json!({"operations": [{"set": key, "value": "1"}]});
         call_as(site.address, &site.authorization, "POST", "/spinney/v1/txn?keys=stored", Some(body)).0

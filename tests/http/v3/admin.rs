@@ -7,7 +7,8 @@ use sha2::{Digest as _, Sha256};
 use spinney::Store;
 
 use super::client::{Client, Error, Stream, number};
-use super::requests::{by_both, etcd_error, key, manage};
+use super::requests::{by_both, etcd_error, key};
+use crate::harness::manage;
 use crate::support::wait_until;
 
 fn request_snapshot(client: &Client) -> Stream {

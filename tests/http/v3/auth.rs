@@ -13,8 +13,8 @@ use spinney::Store;
 use spinney::http::Running;
 
 use super::client::{Client, Error, b64};
-use super::requests::{etcd_error, items, key, manage, merged, pair, range};
-use crate::harness::{basic, call_as};
+use super::requests::{etcd_error, items, key, merged, pair, range};
+use crate::harness::{basic, call_as, manage};
 
 /// Server with the users `root` and `amy`, who has the role `app`. Guests may read `/public/*`.
 struct Protected {

@@ -7,9 +7,9 @@ use spinney::Store;
 use spinney::http::Server;
 
 use super::client::{Client, b64};
-use super::requests::{by_both, etcd_error, items, key, keys_of, manage, merged, range, revision};
+use super::requests::{by_both, etcd_error, items, key, keys_of, merged, range, revision};
 use super::serve_with;
-use crate::harness;
+use crate::harness::{self, manage};
 
 #[test]
 fn an_idle_watch_gets_progress_at_the_configured_interval() {

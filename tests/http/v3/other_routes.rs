@@ -11,8 +11,8 @@ use spinney::Store;
 use spinney::http::Running;
 
 use super::client::{Client, b64};
-use super::requests::{key, manage, merged, range};
-use crate::harness::call_as;
+use super::requests::{key, merged, range};
+use crate::harness::{call_as, manage};
 use crate::support::{Random, is_long_run, seeds};
 
 struct Site {

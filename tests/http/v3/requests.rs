@@ -1,7 +1,5 @@
 //! Short forms of the requests that the tests of several services send.
 
-use std::net::SocketAddr;
-
 use serde_json::{Value, json};
 
 use super::client::{Client, Error, b64, number, text};
@@ -12,13 +10,6 @@ pub(super) fn by_both(test: impl Fn(&spinney::Store, &Client)) {
         let (store, _running, address) = super::serve();
         test(&store, &connect(address));
     }
-}
-
-/// Changes a resource below `/v2/auth` as `root`, whose password is its name.
-pub(super) fn manage(address: SocketAddr, resource: &str, body: Value) {
-    let (root, target) = (format!("Basic {}", b64("root:root")), format!("/v2/auth/{resource}"));
-    let (status, answer) = crate::harness::call_as(address, &root, "PUT", &target, Some(body));
-    assert!(status < 300, "{resource}: {answer}");
 }
 
 /// Returns the fields of both objects.

@@ -15,7 +15,8 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::client::{Client, Error, block_on, text};
-use super::requests::{etcd_error, key, manage};
+use super::requests::{etcd_error, key};
+use crate::harness::manage;
 use crate::support::certificates::Authority;
 use crate::support::grpc;
 use crate::tls::serve;

@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 use spinney::Store;
 
 use super::client::{Client, Stream, b64, number, text};
-use super::requests::{manage, revision};
+use super::requests::revision;
 use super::{serve, serve_store, serve_with};
+use crate::harness::manage;
 
 pub(super) fn next(stream: &mut Stream) -> Value {
     stream.next().unwrap().expect("the stream goes on")

@@ -10,9 +10,8 @@ use spinney::http::{Cors, Limits, Server};
 
 use super::client::{Client, Error, b64, number, text};
 use super::messages::*;
-use super::requests::manage;
 use super::{json, protobuf, serve, serve_with};
-use crate::harness;
+use crate::harness::{self, manage};
 use crate::support::grpc::with_prefix;
 use crate::support::http_client;
 use crate::support::wait_until;

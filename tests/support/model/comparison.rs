@@ -78,8 +78,8 @@ fn take(step: Step, tree: &mut Tree, model: &mut Model) {
     }
 }
 
-/// The tree that the image of `tree` is of.
-fn reload(tree: &Tree) -> Tree {
+/// Writes the image of `tree`, and loads it again, as a restart does.
+pub(crate) fn reload(tree: &Tree) -> Tree {
     let mut loader = Loader::new();
     for chunk in NodeImages::new(tree.root(), KIND) {
         assert_eq!(chunk[0], KIND);

@@ -16,10 +16,11 @@ use std::panic::catch_unwind;
 
 use spinney::internals::codec;
 use spinney::internals::tree::v3::{self, Action, Error, KeyRange, Op, Txn};
-use spinney::internals::tree::{Command, Effect, Loader, NodeImages, Tree};
+use spinney::internals::tree::{Command, Effect, Tree};
 use spinney::{Key, Node, Timestamp};
 
 use super::rules::run;
+use crate::model::comparison::reload;
 use crate::support::v3::{put, txn_of};
 use crate::support::{quick_and_long, seeds};
 use flat::{Answer, Entry, Flat, decode, encode, is_in, keys_in, pair};
@@ -97,7 +98,7 @@ impl World {
         for step in 0..STEPS {
             match self.steps.random.below(16) {
                 _ if step == enable_at => self.write_v3(Action::Enable),
-                0 => self.restart(),
+                0 => self.tree = reload(&self.tree),
                 1 => self.pass_time(),
                 2..8 if self.is_mixed => self.write_library(),
                 _ => {
@@ -107,12 +108,6 @@ impl World {
             }
             self.compare();
         }
-    }
-
-    fn restart(&mut self) {
-        let mut loader = Loader::new();
-        NodeImages::new(self.tree.root(), 0).for_each(|chunk| loader.chunk(&chunk[1..]).unwrap());
-        self.tree = loader.finish(self.tree.index(), self.tree.time());
     }
 
     fn pass_time(&mut self) {

@@ -1,4 +1,4 @@
-//! Deploys in which some replicas or servers still run Spinney 0.3 or 0.4.
+//! Deploys in which some replicas or servers still run an earlier version of Spinney, from 0.3 on.
 //!
 //! These tests need two programs of that version: `spinney` in `SPINNEY_OLD_PROGRAM`, and the service in
 //! `SPINNEY_OLD_SERVICE`. `.ci/run upgrades` builds both.
