@@ -13,9 +13,9 @@
 //! }
 //!
 //! let store = spinney::Store::in_memory();
-//! let first = App { workers: 4, timeout: Duration::from_secs(30) };
+//! let defaults = App { workers: 4, timeout: Duration::from_secs(30) };
 //! let check = |app: &App| if app.workers > 0 { Ok(()) } else { Err("0 workers do no work") };
-//! let app = store.settings("/app").first_values(first).check(check).guard().start().wait()?;
+//! let app = store.settings::<App>("/app").defaults(defaults).check(check).guard().start().wait()?;
 //!
 //! app.update(|app| app.workers *= 2).wait()?; // Writes only `/app/workers`.
 //! assert_eq!(app.load().workers, 8);
@@ -40,25 +40,29 @@
 //! Each key takes its value from the first of these sources that defines it. [`Live::origin`] tells you which
 //! source that was.
 //!
-//! 1. an environment variable, with [`SettingsBuilder::environment`];
-//! 2. the store;
-//! 3. an environment variable, with [`SettingsBuilder::environment_defaults`];
-//! 4. a file, with `SettingsBuilder::file` or `optional_file` and the feature `settings-file`;
-//! 5. the default of the type, such as `#[serde(default)]`.
+//! 1. a command-line flag, with [`SettingsBuilder::override_value`];
+//! 2. an environment variable, with [`SettingsBuilder::environment`];
+//! 3. the store;
+//! 4. an environment variable, with [`SettingsBuilder::environment_defaults`];
+//! 5. the files, last first, with `SettingsBuilder::file` or `optional_file` and the feature `settings-file`;
+//! 6. [`SettingsBuilder::defaults`];
+//! 7. the default of the type, such as `#[serde(default)]`.
 //!
 //! The fields of a struct and the entries of a map are looked up one by one, so they can come from different
 //! sources. For an enum, the first source chooses the variant, and later sources with the same variant supply
-//! its missing keys. An untagged enum becomes the first variant that fits the keys of all sources together.
+//! its missing keys. An untagged enum takes the keys of the last file that has it, of the store and of the
+//! environment, and becomes the first variant that fits them all.
 //!
-//! A field must not appear under its name in one source and under its `alias` in another. [`Live::update`]
-//! writes the current name, so rename an alias in the file or in a variable first.
+//! A field must not appear under its name in the store and under its `alias` in a variable, or the other way
+//! round. [`Live::update`] writes the current name, so rename such a variable first.
 //!
 //! # Other calls
 //!
 //! | to | use |
 //! | --- | --- |
 //! | ask before a deploy whether a new type fits | [`SettingsBuilder::dry_run`] |
-//! | act on each new value | [`Live::updates`] |
+//! | act on each new value, or on changes of one part | [`Live::updates`], [`Live::updates_of`] |
+//! | return settings from a function, without their store | [`SettingsBuilder::keep_open`] |
 //! | be told when an edit is refused, and when that is over | [`Live::problems`] |
 //! | wait until all replicas have applied an edit | [`Live::applied`], [`Live::members`] |
 //! | keep a password out of logs and error messages | [`Secret`] |
@@ -70,14 +74,14 @@
 //
 //   store ────────┐
 //   environment ──┼──► deserialize ──► check ──┬──► good: `Live::load` and `Updates` return the new value
-//   file ─────────┘                            └──► bad: the old value stays, and `Live::problem` says why
+//   files ────────┘                            └──► bad: the old value stays, and `Live::problem` says why
 //
 // Start reading in `live`. The folders divide the work as follows:
 //
 // - `live` starts the settings and keeps their value up to date.
 // - `convert` translates between nodes and Rust values. The store keeps every value as text, so the Rust type
 //   decides how a value is parsed.
-// - `layers` reads the environment variables and the file.
+// - `layers` reads the other sources, and merges them with the store.
 // - `edit` writes Rust values to the store, after verifying that they can be read back.
 // - `guard` rejects bad edits before they are stored.
 // - `reports` lets replicas tell each other which edits they have applied and which keys they read.
@@ -105,10 +109,10 @@ pub(crate) use convert::scalar::{float as parse_float, parse_bool};
 pub use guard::Guard;
 #[cfg(feature = "client")]
 pub(crate) use layers::environment::variable_key;
+pub use layers::origin::Origin;
 pub use live::builder::SettingsBuilder;
 pub use live::handle::{Current, Live};
-pub use live::reader::Origin;
-pub use live::receivers::{Problems, Updates};
+pub use live::receivers::{Problems, Updates, UpdatesIter};
 #[cfg(feature = "http")]
 pub(crate) use live::start::on_member::plan_for_mirror;
 #[cfg(feature = "http")]

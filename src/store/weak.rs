@@ -53,6 +53,11 @@ impl WeakStore {
         };
         Some(Store(Arc::new(handle)))
     }
+
+    /// Whether the program still has a handle of the store.
+    pub(crate) fn has_handles(&self) -> bool {
+        self.handle.strong_count() > 0
+    }
 }
 
 impl Store {

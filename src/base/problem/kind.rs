@@ -91,6 +91,8 @@ pub(crate) enum ProblemKind {
     NotRegistered,
     /// The newest edit of some settings is not applied.
     SettingsRefused,
+    /// A stored first value of some settings hides a different value in a file or a variable.
+    SettingsHidden,
     /// A run of a job has failed, and no replica has completed that period or a later one.
     JobFailed,
     /// A job cannot run, because its requests to the store fail.
@@ -115,6 +117,7 @@ impl ProblemKind {
                 | Self::OpenToGuests
                 | Self::NotRegistered
                 | Self::SettingsRefused
+                | Self::SettingsHidden
                 | Self::JobFailed
                 | Self::JobBlocked
                 | Self::JobOverrun
@@ -176,8 +179,8 @@ impl ProblemKind {
             TooManySettings => "Follow fewer directories, or spread the mirrors over more members.",
             #[cfg(feature = "connect")]
             CacheFailed => "Give the process a writable directory.",
-            FoundAtOpening | OpenToGuests | NotRegistered | SettingsRefused | JobFailed | JobBlocked
-            | JobOverrun => "Correct the cause that the message names.",
+            FoundAtOpening | OpenToGuests | NotRegistered | SettingsRefused | SettingsHidden | JobFailed
+            | JobBlocked | JobOverrun => "Correct the cause that the message names.",
         }
     }
 }

@@ -29,7 +29,7 @@ pub(super) fn end(problem: &HealthProblem) {
     }
 }
 
-/// Settings report each edit that they refuse or apply, under a target of their own.
+/// Settings report their problems under a target of their own.
 fn has_own_events(problem: &HealthProblem) -> bool {
-    problem.kind == ProblemKind::SettingsRefused
+    matches!(problem.kind, ProblemKind::SettingsRefused | ProblemKind::SettingsHidden)
 }

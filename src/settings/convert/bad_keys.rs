@@ -42,7 +42,7 @@ impl BadKeys {
             Self { found: Vec::new(), doubtful: Vec::new(), replaced: Vec::new(), repaired: None };
         let mut scratch = content.clone();
         loop {
-            let Err(refusal) = reader.read(&scratch, &reader.with_file(&scratch)) else {
+            let Err(refusal) = reader.merge(&scratch).read() else {
                 bad_keys.repaired = Some(scratch);
                 return bad_keys;
             };

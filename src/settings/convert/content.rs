@@ -22,6 +22,8 @@ pub(crate) enum Content {
     /// A `None`, which is stored by leaving the key out. The number counts the enclosing `Some`s: 0 is
     /// `None`, and 1 is `Some(None)`.
     Missing(usize),
+    /// A `null` in a settings file. It sets no value, but can remove the value of a lower layer.
+    Null,
     Value(Leaf),
     Directory(Children),
     List(Vec<Self>),
@@ -83,7 +85,7 @@ impl Content {
             let children = content.children().into_iter().flatten();
             open.extend(children.filter_map(|(name, child)| Some((key.join(&name).ok()?, child))));
             match content {
-                Self::Missing(_) => return directory::empty(dir),
+                Self::Missing(_) | Self::Null => return directory::empty(dir),
                 Self::Value(leaf) => entries.push((key, Some(Value::new(&*leaf.bytes)))),
                 Self::Directory(_) | Self::List(_) | Self::TooDeep => entries.push((key, None)),
             }
@@ -91,10 +93,10 @@ impl Content {
         directory::build(dir, entries, Index::default())
     }
 
-    /// Returns `None` for [`Content::Missing`], and the content itself otherwise.
+    /// Returns `None` for [`Content::Missing`] and [`Content::Null`], and the content itself otherwise.
     pub(crate) fn existing(&self) -> Option<&Self> {
         match self {
-            Self::Missing(_) => None,
+            Self::Missing(_) | Self::Null => None,
             _ => Some(self),
         }
     }
@@ -109,7 +111,7 @@ impl Content {
         let found = key::parts(path).try_fold(self, |content, name| match content {
             Self::Directory(children) => children.get(name),
             Self::List(items) => items.get(name.parse::<usize>().ok()?),
-            Self::Missing(_) | Self::Value(_) | Self::TooDeep => None,
+            Self::Missing(_) | Self::Null | Self::Value(_) | Self::TooDeep => None,
         });
         found.and_then(Self::existing)
     }
@@ -137,7 +139,7 @@ impl Content {
     pub(crate) fn children(&self) -> Option<BTreeMap<String, &Self>> {
         let mut found = BTreeMap::new();
         match self {
-            Self::Missing(_) | Self::Value(_) | Self::TooDeep => return None,
+            Self::Missing(_) | Self::Null | Self::Value(_) | Self::TooDeep => return None,
             Self::Directory(children) => found
                 .extend(children.iter().filter_map(|(name, child)| Some((name.clone(), child.existing()?)))),
             Self::List(items) => {
@@ -159,7 +161,7 @@ impl Content {
                     open.extend(children.iter().map(|(name, child)| (below(name), child)))
                 }
                 Self::List(items) => open.extend(items.iter().enumerate().map(|(n, item)| (below(&n), item))),
-                Self::Missing(_) | Self::Value(_) | Self::TooDeep => {}
+                Self::Missing(_) | Self::Null | Self::Value(_) | Self::TooDeep => {}
             }
             Some((path, content))
         })

@@ -5,21 +5,26 @@
 //! trial and error.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
-use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
+use serde::de::{
+    DeserializeSeed, Deserializer, Error as _, Expected, MapAccess, SeqAccess, Unexpected, Visitor,
+};
 
 use super::forward::{forward_scalars, forward_similar_types};
 use super::hints::{Choice, Hints, content};
 use super::names;
 use super::probe::{self, Probe};
 use super::read_error::{MISSING, Name, Names, ReadError, Result};
-use super::refusal::Needed;
+use super::refusal::{EXPECTED_ENUM, Needed};
 use super::scalar::Scalar;
+use super::shape::may_be_tagged;
 use super::source::{Layer, Layers, Source};
 use super::swallowed::{Experiment, SPOILED, identity};
+use super::trial::Marker;
 use crate::base::collections::sort;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
@@ -94,7 +99,7 @@ impl Node {
 }
 
 pub(crate) fn read<'de, T: Deserialize<'de>>(node: &'de Node) -> Result<T, Error> {
-    Ok(read_layers(Layers { content: node, stored: None, variables: None, defaults: None })?.value)
+    Ok(read_layers(Layers::single(node))?.value)
 }
 
 /// A deserialized settings value, along with the keys that its type ignored, read as ordinary values, or read
@@ -124,6 +129,7 @@ pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Resu
         top.pass()
     });
     let value = result.map_err(|error| error.at(layers.content.key()))?;
+    hints.save_choices();
 
     // `plain` lists the keys whose values are certainly not secret, so that a member may copy them into the
     // status record that it publishes. If a `Secret` was deserialized and we do not know from which key,
@@ -154,6 +160,25 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
             self.hints.secrets.borrow_mut().entry(self.source.node.key().clone()).or_default();
         }
         self.source.node
+    }
+
+    /// Returns the marker that a trial has put in this place, if any.
+    fn marker(self) -> Option<Marker> {
+        self.hints.trial.and_then(|_| Marker::in_node(self.source.node))
+    }
+
+    fn note_buffer(self) {
+        if let Some(trial) = self.hints.trial {
+            trial.note_buffer();
+        }
+    }
+
+    /// Rejects a marker in the same way as serde does if it finds one in its buffer.
+    fn reject_marker(self, expected: &dyn Expected) -> Result<()> {
+        match self.marker() {
+            Some(_) => Err(ReadError::invalid_type(Unexpected::NewtypeStruct, expected)),
+            None => Ok(()),
+        }
     }
 
     /// Makes one attempt to deserialize the node as `V`. Ambiguous text such as `42` is presented as a string
@@ -302,7 +327,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
 /// Sorts `children` by the priority of their source. A flattened enum takes the first key that names one of its
 /// variants, so this lets a variant in the store win over one in the settings file, for example.
 fn sort_by_priority(children: &mut [(&str, Source<'_>)]) {
-    sort::by_key(children, |(_, child)| child.layer());
+    sort::by_key(children, |(_, child)| Reverse(child.layer()));
 }
 
 /// Hands the children of a directory to serde, as map entries or list items.
@@ -375,10 +400,20 @@ impl<'de> SeqAccess<'de> for ChildAccess<'de, '_> {
 impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
     type Error = ReadError;
 
-    forward_similar_types!();
+    forward_similar_types!(except identifier);
     forward_scalars!();
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.note_buffer();
+        match self.marker() {
+            // A real newtype struct accepts one level of this marker, so it has as many as possible.
+            Some(Marker::Invalid) if self.depth <= DEPTH_MAX => {
+                return visitor.visit_newtype_struct(Self { depth: self.depth + 1, ..self });
+            }
+            Some(_) => return visitor.visit_none(),
+            None => {}
+        }
+
         let source = self.source;
         let content = content(self.node());
         if let Some(Experiment::Spoil(node)) = self.hints.experiment.get()
@@ -409,6 +444,11 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         visitor.visit_map(self.access_fields(source.children(&[]))?)
     }
 
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.reject_marker(&visitor)?;
+        self.deserialize_str(visitor)
+    }
+
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if self.node().is_dir() {
             return self.scalar().map(|_| unreachable!("a directory is no value"));
@@ -417,7 +457,8 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        if directory::is_missing(self.node()) && !self.source.has_variables() {
+        let is_missing = directory::is_missing(self.node()) && !self.source.has_variables();
+        if is_missing || self.marker() == Some(Marker::Null) {
             return visitor.visit_none();
         }
         visitor.visit_some(self)
@@ -441,6 +482,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if !self.node().is_dir() {
+            self.reject_marker(&visitor)?;
             return self.scalar()?.deserialize_map(visitor);
         }
 
@@ -457,6 +499,9 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
     }
 
     fn deserialize_struct<V: Visitor<'de>>(self, name: Name, fields: Names, visitor: V) -> Result<V::Value> {
+        if self.hints.trial.is_some() && may_be_tagged(fields, &visitor) {
+            self.note_buffer();
+        }
         if self.node().is_dir() {
             visitor.visit_map(self.access(self.source.children(fields))?)
         } else {
@@ -468,6 +513,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
     /// a directory with exactly one child, which is named after the variant.
     fn deserialize_enum<V: Visitor<'de>>(self, name: Name, variants: Names, visitor: V) -> Result<V::Value> {
         if !self.node().is_dir() {
+            self.reject_marker(&EXPECTED_ENUM)?;
             return self.scalar()?.deserialize_enum(name, variants, visitor);
         }
 

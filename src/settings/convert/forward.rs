@@ -4,11 +4,14 @@
 /// is read as a list.
 macro_rules! forward_similar_types {
     () => {
-        fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-            self.deserialize_str(visitor)
-        }
+        $crate::settings::convert::forward::forward_similar_types!(except identifier);
 
         fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+            self.deserialize_str(visitor)
+        }
+    };
+    (except identifier) => {
+        fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             self.deserialize_str(visitor)
         }
 

@@ -32,6 +32,7 @@ use super::refusal::{Needed, Refusal};
 use super::scalar;
 use super::source::{Layers, Source, is_variable_for};
 use super::swallowed::{self, Experiment};
+use super::trial::{ChoicesByKey, Trial};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 
@@ -91,6 +92,7 @@ pub(crate) struct Hints<'de> {
     pub(crate) flattened: Cell<Option<Source<'de>>>,
     /// Set during the additional passes that look for a [`swallowed`] error.
     pub(crate) experiment: Cell<Option<Experiment>>,
+    pub(crate) trial: Option<&'de Trial>,
 }
 
 /// One decision in the backtracking search for a way to deserialize ambiguous text: whether the values or
@@ -134,7 +136,7 @@ struct ChoiceSearch {
 
 impl<'de> Hints<'de> {
     pub(crate) fn new(layers: Layers<'de>) -> Self {
-        Self {
+        let hints = Self {
             roots: [Some(layers.content), layers.variables, layers.defaults],
             nodes: OnceCell::new(),
             choices: RefCell::default(),
@@ -144,7 +146,53 @@ impl<'de> Hints<'de> {
             secrets: RefCell::default(),
             flattened: Cell::new(None),
             experiment: Cell::new(None),
+            trial: layers.trial,
+        };
+        hints.load_choices();
+        hints
+    }
+
+    /// Starts a trial with the choices that it has taken over from an earlier trial.
+    fn load_choices(&self) {
+        let Some(saved) = self.trial.map(Trial::choices).filter(|saved| !saved.is_empty()) else { return };
+        for (tree, node) in self.all_nodes() {
+            let Some(choices) = saved.get(&(tree, node.key().clone())) else { continue };
+            for (text, choice) in [node.name(), content(node)].into_iter().zip(choices) {
+                self.choices.borrow_mut().extend(choice.clone().map(|choice| (address(text), choice)));
+            }
         }
+    }
+
+    /// Leaves the current choices in the trial, if this is one.
+    pub(crate) fn save_choices(&self) {
+        let Some(trial) = self.trial else { return };
+        let mut saved = ChoicesByKey::default();
+        for (tree, node) in self.all_nodes() {
+            let choices = [self.choice(node.name()), self.choice(content(node))];
+            if choices != [None, None] {
+                saved.insert((tree, node.key().clone()), choices);
+            }
+        }
+        trial.set_choices(saved);
+    }
+
+    /// Iterates over the nodes of all trees, each with the number of its tree.
+    fn all_nodes(&self) -> impl Iterator<Item = (usize, &'de Node)> {
+        let roots = self.roots.into_iter().enumerate().filter_map(|(tree, root)| Some((tree, root?)));
+        roots.flat_map(|(tree, root)| {
+            std::iter::once(root).chain(root.descendants()).map(move |node| (tree, node))
+        })
+    }
+
+    /// Tells the trial, if this is one, about the markers that the type has rejected. Returns true if it is over.
+    fn ends_trial(&self, refusals: &[Refusal]) -> bool {
+        let Some(trial) = self.trial else { return false };
+        for refusal in refusals {
+            if let Refusal::Marker(expected) = refusal {
+                trial.note_rejection(*expected);
+            }
+        }
+        trial.is_over()
     }
 
     /// Returns how `text` should be presented to serde, for example as a number, or `None` if no earlier
@@ -217,6 +265,8 @@ impl<'de> Hints<'de> {
             let step = self.next_step(&refusals, probes, result.as_ref().err());
             self.probes.borrow_mut().truncate(probes);
             match (step, result) {
+                (_, result) if self.trial.is_some_and(Trial::is_over) => return result,
+                (None, result) if self.ends_trial(&refusals) => return result,
                 (Some(step), _) => search.steps.push(step),
                 (None, Ok(())) => {
                     let mut experiment = || pass(PassKind::Experiment).is_ok();
@@ -274,6 +324,9 @@ impl<'de> Hints<'de> {
         if search.furthest.as_ref().is_none_or(|(steps, _)| search.steps.len() > *steps) {
             search.furthest = Some((search.steps.len(), self.locate(error, &search.steps)));
             search.dead_ends = 0;
+            if !search.steps.is_empty() {
+                self.save_choices();
+            }
         }
     }
 
@@ -314,7 +367,7 @@ impl<'de> Hints<'de> {
         let probes = self.probes.borrow();
         let step = refusals.iter().find_map(|refusal| {
             let (address, choices) = match *refusal {
-                Refusal::Error(_) => return None,
+                Refusal::Error(_) | Refusal::Marker(_) => return None,
                 Refusal::Text(address, needed) => (address, self.choices_for_text(address, needed, error)?),
                 Refusal::Name(address, known) => (address, self.choices_for_name(address, known)?),
                 Refusal::Probe(number, _) if number < first_probe => return None,
@@ -389,10 +442,10 @@ impl<'de> Hints<'de> {
     /// the items parsed from a JSON list.
     fn node(&self, address: usize) -> Option<&'de Node> {
         let nodes = self.nodes.get_or_init(|| {
-            let roots = self.roots.into_iter().flatten();
-            let nodes = roots.flat_map(|root| std::iter::once(root).chain(root.descendants()));
-            nodes
-                .flat_map(|node| [(self::address(node.name()), node), (self::address(content(node)), node)])
+            self.all_nodes()
+                .flat_map(|(_, node)| {
+                    [(self::address(node.name()), node), (self::address(content(node)), node)]
+                })
                 .collect()
         });
         nodes.get(&address).copied()
@@ -442,7 +495,7 @@ fn choices_for_directory(directory: &Node, number: usize, refusals: &[Refusal]) 
             Needed::Struct if !is_empty => None,
             Needed::Map | Needed::Struct => Some(vec![Choice::Plain, Choice::Typed]),
             Needed::Variant => Some(vec![Choice::Variant, Choice::Plain, Choice::Typed]),
-            Needed::Unit | Needed::Bool | Needed::SmallFloat | Needed::Other => None,
+            _ => None,
         },
         _ => None,
     });

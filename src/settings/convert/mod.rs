@@ -29,3 +29,4 @@ pub(super) mod ser;
 pub(super) mod shape;
 pub(super) mod source;
 pub(super) mod swallowed;
+pub(super) mod trial;

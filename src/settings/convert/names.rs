@@ -53,6 +53,11 @@ pub(crate) fn encode(key: &str) -> Cow<'_, str> {
     }
 }
 
+/// Returns another name for the same map key as `name`, so that a directory can contain that key twice.
+pub(crate) fn encode_all(name: &str) -> String {
+    Vec::from_iter(decode(name).bytes().map(|byte| format!("%{byte:02X}"))).concat()
+}
+
 /// Returns the byte that two hexadecimal digits stand for.
 fn byte(digits: [u8; 2]) -> Option<u8> {
     let [high, low] = digits.map(|digit| char::from(digit).to_digit(16));

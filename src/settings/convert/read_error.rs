@@ -117,6 +117,9 @@ impl serde::de::Error for ReadError {
         if let Some(number) = Probe::number(found) {
             Refusal::Probe(number, Needed::new(expected)).report();
         }
+        if found == Unexpected::NewtypeStruct {
+            Refusal::Marker(Needed::new(expected)).report();
+        }
         let clue = match found {
             Unexpected::Str(text) => Some(ErrorClue::Address(address(text))),
             Unexpected::Unsigned(number) => Some(ErrorClue::Number(number.to_string())),
@@ -133,7 +136,8 @@ impl serde::de::Error for ReadError {
             Some(number) => Refusal::Probe(number, Needed::Other).report(),
             None => Refusal::Name(address(variant), expected).report(),
         }
-        Self::custom(format_args!("the variant must be one of: {}", expected.join(", ")))
+        let error = Self::custom(format_args!("the variant must be one of: {}", expected.join(", ")));
+        Self { clue: Some(ErrorClue::Address(address(variant))), ..error }
     }
 
     fn unknown_field(field: &str, expected: Names) -> Self {

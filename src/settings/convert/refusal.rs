@@ -10,6 +10,9 @@ use serde::de::Expected;
 
 use super::read_error::ReadError;
 
+/// What serde says that it expects if it reads an enum from its buffer.
+pub(super) const EXPECTED_ENUM: &str = "string or map";
+
 thread_local! {
     /// The values that the target type has rejected in the current deserialization attempt, in order. It is
     /// `None` between attempts.
@@ -49,6 +52,8 @@ pub(crate) enum Refusal {
     /// The type being deserialized did not recognize a field or variant name. Holds the name's memory
     /// address, which identifies the node that it was borrowed from, and the names that the type accepts.
     Name(usize, &'static [&'static str]),
+    /// The type rejected the [`Marker`](super::trial::Marker) of a trial. Holds what the type expected.
+    Marker(Needed),
 }
 
 impl Refusal {
@@ -87,6 +92,9 @@ pub(crate) enum Needed {
     Struct,
     /// An enum, given either as the variant's name or as a map whose only key is that name.
     Variant,
+    InternallyTagged,
+    /// The tag of an internally tagged enum.
+    Tag,
     Other,
 }
 
@@ -97,7 +105,9 @@ impl Needed {
         match expected.to_string().as_str() {
             "a boolean" => Self::Bool,
             "f32" => Self::SmallFloat,
-            "string or map" => Self::Variant,
+            EXPECTED_ENUM => Self::Variant,
+            "variant identifier" => Self::Tag,
+            text if text.starts_with("internally tagged") => Self::InternallyTagged,
             text if text.starts_with("unit") => Self::Unit,
             text if text.starts_with("struct ") => Self::Struct,
             text if ["sequence", "array", "tuple"].iter().any(|list| text.contains(list)) => Self::List,

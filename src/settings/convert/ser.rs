@@ -45,10 +45,10 @@ pub(crate) fn content_with_marked_secrets<T: Serialize>(value: &T) -> Written {
     Ok(content)
 }
 
-/// Serializes `value`, the parsed form of a settings file. A `null` in it counts as a missing key.
+/// Serializes `value`, the parsed form of a settings file.
 #[cfg(feature = "settings-file")]
 pub(crate) fn content_of_file<T: Serialize>(value: &T) -> Written {
-    secret::exposed(|| ContentSerializer::Untyped.part(value))
+    secret::exposed(|| ContentSerializer::File.part(value))
 }
 
 /// Returns the paths of the fields of all structs in `value`, except within lists. An entry of a map and a variant of
@@ -94,7 +94,7 @@ fn mark_secrets(content: &mut Content, redacted: Option<&Content>) {
                 mark_secrets(item, None);
             }
         }
-        (Content::Missing(_) | Content::TooDeep, _) => {}
+        (Content::Missing(_) | Content::Null | Content::TooDeep, _) => {}
     }
 }
 
@@ -136,9 +136,11 @@ enum ContentSerializer {
     /// The mode for ordinary Rust types, as opposed to dynamic ones such as `serde_json::Value`. A unit, such
     /// as `()`, becomes a key with an empty value.
     Typed,
-    /// For dynamic types such as `serde_json::Value`, and for a parsed file. These serialize `null` as a
-    /// unit, so a unit is treated as a missing key.
+    /// For dynamic types such as `serde_json::Value`. These serialize `null` as a unit, so a unit is treated
+    /// as a missing key.
     Untyped,
+    /// For a parsed file, in which a unit is [`Content::Null`].
+    File,
     /// Like `Typed`, but puts [`FIELD_MARK`] before the names of fields, and includes the skipped ones.
     MarkingFields,
 }
@@ -153,7 +155,7 @@ impl ContentSerializer {
             name.ends_with("::Value") && (name.starts_with("serde_") || name.starts_with("toml"));
         value.serialize(match self {
             _ if name == "()" => Self::Typed,
-            _ if is_untyped => Self::Untyped,
+            _ if is_untyped && self != Self::File => Self::Untyped,
             _ => self,
         })
     }
@@ -247,7 +249,11 @@ impl Serializer for ContentSerializer {
     }
 
     fn serialize_unit(self) -> Written {
-        if self == Self::Untyped { self.serialize_none() } else { self.text("unit", "") }
+        match self {
+            Self::Untyped => self.serialize_none(),
+            Self::File => Ok(Content::Null),
+            Self::Typed | Self::MarkingFields => self.text("unit", ""),
+        }
     }
 
     fn serialize_unit_struct(self, _: Name) -> Written {
@@ -317,7 +323,9 @@ impl ListSerializer {
             Ok(Content::Missing(_)) if self.serializer == ContentSerializer::Typed => {
                 Err(WriteError::custom("a list cannot contain `None`"))
             }
-            Ok(Content::Missing(_)) => Err(WriteError::custom("a list cannot contain `null`")),
+            Ok(Content::Missing(_) | Content::Null) => {
+                Err(WriteError::custom("a list cannot contain `null`"))
+            }
             item => item.map_err(|error| error.below(self.items.len())),
         };
         self.items.push(item.map_err(|error| below_variant(self.variant, error))?);

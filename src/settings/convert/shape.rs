@@ -10,7 +10,7 @@ use std::mem::{discriminant, take};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, MapAccess};
-use serde::de::{SeqAccess, VariantAccess, Visitor};
+use serde::de::{Expected, SeqAccess, VariantAccess, Visitor};
 
 use super::forward::forward_scalars;
 use super::names;
@@ -19,17 +19,25 @@ use super::refusal::Needed;
 use super::scalar::{self, Scalar};
 use crate::settings::secret;
 
+/// The error that ends each trace.
+const ONLY_ASKED: &str = "no value is there: the type is only asked for its keys";
+
+/// At the end of a path, stops the trace before the type reads the value of the last name.
+pub(crate) const NAME_ONLY: &str = "";
+
 /// Describes what a Rust type expects at one path.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Shape {
     pub(crate) kind: ShapeKind,
     pub(crate) is_optional: bool,
+    /// See [`may_be_tagged`].
+    pub(crate) may_be_tagged: bool,
     /// The type name of the serde visitor at this path. If the same name occurs twice along a path, the type
     /// is recursive.
     pub(crate) visitor: &'static str,
     /// A hash that identifies the struct field at the examined path. A field's name and its serde aliases
     /// yield the same hash, which shows that two keys set the same field.
-    pub(crate) field: u64,
+    pub(crate) field: Option<u64>,
 }
 
 /// The kind of data that a Rust type expects at one path.
@@ -52,16 +60,18 @@ pub(crate) enum ShapeKind {
 }
 
 /// Returns what `T` expects at `path`, which is a list of node names such as `["limits", "rate"]`. The kind
-/// is [`ShapeKind::Opaque`] if that cannot be discovered, and always in builds where panics abort.
+/// is [`ShapeKind::Opaque`] if that cannot be discovered.
 pub(crate) fn trace<T: DeserializeOwned>(path: &[&str]) -> Shape {
     let shape = Cell::default();
     // `Tracer` runs the type's `Deserialize` code only to see what it asks for, and then stops it with an
-    // error, which a custom `Deserialize` implementation might unwrap. That must not crash the program, so
-    // catch the panic, and skip tracing in builds where panics abort.
-    if cfg!(panic = "unwind") {
-        let _ = catch_unwind(AssertUnwindSafe(|| T::deserialize(Tracer { path, shape: &shape })));
-    }
+    // error, which a custom `Deserialize` implementation might unwrap.
+    let _ = catch_unwind(AssertUnwindSafe(|| T::deserialize(Tracer { path, shape: &shape })));
     shape.get()
+}
+
+/// Whether a struct with these `fields` may be an adjacently tagged enum, which serde reads as a struct.
+pub(super) fn may_be_tagged(fields: Names, visitor: &dyn Expected) -> bool {
+    fields.len() == 2 && Needed::new(visitor) != Needed::Struct
 }
 
 /// A deserializer that finds out what a Rust type expects at a path such as `limits/rate`. It offers the type
@@ -80,7 +90,7 @@ impl<'de> Tracer<'de> {
     fn end<V, T>(self, kind: ShapeKind) -> Result<T> {
         let kind = if secret::locate() { ShapeKind::Secret } else { kind };
         self.shape.set(Shape { kind, visitor: std::any::type_name::<V>(), ..self.shape.get() });
-        Err(ReadError::custom("no value is there: the type is only asked for its keys"))
+        Err(ReadError::custom(ONLY_ASKED))
     }
 
     fn scalar(self) -> Result<Scalar<'static>> {
@@ -129,6 +139,7 @@ impl<'de> Deserializer<'de> for Tracer<'de> {
     fn deserialize_struct<V: Visitor<'de>>(self, name: &str, fields: Names, visitor: V) -> Result<V::Value> {
         let kind =
             if scalar::is_duration(name, fields) { ShapeKind::Value } else { ShapeKind::Struct(fields) };
+        self.shape.set(Shape { may_be_tagged: may_be_tagged(fields, &visitor), ..self.shape.get() });
         self.visit_map(kind, visitor)
     }
 
@@ -146,15 +157,19 @@ impl<'de> MapAccess<'de> for Tracer<'de> {
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
         let Some(name) = self.path.split_off_first() else { return Ok(None) };
+        self.shape.set(Shape::default());
         let key = seed.deserialize(Scalar { text: names::decode(name), is_typed: false })?;
         // A derived `Deserialize` parses the name into an enum with one variant per field. The discriminant
         // therefore identifies the field, whichever alias was used.
         let field = foldhash::fast::FixedState::default().hash_one(discriminant(&key));
-        self.shape.set(Shape { field, ..self.shape.get() });
+        self.shape.set(Shape { field: Some(field), ..self.shape.get() });
         Ok(Some(key))
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
+        if self.path == [NAME_ONLY] {
+            return Err(ReadError::custom(ONLY_ASKED));
+        }
         seed.deserialize(Self { path: take(&mut self.path), shape: self.shape })
     }
 }

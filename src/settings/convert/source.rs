@@ -1,9 +1,13 @@
-//! [`Source`] merges the layers that a setting can come from.
+//! [`Source`]: what the layers of settings contain at one key, as the deserializer sees it.
 //!
-//! From the highest priority to the lowest, the layers are: environment overrides, the store, environment
-//! defaults, and the settings file.
+//! The layers arrive merged, except for the environment variables. Matching a variable needs the names of the
+//! type's fields, which serde reveals only while it deserializes.
 
+use super::content::Content;
+use super::names;
 use super::shape::ShapeKind;
+use super::trial::Trial;
+use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::node::list::sort_items;
 use crate::settings::live::directory;
@@ -11,24 +15,75 @@ use crate::settings::live::directory;
 /// The sources that settings are read from, each as a tree of nodes.
 #[derive(Clone, Copy)]
 pub(crate) struct Layers<'de> {
-    /// The store's values, merged with the settings file. The store wins where both set a key.
+    /// All layers except the environment variables, merged.
     pub(crate) content: &'de Node,
-    /// The store's values without the settings file, which show whether a merged value came from the store.
+    /// The store's values alone, which show whether a merged value came from the store.
     /// It is `None` if the store lacks the key, or if a single node is deserialized without other sources.
     pub(crate) stored: Option<&'de Node>,
     /// The environment variables that override the store.
     pub(crate) variables: Option<&'de Node>,
     /// The environment variables that serve as defaults. They override the settings file, but not the store.
     pub(crate) defaults: Option<&'de Node>,
+    pub(crate) key_layers: Option<&'de KeyLayers>,
+    /// Set if the value is read only to learn about its type.
+    pub(crate) trial: Option<&'de Trial>,
 }
 
-/// A source of settings. A layer with a higher priority sorts first.
+impl<'de> Layers<'de> {
+    /// Returns `content` as the only source.
+    pub(crate) fn single(content: &'de Node) -> Self {
+        Self { content, stored: None, variables: None, defaults: None, key_layers: None, trial: None }
+    }
+}
+
+/// A source of settings. A layer with a higher priority sorts last. The numbers follow the program's calls.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Layer {
-    Environment,
-    Store,
+    Defaults(usize),
+    #[cfg_attr(not(feature = "settings-file"), allow(dead_code))]
+    File(usize),
     EnvironmentDefault,
-    File,
+    Store,
+    Environment,
+    Override(usize),
+}
+
+impl Layer {
+    pub(crate) fn is_file(self) -> bool {
+        matches!(self, Self::File(_))
+    }
+
+    pub(crate) fn is_variables(self) -> bool {
+        matches!(self, Self::EnvironmentDefault | Self::Environment)
+    }
+
+    /// Whether this layer was serialized from one Rust value, instead of being set key by key.
+    pub(crate) fn is_serialized(self) -> bool {
+        matches!(self, Self::Defaults(_) | Self::File(_) | Self::Override(_))
+    }
+}
+
+/// For each key, the highest [serialized](Layer::is_serialized) layer that sets something at or below it. The keys
+/// are decoded, because the store may encode a name differently.
+#[derive(Default)]
+pub(crate) struct KeyLayers(foldhash::HashMap<String, Layer>);
+
+impl KeyLayers {
+    /// Adds the `content` of the next higher `layer`.
+    pub(crate) fn add(&mut self, dir: &Key, content: &Content, layer: Layer) {
+        for (path, _) in content.parts().filter(|(_, part)| part.existing().is_some()) {
+            let key = format!("{}{path}", dir.trim_end_matches('/'));
+            self.0.insert(names::decode(&key).into_owned(), layer);
+        }
+    }
+
+    pub(crate) fn get(&self, key: &Key) -> Option<Layer> {
+        self.0.get(&*names::decode(key.trim_end_matches('/'))).copied()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
 }
 
 /// The merged view of one key across the environment, the store and the settings file. A value comes from the
@@ -46,23 +101,39 @@ pub(crate) struct Source<'de> {
     /// The environment variables at or below this key that serve as defaults. It is `None` if a source with a
     /// higher priority hides them.
     defaults: Option<&'de Node>,
+    key_layers: Option<&'de KeyLayers>,
 }
 
 impl<'de> Source<'de> {
     /// Combines what the environment, the store and the settings file contain at one key. Where two sources
     /// both contain a directory, the directories are merged. Otherwise, the source with the higher priority
     /// hides the other.
-    pub(crate) fn new(Layers { content, stored, variables, defaults }: Layers<'de>) -> Self {
-        let source = Self { node: content, is_variable: false, stored, variables: None, defaults: None };
+    pub(crate) fn new(Layers { content, stored, variables, defaults, key_layers, .. }: Layers<'de>) -> Self {
+        let source =
+            Self { node: content, is_variable: false, stored, variables: None, defaults: None, key_layers };
         source.with_defaults(defaults).with_variables(variables)
     }
 
     fn only_variables(node: &'de Node) -> Self {
-        Self { node, is_variable: true, stored: None, variables: Some(node), defaults: None }
+        Self {
+            node,
+            is_variable: true,
+            stored: None,
+            variables: Some(node),
+            defaults: None,
+            key_layers: None,
+        }
     }
 
     fn only_defaults(node: &'de Node) -> Self {
-        Self { node, is_variable: true, stored: None, variables: None, defaults: Some(node) }
+        Self {
+            node,
+            is_variable: true,
+            stored: None,
+            variables: None,
+            defaults: Some(node),
+            key_layers: None,
+        }
     }
 
     /// Adds the environment variables in `defaults`, which override the settings file but not the store.
@@ -88,15 +159,16 @@ impl<'de> Source<'de> {
 
     /// Returns the source with the highest priority that sets anything at or below this key.
     pub(crate) fn layer(self) -> Layer {
-        if self.variables.is_some() {
+        let layer = if self.variables.is_some() {
             Layer::Environment
         } else if self.stored.is_some() {
             Layer::Store
         } else if self.defaults.is_some() {
             Layer::EnvironmentDefault
         } else {
-            Layer::File
-        }
+            Layer::Defaults(0)
+        };
+        self.key_layers.and_then(|all| all.get(self.node.key())).map_or(layer, |other| other.max(layer))
     }
 
     /// Returns true if an environment variable, whether override or default, sets anything at or below this
@@ -125,7 +197,7 @@ impl<'de> Source<'de> {
             for content in self.node.children() {
                 let name = content.name();
                 let stored = self.stored.and_then(|stored| stored.child(name));
-                let mut layers = Layers { content, stored, variables: None, defaults: None };
+                let mut layers = Layers { stored, key_layers: self.key_layers, ..Layers::single(content) };
                 if self.has_variables() && !is_misspelt(name) {
                     layers.variables = find_variable(self.variables, name);
                     layers.defaults = find_variable(self.defaults, name);
@@ -182,7 +254,7 @@ impl<'de> Source<'de> {
     /// chosen.
     pub(crate) fn variants(self, known: &[&'static str]) -> Vec<(&'de str, Self)> {
         let mut children = self.children(known);
-        let highest = children.iter().map(|(_, child)| child.layer()).min();
+        let highest = children.iter().map(|(_, child)| child.layer()).max();
         children.retain(|(_, child)| Some(child.layer()) == highest);
         children
     }
@@ -215,6 +287,9 @@ impl<'de> Source<'de> {
     /// its variant, whereas a map merges the children of all sources.
     pub(crate) fn may_choose_variant(self) -> bool {
         let has_one_child = |node: &Node| node.children().take(2).count() == 1;
+        if self.key_layers.is_some() && self.variants(&[]).len() == 1 && self.children(&[]).len() > 1 {
+            return true;
+        }
         if let Some(variables) = self.variables {
             return has_one_child(variables);
         }

@@ -11,16 +11,16 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::node::list::sort_items;
 use crate::error::Error;
+use crate::settings::Origin;
 use crate::settings::convert::content::{self, Children, Content};
 use crate::settings::convert::source::{find_variable, is_variable_for};
 use crate::settings::convert::{json, names};
-use crate::settings::layers::environment::Environment;
 
 /// Works out what the store should contain after the program has edited its settings value. If the result
 /// would not deserialize to the edited value, the caller adjusts these fields and tries again.
 pub(crate) struct EditPlan<'a> {
-    /// The environment variables that override the store.
-    pub(crate) environment: Option<&'a Environment>,
+    /// Returns the variable or override that replaces the stored value at, above or below a key.
+    pub(crate) overriding: &'a dyn Fn(&Key) -> Option<Origin>,
     /// A callback for trying out a change. It takes a directory within the stored settings and new children
     /// for it, and returns the settings value that the program would then read. Returns `None` if
     /// deserialization would fail.
@@ -43,7 +43,8 @@ pub(crate) struct KeyContents<'a> {
     pub(crate) stored: Option<&'a Content>,
     /// The environment variables that provide defaults for values which the store does not set.
     pub(crate) variables: Option<&'a Node>,
-    pub(crate) file: Option<&'a Content>,
+    /// What the files and the program's defaults supply.
+    pub(crate) lower: Option<&'a Content>,
     pub(crate) before: Option<&'a Content>,
     pub(crate) after: Option<&'a Content>,
     /// True if values at or below this key that came from a serde default must be written to the store, even
@@ -64,9 +65,9 @@ impl EditPlan<'_> {
             return Ok(place.stored.cloned());
         }
 
-        let has_layer = place.stored.or(place.file).is_some()
+        let has_layer = place.stored.or(place.lower).is_some()
             || place.variables.is_some()
-            || self.variable(key).is_some();
+            || (self.overriding)(key).is_some();
         match (place.before, place.after) {
             (Some(Content::Directory(before)), Some(Content::Directory(after))) => {
                 self.directory(key, place, before, after)
@@ -97,8 +98,8 @@ impl EditPlan<'_> {
         after: &Children,
     ) -> Result<Option<Content>, Error> {
         let stored = place.stored.and_then(Content::as_directory);
-        let file = place.file.and_then(Content::as_directory);
-        let is_in_lower_layer = file.is_some() || place.variables.is_some_and(Node::is_dir);
+        let lower = place.lower.and_then(Content::as_directory);
+        let is_in_lower_layer = lower.is_some() || place.variables.is_some_and(Node::is_dir);
         let needs_defaults = place.needs_defaults || (stored.is_none() && !is_in_lower_layer);
 
         let mut children = stored.cloned().unwrap_or_default();
@@ -113,7 +114,7 @@ impl EditPlan<'_> {
         for name in names {
             let before = before.get(name).and_then(Content::existing);
             let after = after.get(name).and_then(Content::existing);
-            let file = file.and_then(|file| file.get(name)).and_then(Content::existing);
+            let lower = lower.and_then(|lower| lower.get(name)).and_then(Content::existing);
             let key = content::below(key, name)?;
             let is_named = |pin: &Key| *pin == key || pin.is_below(&key);
             if before == after && !needs_defaults && !self.pinned.iter().any(is_named) {
@@ -124,7 +125,7 @@ impl EditPlan<'_> {
             let stored = stored.and_then(|stored| stored.get(former.unwrap_or(name)));
             let variables = find_variable(place.variables, name);
             let planned =
-                self.content(&key, KeyContents { stored, variables, file, before, after, needs_defaults })?;
+                self.content(&key, KeyContents { stored, variables, lower, before, after, needs_defaults })?;
             if planned.as_ref() != stored {
                 children.remove(former.unwrap_or(name));
                 // The field may have been stored under another name, such as a serde alias. Write a single
@@ -142,7 +143,7 @@ impl EditPlan<'_> {
 
         // If the edit leaves nothing to store in this struct or map, an empty directory is needed only to
         // make it exist. Do not create one if the settings file or the environment already provides the key.
-        let is_elsewhere = is_in_lower_layer || self.variable(key).is_some();
+        let is_elsewhere = is_in_lower_layer || (self.overriding)(key).is_some();
         if stored.is_none() && children.is_empty() && is_elsewhere {
             return Ok(None);
         }
@@ -196,8 +197,8 @@ impl EditPlan<'_> {
         before: &[Content],
         after: &[Content],
     ) -> Result<Content, Error> {
-        if let Some(name) = self.variable(key) {
-            return Err(replaced_by_variable(key, name));
+        if let Some(origin) = (self.overriding)(key) {
+            return Err(overridden(key, &origin));
         }
 
         let parsed = place.stored.and_then(json::list_in);
@@ -205,7 +206,7 @@ impl EditPlan<'_> {
         let mut stored: Vec<_> =
             children.into_iter().flatten().map(|(name, item)| (name.as_str(), item)).collect();
         sort_items(&mut stored);
-        let in_file = if let Some(Content::List(items)) = place.file { items.len() } else { 0 };
+        let in_file = if let Some(Content::List(items)) = place.lower { items.len() } else { 0 };
         let is_whole = children.is_some() && !are_single_items(stored.iter().map(|(name, _)| *name), in_file);
         let positions = former_positions(before, after);
 
@@ -213,7 +214,7 @@ impl EditPlan<'_> {
         // if the copy would lose a value, such as a field with `skip_serializing`.
         if let (None, Some(variables)) = (place.stored, place.variables) {
             check_variables_are_kept(key, variables, before, &positions)?;
-        } else if !is_whole && let Some(Content::List(items)) = place.file {
+        } else if !is_whole && let Some(Content::List(items)) = place.lower {
             check_file_values_are_kept(key, items, children, before, &positions)?;
         }
 
@@ -233,7 +234,7 @@ impl EditPlan<'_> {
             let place = KeyContents {
                 stored,
                 variables: None,
-                file: None,
+                lower: None,
                 before: former.map(|at| &before[at]),
                 after: Some(after),
                 needs_defaults: !is_whole || stored.is_none(),
@@ -250,17 +251,14 @@ impl EditPlan<'_> {
         items.extend(stored[before.len()..].iter().map(|(_, item)| (*item).clone()));
         Ok(Content::directory(stored.iter().map(|(name, _)| (*name).to_owned()).zip(items)))
     }
-
-    /// Returns the name of an environment variable that overrides `key`, an ancestor or a descendant.
-    fn variable(&self, key: &Key) -> Option<&str> {
-        self.environment?.variable_for_whole(key)
-    }
 }
 
-/// Returns the error for an edit of `key` that would have no effect, because the environment variable `name`
-/// overrides it.
-pub(crate) fn replaced_by_variable(key: &Key, name: &str) -> Error {
-    let reason = format!("the environment variable {name} replaces this value on this member");
+/// Returns the error for an edit of `key` that would have no effect, because `origin` overrides the store.
+pub(crate) fn overridden(key: &Key, origin: &Origin) -> Error {
+    let reason = match origin {
+        Origin::Override => "an override replaces this value in this process".to_owned(),
+        _ => format!("the {origin} replaces this value on this member"),
+    };
     Error::Refused { key: key.clone(), reason }
 }
 
@@ -319,8 +317,8 @@ fn check_file_values_are_kept(
         let Some(item) = in_file.get(at) else { continue };
         let in_store = stored.and_then(|children| children.get(&at.to_string()));
         if let Some(path) = lost_value(item, &before[at], in_store) {
-            let reason = "the list would replace the one of the file without this value, which the type does \
-                          not write: make the edit in the file";
+            let reason = "the list would replace the one of a lower layer without this value, which the type does \
+                          not write: set the keys of the list, or make the edit in the file";
             let key = content::below(key, &format!("/{at}{path}"))?;
             return Err(Error::Refused { key, reason: reason.to_owned() });
         }

@@ -12,13 +12,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::plan::{EditPlan, KeyContents, replaced_by_variable};
+use super::plan::{EditPlan, KeyContents, overridden};
 use crate::base::model::key::{self, Key};
 use crate::error::Error;
 use crate::settings::convert::content::{self, Children, Content, Leaf};
 use crate::settings::convert::json;
 use crate::settings::convert::ser::TEXT;
-use crate::settings::layers::environment::Environment;
+use crate::settings::convert::source::Layer;
+use crate::settings::layers::merge::Merged;
+use crate::settings::layers::stack::Stack;
 
 /// After planning an edit, we check that the settings would read back as edited. If a key would get a wrong
 /// default, the plan is repeated with that key stored explicitly ("pinned"). This limits the number of such
@@ -35,10 +37,11 @@ pub(crate) struct SettingsEdit<'a> {
     pub(crate) before: Content,
     pub(crate) after: Content,
     pub(crate) stored: Content,
-    /// The content of the settings file, and its path for use in error messages.
-    pub(crate) file: Option<(&'a Content, String)>,
-    pub(crate) environment: Option<&'a Environment>,
-    pub(crate) environment_defaults: Option<&'a Environment>,
+    /// The layers besides the store.
+    pub(crate) stack: &'a Stack,
+    /// The layers as they would be merged if the store held all of `after`. What the lower layers still supply then,
+    /// the store can leave to them.
+    pub(crate) merged: &'a Merged,
     /// Returns the settings value, in serialized form, that would result if the store held the given content.
     /// Fails with [`Error::Refused`] if that content cannot be deserialized.
     pub(crate) read: &'a dyn Fn(&Content) -> Result<Content, Error>,
@@ -51,7 +54,7 @@ impl SettingsEdit<'_> {
         let read_with =
             |directory: &Content, children| (self.read)(&replaced(&self.stored, directory, &children)).ok();
         let mut plan = EditPlan {
-            environment: self.environment,
+            overriding: &|key| self.stack.overriding(self.dir, key),
             read_with: &read_with,
             before: &self.before,
             pinned: BTreeSet::new(),
@@ -63,10 +66,11 @@ impl SettingsEdit<'_> {
         // serde default, so unchanged fields need not be stored.
         let is_directory = self.before.as_directory().is_some();
         let empty = Content::Directory(Children::new());
+        let lower = self.merged.below_store();
         let top = KeyContents {
             stored: self.stored.existing().or(is_directory.then_some(&empty)),
-            file: self.file.as_ref().and_then(|(content, _)| content.existing()),
-            variables: self.environment_defaults.map(|environment| &environment.node),
+            lower: lower.existing(),
+            variables: self.merged.layers().defaults,
             before: self.before.existing(),
             after: self.after.existing(),
             needs_defaults: false,
@@ -102,10 +106,16 @@ impl SettingsEdit<'_> {
     /// Checks that the settings would deserialize to the edited value if the store contained `planned`.
     /// Otherwise, the error names the key that differs and explains why.
     fn read_back(&self, planned: &Content) -> Result<(), Error> {
-        let default_variable = |key: &Key| self.environment_defaults?.variable_for_whole(key);
+        let default_variable =
+            |key: &Key| self.stack.environment(Layer::EnvironmentDefault)?.variable_for_whole(key);
+        let lower_layer = |path: &str| {
+            self.merged
+                .stack()
+                .iter()
+                .rfind(|values| values.layer() < Layer::Store && values.at(path).is_some())
+        };
         let is_left_in_lower_layer = |key: &Key, path: &str| {
-            let is_in_file = self.file.as_ref().is_some_and(|(file, _)| file.contains(path));
-            !self.after.contains(path) && (is_in_file || default_variable(key).is_some())
+            !self.after.contains(path) && (lower_layer(path).is_some() || default_variable(key).is_some())
         };
         let path = match (self.read)(planned) {
             Ok(read) => self.after.difference(&read),
@@ -120,8 +130,8 @@ impl SettingsEdit<'_> {
         // After the planned write, the setting at `path` would not deserialize to its edited value. Find the
         // cause, such as an environment variable, so that the error tells the user what to change.
         let key = content::below(self.dir, &path)?;
-        if let Some(name) = self.environment.and_then(|environment| environment.variable_for_whole(&key)) {
-            return Err(replaced_by_variable(&key, name));
+        if let Some(origin) = self.stack.overriding(self.dir, &key) {
+            return Err(overridden(&key, &origin));
         }
         if !self.after.contains(&path)
             && let Some(name) = default_variable(&key)
@@ -129,39 +139,35 @@ impl SettingsEdit<'_> {
             let reason = format!("this value cannot be removed while the environment variable {name} is set");
             return Err(Error::Refused { key, reason });
         }
-        let reason = match &self.file {
+        let reason = match lower_layer(&path) {
             _ if self.after.contains(&path) => READS_DIFFERENTLY.to_owned(),
-            Some((file, name)) if file.contains(&path) => format!("delete this value in the file {name}"),
-            _ => "this value cannot be removed, because the type would read its default for a missing key"
+            Some(values) if values.layer().is_file() => format!("delete this value in {}", values.name()),
+            Some(_) => "this value cannot be removed, because the program's defaults contain it".to_owned(),
+            None => "this value cannot be removed, because the type would read its default for a missing key"
                 .to_owned(),
         };
         Err(Error::Refused { key, reason })
     }
 
-    /// Checks that `planned` contains no secret that so far existed only in the settings file or the
+    /// Checks that `planned` contains no secret that so far existed only in a file, an override or the
     /// environment. Storing such a secret would expose it to all members of the cluster.
     fn check_secrets(&self, planned: &Content) -> Result<(), Error> {
-        let environments = self.environment.iter().chain(&self.environment_defaults);
-        let variables: Vec<_> = environments.map(|environment| Content::of(&environment.node)).collect();
-        let mut layers = Vec::new();
-        if let Some((content, name)) = &self.file {
-            layers.push((*content, format!("the file {name}")));
-        }
-        layers.extend(variables.iter().map(|content| (content, "the environment".to_owned())));
-
+        // The defaults are part of the program, so every replica has their secrets already.
+        let layers = self.stack.only(|layer| !matches!(layer, Layer::Defaults(_)));
         let secrets =
             |content| Content::leaves(content).filter(|(_, leaf)| leaf.is_secret && !leaf.bytes.is_empty());
         for (path, leaf) in secrets(planned) {
             // Find out whether this secret may come from the settings file or the environment. A string can
             // be searched for byte for byte. Other types may be spelt differently there, such as `1m` for
             // `60s`, so to be safe, assume that they do come from there.
-            let Some((_, layer)) =
-                layers.iter().find(|(layer, _)| leaf.kind != TEXT || contains_value(layer, leaf))
+            let Some(layer) =
+                layers.iter().find(|layer| leaf.kind != TEXT || contains_value(layer.content(), leaf))
             else {
                 continue;
             };
             let existed_before = secrets(&self.before).any(|(_, known)| known.bytes == leaf.bytes);
             if existed_before && !contains_value(&self.stored, leaf) {
+                let layer = layer.name();
                 let reason =
                     format!("the edit would copy this secret from {layer} to the store: make the edit there");
                 return Err(Error::Refused { key: content::below(self.dir, &path)?, reason });

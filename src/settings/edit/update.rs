@@ -48,14 +48,14 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// The call needs a leader even if `edit` changes nothing. It finishes within one
     /// [`request_timeout`](crate::Builder::request_timeout), including its retries.
     ///
-    /// A key that is written loses its TTL. Defaults are written only into a directory that the edit creates.
-    /// If you edit a list that comes from the file or from environment defaults, the whole list is copied to
-    /// the store.
+    /// A key that is written loses its TTL. serde's defaults are written only into a directory that the edit
+    /// creates. If you edit a list that comes from a lower layer, the whole list is copied to the store.
     ///
     /// # Errors
     ///
-    /// - [`Error::Refused`] if a key would not read back as its edited value, because of an environment
-    ///   variable, the file, a default, or another variant of an untagged enum. The values are compared through
+    /// - [`Error::Refused`] if a key would not read back as its edited value, because of an override, an
+    ///   environment variable, a file, a default, or another variant of an untagged enum. So an edit cannot remove
+    ///   a `Some` or a map entry that a lower layer supplies. The values are compared through
     ///   `Serialize`, so fields with `skip` do not count. Nothing is written after a refusal.
     /// - [`Error::Refused`] also if the result does not pass the check, or if the edit would:
     ///   - store `Some(None)`, or `None` in a list or map;
@@ -186,25 +186,20 @@ impl SharedSettings {
 
         // Work out what the store must contain to produce the edited value.
         let read = |stored: &Content| {
-            let node = stored.to_node(dir);
-            let reading = reader.read(&node, &reader.with_file(&node));
+            let reading = reader.merge(&stored.to_node(dir)).read();
             content(&reading.map_err(|Refusal { key, reason }| Error::Refused { key, reason })?.value)
         };
-        #[cfg(feature = "settings-file")]
-        let file = reader.file.as_ref().map(|file| (file.content(), file.path.display().to_string()));
-        #[cfg(not(feature = "settings-file"))]
-        let file: Option<(Arc<Content>, String)> = None;
-        let file = file.as_ref().map(|(content, path)| (&**content, path.clone()));
         let stored = if directory::is_missing(&node) { Content::Missing(0) } else { Content::of(&node) };
-        let environment = reader.environment.as_ref();
-        let environment_defaults = reader.environment_defaults.as_ref();
-        let edit =
-            SettingsEdit { dir, before, after, stored, file, environment, environment_defaults, read: &read };
-        let planned = edit.content()?;
+        let merged = &reader.merge(&after.to_node(dir));
+        let edit = SettingsEdit { dir, before, after, stored, stack: &reader.stack(), merged, read: &read };
+        let mut planned = edit.content()?;
 
         // Run the program's validation on the result, then build the transaction.
         let checked = reader.read_and_check(planned.to_node(dir), view.index());
         checked.map_err(|Problem { key, reason, .. }| Error::Refused { key, reason })?;
+        if let Some(plan) = &due {
+            planned = reader.without_unedited_first_values(plan, planned, &in_store);
+        }
         let changes = Changes::new(store, dir, view.root(), &planned)?;
         changes.refuse_if_spared()?;
         if changes.is_empty() && due.is_none() {

@@ -1,4 +1,5 @@
-//! Refuses edits that would accidentally mix items from the settings file into a list in the store.
+//! Refuses edits that would accidentally mix items from a settings file into a list in the store. The same
+//! holds for a list in the defaults.
 //!
 //! A list in the store replaces the file's whole list if its items are numbered from 0 without a gap.
 //! Otherwise, each stored item overrides only the file's item with the same number. So deleting `hosts/0`
@@ -19,17 +20,20 @@ use crate::settings::live::reader::SettingsReader;
 /// numbers. Refuses the edit from `before` to `after` if it opens such a gap in a stored list that had none,
 /// because deleting an item would then bring in the file's item.
 pub(super) fn check(reader: &SettingsReader, before: &Node, after: &Node) -> Result<(), Refusal> {
-    match &reader.file {
-        Some(file) if !directory::is_missing(before) => check_below(&file.content(), before, after),
-        _ => Ok(()),
+    let is_list = |(_, part): (String, &Content)| matches!(part, Content::List(_));
+    if directory::is_missing(before)
+        || !reader.stack().iter().any(|values| values.content().parts().any(is_list))
+    {
+        return Ok(());
     }
+    check_below(&reader.merge(after).below_store(), before, after)
 }
 
 /// Fails if the edit from `before` to `after` leaves a gap in the item numbers of a previously complete
 /// stored list, which an item from the settings file would then fill. Checks one key and everything below it.
-/// `in_file` is the file's content at that key.
-fn check_below(in_file: &Content, before: &Node, after: &Node) -> Result<(), Refusal> {
-    if let Content::List(items) = in_file {
+/// `lower` is what the files and the defaults contain at that key.
+fn check_below(lower: &Content, before: &Node, after: &Node) -> Result<(), Refusal> {
+    if let Content::List(items) = lower {
         let is_mixed = |list: &Node| are_single_items(list.children().map(Node::name), items.len());
         if !is_mixed(after) {
             // Items from the settings file only fill gaps in the numbering of a stored list. This list has no
@@ -38,19 +42,19 @@ fn check_below(in_file: &Content, before: &Node, after: &Node) -> Result<(), Ref
             return Ok(());
         }
         if !is_mixed(before) {
-            let reason = "the numbers of this list would have a gap, which an item of the settings file would fill: \
+            let reason = "the numbers of this list would have a gap, which an item of a file or the defaults would fill: \
                           write the whole list in one edit, numbered from 0, for example with `spinney edit`";
             return Err(Refusal { key: after.key().clone(), reason: reason.to_owned() });
         }
     }
 
-    let in_file = in_file.children().unwrap_or_default();
+    let lower = lower.children().unwrap_or_default();
     for after in after.children() {
         // Look up the stored child in the parsed settings file. Normalize its name first, because a name such
         // as `50%` is always percent-encoded in the parsed file, but may be unencoded in the store.
-        let in_file = in_file.get(&*names::encode(&names::decode(after.name())));
-        if let (Some(in_file), Some(before)) = (in_file, before.child(after.name())) {
-            check_below(in_file, before, after)?;
+        let lower = lower.get(&*names::encode(&names::decode(after.name())));
+        if let (Some(lower), Some(before)) = (lower, before.child(after.name())) {
+            check_below(lower, before, after)?;
         }
     }
     Ok(())

@@ -5,9 +5,8 @@
 //! through other processes are not checked.
 //!
 //! [`Store::guard`] takes its check from the program. Typed settings use the check in [`rules`], which is the
-//! place to start reading. `lists` adds a rule for lists that also appear in the settings file.
+//! place to start reading. `lists` adds a rule for lists that also appear in a lower layer.
 
-#[cfg(feature = "settings-file")]
 mod lists;
 pub(super) mod rules;
 

@@ -22,9 +22,8 @@ pub(in crate::settings) fn check_edit(
     after: &Node,
     active: &Node,
 ) -> Result<(), Refusal> {
-    let result = check_values(reader, before, after, active);
-    #[cfg(feature = "settings-file")]
-    let result = result.and_then(|()| super::lists::check(reader, before, after));
+    let result =
+        check_values(reader, before, after, active).and_then(|()| super::lists::check(reader, before, after));
 
     // Always accept an edit that restores the values that this process currently runs with, so that an
     // operator can undo any mistake.

@@ -1,5 +1,6 @@
 //! Reads settings from environment variables, which either override the store or provide defaults for it.
 
+use std::cmp::Reverse;
 use std::ffi::OsString;
 
 use crate::base::collections::SmallMap;
@@ -15,7 +16,7 @@ use crate::state::tree::Value;
 /// is part of a segment.
 const SEPARATOR: &str = "__";
 
-/// The environment variables that start with one prefix. They are read only once.
+/// The environment variables of one layer. They are read only once.
 pub(crate) struct Environment {
     /// The variables as a tree with lowercase names, whose root is the settings directory.
     pub(crate) node: Node,
@@ -24,30 +25,43 @@ pub(crate) struct Environment {
 }
 
 impl Environment {
-    /// Collects the variables that start with `prefix`. With the prefix `APP`, `APP__LIMITS__RATE` sets
-    /// `limits/rate` below `dir`. Returns `None` if there are no such variables.
+    /// Collects the variables that start with one of the `prefixes`, of which the last has the highest priority. With
+    /// the prefix `APP`, `APP__LIMITS__RATE` sets `limits/rate` below `dir`. Returns `None` if there are none.
     ///
     /// Empty variables count as unset, because some tools define every variable they know of, even without a
     /// value.
     pub(crate) fn read(
         dir: &Key,
-        prefix: &str,
+        prefixes: &[String],
         variables: impl Iterator<Item = (OsString, OsString)>,
     ) -> Option<Self> {
-        let mut values = Vec::new();
-        let mut names = SmallMap::new();
+        let beginnings = Vec::from_iter(prefixes.iter().rev().flat_map(|prefix| beginnings(prefix)));
+        let mut found = Vec::new();
         for (name, value) in variables.filter(|(_, value)| !value.is_empty()) {
             let Ok(name) = name.into_string() else { continue };
-            if let Some(key) = variable_key(dir, prefix, &name) {
-                values.push((key.clone(), Some(Value::new(value.into_encoded_bytes()))));
-                names.insert(key, name);
+            // With the prefixes `APP_` and `APP_TEST_`, `APP_TEST_PORT` sets only `port`.
+            let rests = beginnings
+                .iter()
+                .enumerate()
+                .filter_map(|(rank, start)| Some((rank, name.strip_prefix(start)?)));
+            if let Some((rank, rest)) = rests.min_by_key(|(_, rest)| rest.len())
+                && let Some(key) = key_below(dir, rest)
+            {
+                found.push((key, rank, name, value));
             }
         }
-        if values.is_empty() {
+        if found.is_empty() {
             return None;
         }
 
-        sort::by(&mut values, |(left, _), (right, _)| left.cmp(right));
+        // Of the variables for one key, the one with the best rank is written last.
+        sort::by_key(&mut found, |(key, rank, ..)| (key.clone(), Reverse(*rank)));
+        let mut values = Vec::new();
+        let mut names = SmallMap::new();
+        for (key, _, name, value) in found {
+            values.push((key.clone(), Some(Value::new(value.into_encoded_bytes()))));
+            names.insert(key, name);
+        }
         Some(Self { node: directory::build(dir, values, Index::default()), names })
     }
 
@@ -79,7 +93,24 @@ impl Environment {
 /// Returns the lowercase key below `dir` that the environment variable `name` sets. Returns `None` if the
 /// name does not start with `prefix`, or does not form a valid key.
 pub(crate) fn variable_key(dir: &Key, prefix: &str, name: &str) -> Option<Key> {
-    let path = name.strip_prefix(prefix)?.strip_prefix(SEPARATOR)?;
+    key_below(dir, name.strip_prefix(prefix)?.strip_prefix(SEPARATOR)?)
+}
+
+/// Lists how the name of a variable with this `prefix` can begin, best first.
+///
+/// A prefix that ends in `_` includes its separator. Any other prefix needs two underscores, because Kubernetes sets
+/// variables such as `APP_PORT` for a service named `app`.
+fn beginnings(prefix: &str) -> Vec<String> {
+    let separators: &[&str] = if prefix.ends_with('_') { &[SEPARATOR, "", "_"] } else { &[SEPARATOR] };
+    let mut beginnings = Vec::new();
+    for prefix in [prefix, &prefix.to_ascii_uppercase()] {
+        beginnings.extend(separators.iter().map(|separator| format!("{prefix}{separator}")));
+    }
+    beginnings
+}
+
+/// Returns the key for `path`, the part of a variable's name after its prefix.
+fn key_below(dir: &Key, path: &str) -> Option<Key> {
     dir.join(&path.to_lowercase().replace(SEPARATOR, "/")).ok()
 }
 
@@ -120,7 +151,7 @@ mod tests {
 
     fn environment(variables: &[(&str, &str)]) -> Option<Environment> {
         let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
-        Environment::read(&Key::parse("/app").unwrap(), "APP", variables)
+        Environment::read(&Key::parse("/app").unwrap(), &["APP".to_owned()], variables)
     }
 
     #[test]
@@ -143,12 +174,8 @@ mod tests {
         ])
         .unwrap();
         let node = store.get("/app").unwrap();
-        let layers = Layers {
-            content: &node,
-            stored: Some(&node),
-            variables: Some(&environment.node),
-            defaults: None,
-        };
+        let layers =
+            Layers { stored: Some(&node), variables: Some(&environment.node), ..Layers::single(&node) };
         let reading = de::read_layers::<App>(layers).unwrap();
         let limits = [("Free", 10), ("new", 3), ("paid", 2)].map(|(name, limit)| (name.to_owned(), limit));
         let expected = App {

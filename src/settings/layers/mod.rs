@@ -1,15 +1,26 @@
-//! The sources of settings besides the store: environment variables and a settings file.
+//! The sources of settings, and how they are merged.
 //!
-//! Each source is called a *layer*. From the highest priority to the lowest, the layers are: environment
-//! overrides, the store, environment defaults, and the file. Only the store is shared between processes.
+//! Each source is called a *layer*. Only the store is shared between processes. Later layers win:
 //!
-//! Start with `environment.rs`, which turns variables into a tree of nodes. `file.rs` holds the parsed file
-//! and merges it with the store, and `file_watcher.rs` notices when the file changes. `unknown.rs` describes
-//! keys in these layers that the program does not use. All layers are combined in `convert/source.rs`.
+//! ```text
+//!   defaults ─► files ─► environment defaults ─► the store ─► environment ─► overrides
+//! ```
+//!
+//! Start with `stack.rs`, the ordered list of layers, and `merge.rs`, which merges them. `reconcile.rs` has the
+//! rules that depend on the settings type, such as that two variants of an enum never mix.
+//!
+//! `environment.rs`, `overrides.rs` and `file.rs` each read one kind of layer, and `file_watcher.rs` notices when a
+//! file changes. `unknown.rs` describes keys in these layers that the program does not use.
 
 pub(super) mod environment;
 #[cfg(feature = "settings-file")]
 pub(super) mod file;
 #[cfg(feature = "settings-file")]
 pub(super) mod file_watcher;
+pub(super) mod merge;
+pub(super) mod origin;
+pub(super) mod overrides;
+mod reconcile;
+pub(super) mod settings_type;
+pub(super) mod stack;
 pub(super) mod unknown;

@@ -5,9 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::stack::{LayerValues, Stack};
 use crate::base::model::key::{self, Key};
 use crate::settings::convert::names;
-use crate::settings::live::reader::SettingsReader;
 
 /// A process reports the keys that its settings type ignores, to reveal typos. Those from the settings file
 /// or the environment get this prefix, to distinguish them from stored keys. No such directory exists in the
@@ -16,7 +16,7 @@ const REPORTED_BELOW: &str = "/_spinney/unknown";
 
 /// When a process reports a key that its settings type ignores, it says where the key was set: the name of an
 /// environment variable, or this word for the settings file. The two cannot collide, because the variables'
-/// names always contain `__`.
+/// names always contain `_`.
 const FILE: &str = "file";
 
 /// A settings key that is set outside the store, by one process's settings file or environment.
@@ -28,19 +28,16 @@ pub(crate) struct LocalKey {
 }
 
 impl LocalKey {
-    /// Lists where `key`, or a key below it, is set outside the store: one entry if the settings file sets
+    /// Lists where `key`, or a key below it, is set outside the store: one entry if any settings file sets
     /// it, and one for each environment variable that does. `dir` is the settings directory.
-    #[cfg_attr(not(feature = "settings-file"), allow(unused_variables))]
-    pub(crate) fn find_all(reader: &SettingsReader, dir: &Key, key: &Key) -> Vec<Self> {
+    pub(crate) fn find_all(stack: &Stack, dir: &Key, key: &Key) -> Vec<Self> {
         let mut found = Vec::new();
-        #[cfg(feature = "settings-file")]
-        if let Some(file) = &reader.file
-            && let Some(path) = key::below(key, dir)
-            && file.content().contains(path)
+        if let Some(path) = key::below(key, dir)
+            && stack.iter().any(|values| values.layer().is_file() && values.at(path).is_some())
         {
             found.push(Self { key: key.clone(), variable: None });
         }
-        for environment in reader.environments() {
+        for environment in stack.iter().filter_map(LayerValues::environment) {
             for name in environment.variables_below(key) {
                 found.push(Self { key: key.clone(), variable: Some(name.to_owned()) });
             }

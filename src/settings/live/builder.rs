@@ -4,6 +4,7 @@ use std::fmt::{self, Display};
 use std::marker::PhantomData;
 #[cfg(feature = "settings-file")]
 use std::path::Path;
+use std::sync::Arc;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,12 +13,15 @@ use super::reader::SettingsReader;
 use super::value::ONE_TYPE;
 use crate::base::model::key::Key;
 use crate::error::Error;
-#[cfg(feature = "settings-file")]
-use crate::settings::convert::ser;
-use crate::settings::edit::first_values::FirstValues;
+use crate::settings::convert::content::Content;
+use crate::settings::convert::ser::{self, WriteError};
+use crate::settings::convert::source::Layer;
+use crate::settings::edit::first_values::{FirstValues, remove_empty_secrets};
 use crate::settings::layers::environment::Environment;
 #[cfg(feature = "settings-file")]
-use crate::settings::layers::file::{FileLayer, FileOptions};
+use crate::settings::layers::file::{FileOptions, Files};
+use crate::settings::layers::overrides::Override;
+use crate::settings::layers::stack::{LayerValues, Stack};
 use crate::store::{self, Store};
 
 /// The options for settings that have not been started yet. Created by [`Store::settings`].
@@ -32,14 +36,17 @@ pub(in crate::settings) struct UntypedBuilder {
     store: Store,
     dir: Result<Key, Error>,
     reader: SettingsReader,
-    /// The name prefix of the environment variables that override values in the store.
-    environment: Option<String>,
-    /// The name prefix of the environment variables that supply defaults for keys missing from the store.
-    environment_defaults: Option<String>,
+    /// The name prefixes of the environment variables that override values in the store.
+    environment: Vec<String>,
+    /// The name prefixes of the environment variables that supply defaults for keys missing from the store.
+    environment_defaults: Vec<String>,
+    defaults: Vec<Result<Content, WriteError>>,
+    overrides: Vec<Override>,
     has_guard: bool,
+    keeps_open: bool,
     first_values: Option<Result<FirstValues, Error>>,
     #[cfg(feature = "settings-file")]
-    file: Option<FileOptions>,
+    files: Vec<FileOptions>,
 }
 
 /// # Typed settings
@@ -53,8 +60,8 @@ impl Store {
     ///
     /// To discover the keys of `T`, the settings also deserialize it from input that ends in an error. If you
     /// implement `Deserialize` by hand, return that error instead of panicking. A program that is built with
-    /// `panic = "abort"` skips this step. `spinney settings` then shows no defaults and no suggestions for it,
-    /// and a [`Secret`](crate::Secret) is known only while it has a value.
+    /// `panic = "abort"` does this only as far as merging its layers requires. `spinney settings` then lists neither
+    /// serde's defaults nor suggestions for it, and a [`Secret`](crate::Secret) is known only while it has a value.
     ///
     /// ```
     /// #[derive(serde::Deserialize)]
@@ -78,20 +85,107 @@ impl Store {
             store: self.clone(),
             dir: store::parse(dir.as_ref()),
             reader: SettingsReader::new::<T>(),
-            environment: None,
-            environment_defaults: None,
+            environment: Vec::new(),
+            environment_defaults: Vec::new(),
+            defaults: Vec::new(),
+            overrides: Vec::new(),
+            keeps_open: false,
             has_guard: false,
             first_values: None,
             #[cfg(feature = "settings-file")]
-            file: None,
+            files: Vec::new(),
         };
         SettingsBuilder { inner, _type: PhantomData }
     }
 }
 
 impl<T: Send + Sync + 'static> SettingsBuilder<T> {
+    /// Supplies the values that no other layer sets. They are not stored, so a new version of the program can change
+    /// them, and deleting a key from the store resets it.
+    ///
+    /// `values` is usually `T::default()`, but may be any struct or map with some of the fields of `T`. The values of
+    /// several calls are merged, and the last call wins. Unlike with `#[serde(default)]`, setting one field of a nested
+    /// struct keeps the defaults of its other fields.
+    ///
+    /// ```
+    /// #[derive(serde::Serialize, serde::Deserialize)]
+    /// struct App {
+    ///     workers: u32,
+    ///     retries: u32,
+    /// }
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// store.set("/app/workers", 8)?;
+    /// let app = store.settings::<App>("/app").defaults(App { workers: 4, retries: 3 }).start().wait()?;
+    /// assert_eq!((app.load().workers, app.load().retries), (8, 3));
+    /// assert!(store.get("/app/retries").is_err());
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    ///
+    /// # Special cases
+    ///
+    /// - An empty [`Secret`](crate::Secret) is no default, so another layer must supply that secret.
+    /// - The default of an internally tagged or untagged enum is dropped once another layer sets any part of that
+    ///   enum, because the part may be meant for another variant.
+    /// - The store cannot remove a default `Some` or map entry, so [`Live::update`](crate::Live::update) refuses that.
+    pub fn defaults(mut self, values: impl Serialize) -> Self {
+        self.inner.defaults.push(ser::content_with_marked_secrets(&values));
+        self
+    }
+
+    /// Replaces the value at a path such as `net/port` in this process, whatever the other layers contain. This is
+    /// made for command-line flags, so `None` does nothing. Pass a `bool` flag as `flag.then_some(true)`.
+    ///
+    /// A struct, map or list is replaced as a whole, and of two calls for one path the last wins. The value is never
+    /// stored, and [`Live::update`](crate::Live::update) refuses to change it.
+    ///
+    /// `start` fails if the path names an unknown field or leads into a list, even if `value` is `None`. Under
+    /// `flatten`, `tag` and `untagged`, serde does not reveal the fields, so the path is not checked there.
+    ///
+    /// ```
+    /// #[derive(serde::Deserialize)]
+    /// struct App {
+    ///     port: u16,
+    /// }
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// store.set("/app/port", 80)?;
+    /// let app = store.settings::<App>("/app").override_value("port", Some(8080)).start().wait()?;
+    /// assert_eq!((app.load().port, app.origin("port")), (8080, spinney::Origin::Override));
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn override_value(mut self, path: &str, value: Option<impl Serialize>) -> Self {
+        self.inner
+            .overrides
+            .push(Override { path: path.to_owned(), value: value.as_ref().map(ser::content) });
+        self
+    }
+
+    /// Makes each [`Live`](crate::Live) and [`Updates`](crate::Updates) count as a handle of the store, so that a
+    /// function can return the settings alone. [`Store::shutdown`] still closes the store.
+    ///
+    /// Without this call, the store closes with its last [`Store`], and the settings stop changing.
+    ///
+    /// ```
+    /// fn load() -> Result<spinney::Live<u32>, spinney::Error> {
+    ///     spinney::Store::in_memory().settings("/workers").defaults(4).keep_open().start().wait()
+    /// }
+    ///
+    /// let workers = load()?;
+    /// workers.update(|workers| *workers *= 2).wait()?;
+    /// assert_eq!(*workers.load(), 8);
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn keep_open(mut self) -> Self {
+        self.inner.keeps_open = true;
+        self
+    }
+
     /// Gives the settings their first values, which [`start`](SettingsBuilder::start) writes to the store. Pass
     /// them at every start: they never overwrite a key, even if several replicas start at once.
+    ///
+    /// **Most programs want [`defaults`](SettingsBuilder::defaults) instead.** A stored first value hides a value that
+    /// is added to a file later, which [`Status::warnings`](crate::Status::warnings) then reports.
     ///
     /// Each field gets its first value exactly once, when the first version that has the field starts. So a key
     /// that an operator deletes stays away. The hidden key `_first_values` in the directory records the fields.
@@ -124,7 +218,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// - The fields are those of the structs in `values`, at any depth. A list is a single value. A new field
     ///   does not bring back an optional struct, an entry of a map or a variant that the store lacks.
     /// - A field that got no key, for example because its first value was `None`, stays without one until a
-    ///   version has a first value for it and cannot be read without it.
+    ///   version has a first value for it and cannot be read without it. If the program reads files or environment
+    ///   defaults, that value stays in memory, because a key would hide the values that other replicas have there.
     /// - If programs with different types share a directory, pass first values in only one of them.
     /// - If replicas have used the directory without `_first_values`, a start writes only the keys without which the
     ///   type cannot be read. Any unknown key without a TTL then counts as a possible old name of such a key.
@@ -154,15 +249,15 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn check<E: Display>(mut self, check: impl Fn(&T) -> Result<(), E> + Send + Sync + 'static) -> Self {
-        self.inner.reader.checks.push(Box::new(move |value| {
+        self.inner.reader.checks.push(Arc::new(move |value| {
             check(value.downcast_ref().expect(ONE_TYPE)).map_err(|error| error.to_string())
         }));
         self
     }
 
     /// Validates edits made through this process before they are stored. A bad edit fails with
-    /// [`Error::Refused`], as with [`Store::guard`]. The validation takes this process's settings file and
-    /// environment variables into account. If the directory already contains bad keys, you can repair them
+    /// [`Error::Refused`], as with [`Store::guard`]. The validation takes all layers of this process
+    /// into account. If the directory already contains bad keys, you can repair them
     /// one at a time, but new mistakes are still refused.
     ///
     /// The guard cannot stop an edit made through another process. Such an edit is stored, but if processes
@@ -172,9 +267,17 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         self
     }
 
-    /// Lets environment variables replace values of the store on this member. With the prefix `APP`, the
-    /// value of `APP__LIMITS__RATE` replaces `limits/rate`: two underscores separate the levels. The
-    /// variables are read once, by [`SettingsBuilder::start`]. An empty variable counts as unset. A variable
+    /// Lets environment variables replace values of the store in this process. Two underscores separate the levels:
+    ///
+    /// | `prefix` | the variable for `limits/max_rate` |
+    /// | --- | --- |
+    /// | `APP_` or `app_` | `APP_LIMITS__MAX_RATE` |
+    /// | `APP` or `app` | `APP__LIMITS__MAX_RATE` |
+    ///
+    /// Prefer `APP` in Kubernetes, which sets variables such as `APP_PORT` for a service named `app`. After several
+    /// calls, all prefixes are read, and the last wins.
+    ///
+    /// The variables are read once, by [`SettingsBuilder::start`]. An empty variable counts as unset. A variable
     /// for an item of a list, such as `APP__HOSTS__0`, replaces the whole list.
     ///
     /// Names are matched case-insensitively, and a `_` in a variable's name also matches a `-` in a key. With
@@ -182,7 +285,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// `rename_all` can produce is tried. Camel case works there only for names of up to four words and 25
     /// letters.
     pub fn environment(mut self, prefix: &str) -> Self {
-        self.inner.environment = Some(prefix.to_owned());
+        self.inner.environment.push(prefix.to_owned());
         self
     }
 
@@ -192,13 +295,17 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// The variables are named and read as for [`SettingsBuilder::environment`]. A program can use both, with
     /// different prefixes. If the store contains a list, all variables for that list are ignored.
     pub fn environment_defaults(mut self, prefix: &str) -> Self {
-        self.inner.environment_defaults = Some(prefix.to_owned());
+        self.inner.environment_defaults.push(prefix.to_owned());
         self
     }
 
     /// Lets a file supply the values of keys that the store does not contain. `parse` turns the file's text
-    /// into a map or struct. A `null` sets no value, and is an error in a list. `start` fails if the file is
-    /// missing or invalid.
+    /// into a map or struct. For TOML, pass `str::parse::<toml::Table>`. `start` fails if the file is missing or
+    /// invalid.
+    ///
+    /// Several files are merged in the order of the calls, and the last wins. Structs and maps are merged, whereas
+    /// values, lists, untagged enums and different variants are replaced. A `null` removes the value of an earlier
+    /// file or the defaults if the field is an `Option`. Elsewhere it sets nothing, and in a list it is an error.
     ///
     /// A list in the store replaces the file's whole list if its items are numbered from `0` without a gap, if
     /// it is empty, or if it is written as JSON. Otherwise, each stored item replaces the file's item with the
@@ -207,7 +314,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     ///
     /// The file is reloaded when it changes, or when a symbolic link or a directory in its path is replaced. If
     /// it becomes invalid or is deleted, the previous values stay active, and
-    /// [`Live::problem`](crate::settings::Live::problem) returns the reason.
+    /// [`Live::problem`](crate::settings::Live::problem) returns the reason. Edits of the other files then wait,
+    /// too, but edits of the store still apply.
     ///
     /// The reason contains the first line of the error from `parse`, and all members can see it. So this line
     /// must not contain secrets.
@@ -247,11 +355,10 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
             // following lines, and the file can contain secrets.
             let reason = |error: E| error.to_string().lines().next().unwrap_or_default().to_owned();
             let value = parse(text).map_err(reason)?;
-            let content = ser::content_of_file(&value).map_err(|error| error.to_string())?;
-            if content.existing().is_some() { Ok(content) } else { Err("the file has no content".to_owned()) }
+            ser::content_of_file(&value).map_err(|error| error.to_string())
         };
-        self.inner.file =
-            Some(FileOptions { path: path.as_ref().to_owned(), parse: Box::new(parse), is_optional: false });
+        let path = path.as_ref().to_owned();
+        self.inner.files.push(FileOptions { path, parse: Box::new(parse), is_optional: false });
         self
     }
 
@@ -259,7 +366,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     ///
     /// The file's values become active when it appears. They are dropped 1.5 s after it is deleted, unless the
     /// settings would be invalid without them. A file that exists but cannot be read or parsed is still an
-    /// error. Only one file is supported, so each call replaces any file set earlier.
+    /// error.
     #[cfg(feature = "settings-file")]
     pub fn optional_file<V: Serialize, E: Display>(
         self,
@@ -267,7 +374,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         parse: impl Fn(&str) -> Result<V, E> + Send + Sync + 'static,
     ) -> Self {
         let mut builder = self.file(path, parse);
-        if let Some(file) = &mut builder.inner.file {
+        if let Some(file) = builder.inner.files.last_mut() {
             file.is_optional = true;
         }
         builder
@@ -275,10 +382,14 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 }
 
 impl UntypedBuilder {
+    pub(super) fn store_to_keep_open(&self) -> Option<Store> {
+        self.keeps_open.then(|| self.store.clone())
+    }
+
     /// Like [`UntypedBuilder::prepare`], but does not block the caller while the settings file is read.
     pub(crate) async fn prepare_async(self) -> Result<PreparedSettings, Error> {
         #[cfg(feature = "settings-file")]
-        if self.file.is_some() {
+        if !self.files.is_empty() {
             return store::Waiter::on_thread("spinney-settings", move || self.prepare()).await;
         }
         self.prepare()
@@ -291,17 +402,36 @@ impl UntypedBuilder {
         self.store.engine().check_mirrored(&dir)?;
 
         let mut reader = self.reader;
-        reader.first_values = self.first_values.transpose()?;
-        if let Some(prefix) = self.environment {
-            reader.environment = Environment::read(&dir, &prefix, std::env::vars_os());
-        }
-        if let Some(prefix) = self.environment_defaults {
-            reader.environment_defaults = Environment::read(&dir, &prefix, std::env::vars_os());
+        reader.first_values = self.first_values.transpose()?.map(Arc::new);
+        reader.has_local_defaults = !self.environment_defaults.is_empty();
+
+        let mut stack = Stack::default();
+        for (number, defaults) in self.defaults.into_iter().enumerate() {
+            let mut defaults = defaults
+                .map_err(|error| Error::InvalidSetting { setting: "defaults", reason: error.to_string() })?;
+            remove_empty_secrets(&mut defaults);
+            stack.insert(LayerValues::defaults(number, defaults));
         }
         #[cfg(feature = "settings-file")]
-        if let Some(file) = self.file {
-            reader.file = Some(FileLayer::read(file)?);
+        {
+            reader.has_local_defaults |= !self.files.is_empty();
+            reader.files = Files::read(self.files, &mut stack)?;
         }
+        for (layer, prefixes) in
+            [(Layer::EnvironmentDefault, self.environment_defaults), (Layer::Environment, self.environment)]
+        {
+            if !prefixes.is_empty()
+                && let Some(variables) = Environment::read(&dir, &prefixes, std::env::vars_os())
+            {
+                stack.insert(LayerValues::variables(layer, variables));
+            }
+        }
+        for (number, value) in self.overrides.into_iter().enumerate() {
+            if let Some(values) = value.into_layer(number, &dir, reader.settings_type)? {
+                stack.insert(values);
+            }
+        }
+        reader.set_stack(stack);
         Ok(PreparedSettings { store: self.store, dir, reader, has_guard: self.has_guard })
     }
 }

@@ -5,12 +5,12 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use super::reader::Origin;
 use super::shared::SharedSettings;
 use super::value::{ONE_TYPE, TypedSlot, TypedValue};
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
-use crate::settings::Problem;
+use crate::settings::{Origin, Problem};
+use crate::store::Store;
 
 /// Settings that follow a directory of the store, from [`Store::settings`](crate::Store::settings). Clones share
 /// the value.
@@ -18,7 +18,8 @@ use crate::settings::Problem;
 /// After each change, the whole directory is read and checked, and the result atomically replaces the active
 /// value. After a bad edit, the old value stays active, even if the program restarts.
 ///
-/// The settings follow the store while it is open. They do not keep it open.
+/// The settings follow the store while it is open. They keep it open only with
+/// [`keep_open`](crate::SettingsBuilder::keep_open).
 ///
 /// ```
 /// let store = spinney::Store::in_memory();
@@ -39,6 +40,9 @@ pub struct Live<T> {
     /// The same slot as `shared.current`, with its type. It comes first, so that `shared` is its last owner.
     slot: Arc<TypedSlot<T>>,
     pub(crate) shared: Arc<SharedSettings>,
+    /// Set by `keep_open`. It is not in `shared`, whose last owner can be a background thread. It comes last, so that
+    /// `shared` can report its end before the store closes.
+    store: Option<Store>,
 }
 
 /// Value of settings at one moment, from [`Live::load`]. It dereferences to the type of the settings, holds
@@ -46,12 +50,16 @@ pub struct Live<T> {
 pub struct Current<T>(pub(super) arc_swap::Guard<Arc<TypedValue<T>>>);
 
 impl<T: Send + Sync + 'static> Live<T> {
-    pub(super) fn new(shared: Arc<SharedSettings>) -> Self {
+    pub(super) fn new(shared: Arc<SharedSettings>, store: Option<Store>) -> Self {
         let slot: Arc<dyn Any + Send + Sync> = shared.current.clone();
-        Self { slot: slot.downcast().expect(ONE_TYPE), shared }
+        Self { slot: slot.downcast().expect(ONE_TYPE), shared, store }
     }
 
     /// Returns the active value. This takes no lock, and costs a few nanoseconds.
+    ///
+    /// An edit becomes active a moment after it is stored, so a watch of the store usually fires before `load`
+    /// returns the new value. Use [`Live::updates_of`] to react to an edit, and [`Live::update`] or
+    /// [`Live::applied`] to read your own write.
     #[must_use]
     pub fn load(&self) -> Current<T> {
         Current(self.slot.load())
@@ -59,9 +67,11 @@ impl<T: Send + Sync + 'static> Live<T> {
 
     /// Returns why the newest edit was refused, or `None` if it is active. To be told when this changes, use
     /// [`Live::problems`].
+    ///
+    /// A closed store is a problem, too, because the settings then follow neither the store nor their files.
     #[must_use]
     pub fn problem(&self) -> Option<Problem> {
-        self.shared.problem()
+        self.shared.problem().or_else(|| self.shared.closed_store())
     }
 
     /// Returns the source of the value at a path such as `limits/rate`.
@@ -78,9 +88,8 @@ impl<T: Send + Sync + 'static> Live<T> {
     #[must_use]
     pub fn origin(&self, path: &str) -> Origin {
         let Ok(key) = self.shared.dir.join(path) else { return Origin::Default };
-        let reader = &self.shared.reader;
         let info = self.shared.current.info();
-        match reader.origin(&info.completed, &reader.with_file(&info.completed), &key) {
+        match info.merged.origin(&key) {
             Origin::Store(_) => {
                 match info.node.descendant(key::below(&key, &self.shared.dir).unwrap_or_default()) {
                     Some(stored) => Origin::Store(stored.modified()),
@@ -91,14 +100,14 @@ impl<T: Send + Sync + 'static> Live<T> {
         }
     }
 
-    /// Returns the keys in the store, the file and the environment that the type does not use, such as
+    /// Returns the keys in all layers that the type does not use, such as
     /// misspelt ones. [`Live::origin`] tells you where each is set.
     ///
     /// Unknown keys are not an error, because during an upgrade old replicas see keys meant for the new
     /// version. With the feature `tracing`, they are logged as warnings.
     ///
     /// serde does not reveal which keys it ignores under `flatten`, `tag` and `untagged`. A variable with a
-    /// misspelt prefix, or with only one underscore after it, is not listed either.
+    /// misspelt prefix is not listed either.
     #[must_use]
     pub fn unknown(&self) -> Vec<Key> {
         self.shared.current.info().unknown.clone()
@@ -123,7 +132,7 @@ impl<T> Deref for Current<T> {
 
 impl<T> Clone for Live<T> {
     fn clone(&self) -> Self {
-        Self { shared: Arc::clone(&self.shared), slot: Arc::clone(&self.slot) }
+        Self { shared: Arc::clone(&self.shared), slot: Arc::clone(&self.slot), store: self.store.clone() }
     }
 }
 

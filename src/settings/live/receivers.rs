@@ -7,10 +7,11 @@ use std::fmt;
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use crossbeam_channel::RecvTimeoutError;
+use parking_lot::Mutex;
 
 use super::handle::{Current, Live};
 use super::shared::{FollowProgress, SharedSettings};
@@ -18,13 +19,25 @@ use super::value::ValueVersion;
 use crate::settings::Problem;
 use crate::store::{block_for, block_on};
 
-/// A stream that yields the newest value of the settings whenever it changes. Created by [`Live::updates`].
+/// A stream that yields the newest value of the settings whenever it changes. Created by [`Live::updates`] and
+/// [`Live::updates_of`]. A `for` loop over it blocks, and ends when the store is closed.
 pub struct Updates<T> {
-    live: Live<T>,
     listener: SettingsListener,
-    /// The version of the settings that this stream last yielded, or `None` if it has yielded nothing yet.
+    /// Dropped after `listener`, because it may be the last handle of the store.
+    live: Live<T>,
+    /// Set by [`Live::updates_of`]. The mutex only makes this struct `Sync`, and is never locked.
+    has_changed: Option<Mutex<ChangeFilter<T>>>,
+    /// The version of the settings that this stream last yielded or skipped.
     seen: Option<ValueVersion>,
 }
+
+/// Tells whether the followed part of a value differs from that of the last value for which it returned true.
+type ChangeFilter<T> = Box<dyn FnMut(&T) -> bool + Send>;
+
+/// The blocking iterator over [`Updates`].
+// `Updates` is no `Iterator` itself, because calls of `StreamExt::next` would be ambiguous.
+#[derive(Debug)]
+pub struct UpdatesIter<T>(Updates<T>);
 
 /// A stream that tells when the settings refuse an edit, and when that is over. Created by [`Live::problems`].
 pub struct Problems<T> {
@@ -40,7 +53,52 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// it.
     #[must_use]
     pub fn updates(&self) -> Updates<T> {
-        Updates { live: self.clone(), listener: SettingsListener::new(&self.shared), seen: None }
+        Updates {
+            live: self.clone(),
+            listener: SettingsListener::new(&self.shared),
+            seen: None,
+            has_changed: None,
+        }
+    }
+
+    /// Like [`Live::updates`], but follows only one part of the settings. The stream yields the active value first,
+    /// and then each value whose `part` differs from that of the value yielded last.
+    ///
+    /// `part` runs in the receiver's thread or task, without any lock. Return a tuple to follow several fields.
+    ///
+    /// ```
+    /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    /// struct App {
+    ///     port: u16,
+    ///     workers: u32,
+    /// }
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// let app = store.settings::<App>("/app").defaults(App { port: 80, workers: 4 }).start().wait()?;
+    /// let mut ports = app.updates_of(|app| app.port);
+    /// assert_eq!(ports.recv().unwrap().port, 80);
+    ///
+    /// app.update(|app| app.workers = 8).wait()?;
+    /// assert!(ports.recv_timeout(std::time::Duration::ZERO).is_err());
+    /// app.update(|app| app.port = 8080).wait()?;
+    /// assert_eq!(ports.recv().unwrap().port, 8080);
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    #[must_use]
+    pub fn updates_of<P: PartialEq + Send + 'static>(
+        &self,
+        part: impl Fn(&T) -> P + Send + 'static,
+    ) -> Updates<T> {
+        let mut yielded = None;
+        let has_changed = move |value: &T| {
+            let part = Some(part(value));
+            if part == yielded {
+                return false;
+            }
+            yielded = part;
+            true
+        };
+        Updates { has_changed: Some(Mutex::new(Box::new(has_changed))), ..self.updates() }
     }
 
     /// Returns a stream of the changes of [`Live::problem`]. It yields `Some(problem)` when the store or the
@@ -102,6 +160,16 @@ impl<T: Send + Sync + 'static> Updates<T> {
 
     /// Polls for the next value, for a future or stream of your own: see [`Updates::recv`].
     pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<Current<T>>> {
+        let Some(current) = ready!(self.poll_version(context)) else { return Poll::Ready(None) };
+        if self.has_changed.as_mut().is_none_or(|has_changed| has_changed.get_mut()(&current)) {
+            return Poll::Ready(Some(current));
+        }
+        // Ask to be polled again. A loop here could outlast the caller's timeout while edits keep coming.
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    fn poll_version(&mut self, context: &Context<'_>) -> Poll<Option<Current<T>>> {
         self.listener.poll(context, |_| {
             let current = self.live.load();
             let version = current.0.info.version;
@@ -111,6 +179,23 @@ impl<T: Send + Sync + 'static> Updates<T> {
             self.seen = Some(version);
             Poll::Ready(current)
         })
+    }
+}
+
+impl<T: Send + Sync + 'static> IntoIterator for Updates<T> {
+    type Item = Current<T>;
+    type IntoIter = UpdatesIter<T>;
+
+    fn into_iter(self) -> UpdatesIter<T> {
+        UpdatesIter(self)
+    }
+}
+
+impl<T: Send + Sync + 'static> Iterator for UpdatesIter<T> {
+    type Item = Current<T>;
+
+    fn next(&mut self) -> Option<Current<T>> {
+        self.0.recv()
     }
 }
 

@@ -1,7 +1,6 @@
 //! [`SharedSettings`]: the background work that keeps the value of settings up to date.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Waker;
 
@@ -23,9 +22,10 @@ use crate::settings::Problem;
 use crate::settings::edit::first_values::record::FieldRecord;
 use crate::settings::guard::Guard;
 #[cfg(feature = "settings-file")]
-use crate::settings::layers::file::{self, Reload};
-#[cfg(feature = "settings-file")]
-use crate::settings::layers::file_watcher::FileWatcher;
+use crate::settings::layers::{
+    file_watcher::{FileText, FileWatcher},
+    stack::Stack,
+};
 use crate::settings::reports::fleet;
 use crate::settings::reports::keys::KeyReport;
 use crate::settings::reports::record::{self, OwnRecordKey};
@@ -64,8 +64,6 @@ pub(crate) struct SharedSettings {
     /// validates writes, which always allows a return to this content.
     active_content: Arc<Mutex<Node>>,
     pub(super) progress: Mutex<FollowProgress>,
-    /// How many times the settings file has been reloaded successfully since the start.
-    file_changes: AtomicU64,
     #[cfg(feature = "settings-file")]
     file_watcher: OnceLock<FileWatcher>,
     /// Rejects writes through this process that would make the settings invalid. It is `None` unless the
@@ -75,6 +73,8 @@ pub(crate) struct SharedSettings {
     record_key: OwnRecordKey,
     /// Shows a refused edit among the store's problems.
     refusal: ProblemSlot,
+    /// Shows [`FollowProgress::hiding_keys`] among the store's problems.
+    hidden: ProblemSlot,
     /// Watches the directory. Its callback holds only a weak reference to this struct between events,
     /// so it does not keep the settings alive.
     follower: OnceLock<Subscription>,
@@ -91,7 +91,14 @@ pub(super) struct FollowProgress {
     problem: Option<Problem>,
     /// The encoded [`KeyReport`], which tells other replicas which keys these settings read and ignore.
     keys: Vec<u8>,
-    /// Why the current text of the settings file was refused, if it was.
+    /// The stored first values that hide a different value in a file or a variable.
+    hiding_keys: Vec<Key>,
+    /// How many edits of the settings files have been accepted since the start.
+    file_changes: u64,
+    /// The layers with the newest text of the files, if that could be parsed but has not been accepted.
+    #[cfg(feature = "settings-file")]
+    file_edit: Option<Arc<Stack>>,
+    /// Why the current text of the settings files was refused, if it was.
     #[cfg(feature = "settings-file")]
     file_problem: Option<Problem>,
     /// The wakers of the tasks and threads that wait for the next value or problem, by listener number.
@@ -142,7 +149,7 @@ impl SharedSettings {
         }
 
         let reader = Arc::new(reader);
-        let active_content = Arc::new(Mutex::new(checked.info.completed.clone()));
+        let active_content = Arc::new(Mutex::new(checked.info.merged.stored().clone()));
         let mut guard = None;
         if has_guard {
             guard = Some(Guard::for_settings(store, &dir, Arc::clone(&reader), Arc::clone(&active_content))?);
@@ -153,6 +160,10 @@ impl SharedSettings {
             active_until: checked.info.version.index,
             problem,
             keys: KeyReport::encode(&reader, &checked.info, &content),
+            hiding_keys: Vec::new(),
+            file_changes: 0,
+            #[cfg(feature = "settings-file")]
+            file_edit: None,
             #[cfg(feature = "settings-file")]
             file_problem: None,
             wakers: BTreeMap::new(),
@@ -171,14 +182,16 @@ impl SharedSettings {
             reader,
             active_content,
             progress: Mutex::new(progress),
-            file_changes: AtomicU64::new(0),
             #[cfg(feature = "settings-file")]
             file_watcher: OnceLock::new(),
             guard,
             record_key: own,
             refusal: store.engine().problem_slot(ProblemKind::SettingsRefused),
+            hidden: store.engine().problem_slot(ProblemKind::SettingsHidden),
             follower: OnceLock::new(),
         });
+        let hiding_keys = shared.reader.hiding_first_values(&shared.current.info().node);
+        shared.report_hiding_keys(&mut shared.progress.lock(), hiding_keys);
         let recorded = shared.publish(store, &shared.progress.lock());
 
         let follower = DirectoryFollower(Arc::downgrade(&shared));
@@ -186,22 +199,19 @@ impl SharedSettings {
         let _ = shared.follower.set(subscription.map_err(|source| Error::NoThread { source })?);
 
         #[cfg(feature = "settings-file")]
-        if let Some(file) = &shared.reader.file {
+        if let files @ [_, ..] = shared.reader.files.watched() {
             let weak = Arc::downgrade(&shared);
-            let reload = move |text| {
+            let reload = move |texts: &[FileText]| {
                 if let Some(shared) = weak.upgrade() {
-                    shared.reload_file(text);
+                    shared.reload_files(texts);
                 }
             };
-            let _ = shared.file_watcher.set(FileWatcher::start(&file.absolute, reload)?);
+            let _ = shared.file_watcher.set(FileWatcher::start(files, reload)?);
         }
         Ok((shared, recorded))
     }
 
-    /// Reads the directory in `view` and makes it the active value, or records the problem if it is bad. No
-    /// lock is held while the program's deserialization code and checks run. The result is discarded if the
-    /// same or a newer version has already been processed. A pending edit of the settings file is tried
-    /// first.
+    /// Tries a pending edit of the files again, and applies the directory in `view` or a newer state of it.
     pub(crate) fn apply(self: &Arc<Self>, store: &Store, view: &View) {
         let node = self.node(view.root());
         if let Some(first_values) = &self.reader.first_values
@@ -210,32 +220,32 @@ impl SharedSettings {
             first_values.observe(&node);
         }
         #[cfg(feature = "settings-file")]
-        if let Err(problem) = self.accept_file_edit(view) {
-            self.progress.lock().file_problem = Some(problem);
+        if self.try_file_edit(store) {
+            // Another thread may have applied a newer state than `view` with the old files.
+            return self.apply(store, &store.view());
         }
 
         // Deserializing and validating the settings runs the program's own code, so do it before locking
-        // `progress`. Start over if the settings file was reloaded in the meantime.
-        let (mut progress, version, result, keys) = loop {
-            let file_changes = self.file_changes.load(Ordering::Acquire);
+        // `progress`. Start over if the files were reloaded in the meantime.
+        let (mut progress, version, result, keys, hiding_keys) = loop {
+            let file_changes = self.progress.lock().file_changes;
             let version = ValueVersion { index: view.index(), file_changes };
             let result = self.reader.read_stored(node.clone(), view.index());
-            let keys = match &result {
-                Ok(checked) => KeyReport::encode(&self.reader, &checked.info, &node),
-                Err(_) => KeyReport::encode(&self.reader, &self.current.info(), &node),
-            };
+            let active = self.current.info();
+            let active = result.as_ref().map_or(&*active, |checked| &checked.info);
+            let keys = KeyReport::encode(&self.reader, active, &node);
+            let hiding_keys = self.reader.hiding_first_values(&active.node);
             let progress = self.progress.lock();
-            if file_changes == self.file_changes.load(Ordering::Acquire) {
-                break (progress, version, result, keys);
+            if file_changes == progress.file_changes {
+                break (progress, version, result, keys, hiding_keys);
             }
         };
 
-        // Discard what we have read if another thread has already processed this version of the settings, or
-        // a newer one. The problem of the settings file may still have changed above.
+        // Another thread may have processed this version of the settings, or a newer one.
         if version <= progress.seen {
-            unlock_and_wake(progress);
             return;
         }
+        self.report_hiding_keys(&mut progress, hiding_keys);
         #[cfg(feature = "tracing")]
         trace::unknown_keys(&keys, &progress.keys);
         progress.seen = version;
@@ -245,7 +255,7 @@ impl SharedSettings {
             Ok(mut checked) => {
                 checked.info.version = version;
                 progress.active_until = view.index();
-                *self.active_content.lock() = checked.info.completed.clone();
+                *self.active_content.lock() = checked.info.merged.stored().clone();
                 self.current.replace(checked);
                 #[cfg(feature = "tracing")]
                 trace::applied(&self.dir, version.index);
@@ -263,6 +273,20 @@ impl SharedSettings {
         unlock_and_wake(progress);
         self.retry_record(recorded);
         self.write_missing_field_record(store);
+    }
+
+    fn report_hiding_keys(&self, progress: &mut FollowProgress, keys: Vec<Key>) {
+        #[cfg(feature = "tracing")]
+        keys.iter().filter(|key| !progress.hiding_keys.contains(key)).for_each(trace::hiding_first_value);
+        progress.hiding_keys = keys;
+
+        if progress.hiding_keys.is_empty() {
+            return self.hidden.end();
+        }
+        let keys = Vec::from_iter(progress.hiding_keys.iter().map(Key::as_str)).join(", ");
+        self.hidden.post(format!(
+            "stored first values hide different values in a settings file or the environment; to use those, delete {keys}"
+        ));
     }
 
     /// Stores the first values with their record if the directory has none, for example after a revert or an outage. A
@@ -350,67 +374,79 @@ impl SharedSettings {
         });
     }
 
-    /// Handles a change of the settings file. `text` is its new content, or the reason why it could not be
-    /// read.
+    /// Handles a change of any settings file. `texts` has the current text of each.
     #[cfg(feature = "settings-file")]
-    fn reload_file(self: &Arc<Self>, text: Result<String, String>) {
-        let (Some(file), Some(store)) = (&self.reader.file, self.store.upgrade_in_background()) else {
-            return;
-        };
-        let reload = file.reload(text);
-        let view = store.view();
-        let problem = match &reload {
-            Reload::Unchanged => return,
-            Reload::Invalid(reason) => {
-                let reason = format!("{}: {reason}", file.path.display());
-                Problem { key: self.dir.clone(), index: view.index(), reason }
-            }
-            Reload::Changed => match self.accept_file_edit(&view) {
-                Err(problem) => problem,
-                Ok(()) => {
-                    self.file_changes.fetch_add(1, Ordering::AcqRel);
-                    self.apply(&store, &view);
-                    return;
-                }
-            },
-        };
+    fn reload_files(self: &Arc<Self>, texts: &[FileText]) {
+        let Some(store) = self.store.upgrade_in_background() else { return };
+        let edit = self.reader.files.reload(texts, self.reader.stack());
 
-        // The changed settings file is unreadable or invalid. Keep running with the current values, and tell
-        // the other processes about the error.
-        #[cfg(feature = "tracing")]
-        trace::refused(&problem);
         let mut progress = self.progress.lock();
-        // An error in the settings file is published with a store index, like any other. Use the index at
-        // which the values in use were read, because a later one would tell other processes that this one
-        // refuses an edit in the store.
-        progress.file_problem = Some(Problem { index: self.current.info().version.index, ..problem });
-        let recorded = self.publish(&store, &progress);
-        unlock_and_wake(progress);
-        self.retry_record(recorded);
+        match edit {
+            Ok(stack) => {
+                progress.file_edit = Some(Arc::new(stack));
+                drop(progress);
+                if self.try_file_edit(&store) {
+                    self.apply(&store, &store.view());
+                }
+            }
+            Err(reason) => {
+                progress.file_edit = None;
+                self.refuse_files(&store, progress, self.dir.clone(), reason);
+            }
+        }
     }
 
-    /// If the settings file has a pending edit, validates it together with the store's values in `view`, and
-    /// accepts it if they are good. On an error the file's previous values stay in use, and the edit is tried
-    /// again after the next change in the store.
+    /// Validates a pending edit of the files together with the stored values. Returns true if it has accepted the
+    /// edit, which the caller must then apply. A refused edit is tried again after each change in the store.
     #[cfg(feature = "settings-file")]
-    fn accept_file_edit(&self, view: &View) -> Result<(), Problem> {
-        let Some(file) = &self.reader.file else { return Ok(()) };
-        let Some(edited) = file.edited() else { return Ok(()) };
-        let stored = self.node(view.root());
-        let node = self.reader.with_first_values(&stored).unwrap_or(stored);
-        let content = file::fill_in_from_file(&edited, &node);
-        self.reader.read_and_check_merged(node, &content, view.index()).map_err(|mut problem| {
-            // The edited settings file was rejected. An error from the program's validation function blames
-            // the whole directory and does not say where the values came from, so add the file's name.
-            if problem.key == self.dir {
-                problem.reason += &format!(" (file {})", file.path.display());
-            }
-            problem
-        })?;
+    fn try_file_edit(self: &Arc<Self>, store: &Store) -> bool {
+        let Some(edit) = self.progress.lock().file_edit.clone() else { return false };
+        let view = store.view();
+        let result =
+            self.reader.with_stack(Stack::clone(&edit)).read_stored(self.node(view.root()), view.index());
 
-        file.accept(edited);
-        self.progress.lock().file_problem = None;
-        Ok(())
+        let mut progress = self.progress.lock();
+        if !progress.file_edit.as_ref().is_some_and(|newest| Arc::ptr_eq(newest, &edit)) {
+            return false;
+        }
+        if let Err(Problem { key, mut reason, .. }) = result {
+            // The error of a check or of a missing key does not say which file has caused it.
+            let files = edit.files_that_differ(&self.reader.stack());
+            if !files.is_empty() && !files.iter().any(|file| reason.contains(file)) {
+                reason += &format!(" ({})", files.join(", "));
+            }
+            self.refuse_files(store, progress, key, reason);
+            return false;
+        }
+
+        self.reader.set_stack(Stack::clone(&edit));
+        progress.file_changes += 1;
+        progress.file_edit = None;
+        progress.file_problem = None;
+        true
+    }
+
+    /// Reports that the current text of the files is not applied.
+    #[cfg(feature = "settings-file")]
+    fn refuse_files(
+        self: &Arc<Self>,
+        store: &Store,
+        mut progress: MutexGuard<'_, FollowProgress>,
+        key: Key,
+        reason: String,
+    ) {
+        if progress.file_problem.as_ref().is_some_and(|known| known.key == key && known.reason == reason) {
+            return;
+        }
+        // A later index than that of the active value would tell other processes that this one refuses an edit
+        // in the store.
+        let problem = Problem { key, index: self.current.info().version.index, reason };
+        #[cfg(feature = "tracing")]
+        trace::refused(&problem);
+        progress.file_problem = Some(problem);
+        let recorded = self.publish(store, &progress);
+        unlock_and_wake(progress);
+        self.retry_record(recorded);
     }
 
     /// Returns the settings directory within the tree `root`, or an empty directory if it does not exist.
@@ -421,6 +457,20 @@ impl SharedSettings {
     /// Returns why the newest edit was refused, or `None` if it is active.
     pub(crate) fn problem(&self) -> Option<Problem> {
         self.progress.lock().any_problem()
+    }
+
+    /// Returns a problem if the store is closed.
+    pub(super) fn closed_store(&self) -> Option<Problem> {
+        if self.store.has_handles() && !self.progress.lock().has_ended {
+            return None;
+        }
+        let reason =
+            "the store is closed, so the settings no longer change; keep a `Store`, or call `keep_open`";
+        Some(Problem {
+            key: self.dir.clone(),
+            index: self.current.info().version.index,
+            reason: reason.to_owned(),
+        })
     }
 }
 

@@ -22,6 +22,11 @@ pub(super) fn first_values(directory: &Key, paths: &[String]) {
     );
 }
 
+/// Logs a warning that the stored first value at `key` hides another value.
+pub(super) fn hiding_first_value(key: &Key) {
+    tracing::warn!(target: "spinney::settings", key = key.as_str(), "a stored first value hides a file or a variable");
+}
+
 /// Logs a warning that an edit was refused.
 pub(super) fn refused(problem: &Problem) {
     tracing::warn!(

@@ -13,6 +13,7 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::settings::Problem;
+use crate::settings::layers::merge::Merged;
 use crate::settings::reports::record::Record;
 
 /// A value of the type that was passed to [`Store::settings`](crate::Store::settings).
@@ -42,8 +43,8 @@ pub(crate) struct ValueInfo {
     pub(crate) version: ValueVersion,
     /// The directory in the store that the value was read from.
     pub(crate) node: Node,
-    /// The same with the first values that were due.
-    pub(crate) completed: Node,
+    /// The same with the first values that were due, and with all other layers.
+    pub(crate) merged: Merged,
     /// The keys in the store, the file and the environment that the type does not use.
     pub(crate) unknown: Vec<Key>,
     /// The keys that are known not to be secret. Only their values may be copied into the status [`Record`]

@@ -173,10 +173,9 @@ impl<'a> KeyWalk<'a> {
     /// Lists the keys that the settings type reads, ignores and treats as secret. `node` is the settings
     /// directory in the store, and `active` is the value that the program runs with.
     fn run(reader: &SettingsReader, active: &ValueInfo, node: &Node) -> KeyReport {
-        let completed = if node.is_same(&active.node) { &active.completed } else { node };
-        let content = reader.with_file(completed);
-        let source = Source::new(reader.layers(completed, &content));
-        let exists = source.has_variables() || !directory::is_missing(&content);
+        let merged = if node.is_same(&active.node) { &active.merged } else { &reader.merge(node) };
+        let source = Source::new(merged.layers());
+        let exists = source.has_variables() || !directory::is_missing(source.node);
         let source = if exists { Some(source) } else { None };
 
         let mut walk = KeyWalk {
@@ -190,7 +189,7 @@ impl<'a> KeyWalk<'a> {
             unknown_bytes: 0,
             traces: 0,
         };
-        walk.visit(Some(node.key()), node.key(), (reader.trace)(&[]), source);
+        walk.visit(Some(node.key()), node.key(), reader.settings_type.shape_for_report(&[]), source);
 
         // Asking the settings type about each key does not reveal ignored keys inside some types, such as
         // tuples. So also list the keys that were ignored when the settings in use were really deserialized.
@@ -241,11 +240,13 @@ impl<'a> KeyWalk<'a> {
             && self.reserve(key, KeyList::Origins)
         {
             let origin = source.map_or("default", |source| match source.layer() {
+                Layer::Override(_) => "override",
                 Layer::Environment => "environment",
                 Layer::Store if self.is_first_value(source.node.key()) => FIRST_VALUE,
                 Layer::Store => "store",
                 Layer::EnvironmentDefault => "environment-default",
-                Layer::File => "file",
+                Layer::File(_) => "file",
+                Layer::Defaults(_) => "default",
             });
             self.report.origins.insert(key.clone(), origin.to_owned());
         }
@@ -253,7 +254,7 @@ impl<'a> KeyWalk<'a> {
 
     fn is_first_value(&self, key: &Key) -> bool {
         let path = key::below(key, self.stored.key()).unwrap_or_default();
-        self.active.completed.descendant(path).is_some() && self.stored.descendant(path).is_none()
+        self.active.merged.stored().descendant(path).is_some() && self.stored.descendant(path).is_none()
     }
 
     /// Returns true if the settings key that is being visited holds a secret. `kind` is what the Rust type
@@ -324,7 +325,7 @@ impl<'a> KeyWalk<'a> {
             // a struct or a secret. Count the run, because their number is limited.
             self.traces += 1;
             self.path.push(name);
-            let shape = (self.reader.trace)(&self.path);
+            let shape = self.reader.settings_type.shape_for_report(&self.path);
 
             // We ran the type's `Deserialize` code to learn whether it reads this key. An unknown key
             // normally yields `Ignored`, but a struct with `deny_unknown_fields` fails instead, which yields
@@ -360,7 +361,7 @@ impl<'a> KeyWalk<'a> {
         }
 
         let listed = &mut self.report.unknown_local;
-        for local in LocalKey::find_all(self.reader, dir, key) {
+        for local in LocalKey::find_all(self.active.merged.stack(), dir, key) {
             // An environment variable that the settings type ignores can get here twice: with its key in
             // lower case, and with the key as the type spells it. Report the variable only once.
             let is_listed =

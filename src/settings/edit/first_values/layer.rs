@@ -1,11 +1,15 @@
 //! Adds the first values that are due to a state of the directory. This module does no I/O.
 
-use super::FirstValues;
-use super::plan::{FirstValuesPlan, FirstValuesPlanner};
-use super::record::FieldRecord;
+use super::plan::{FirstValuesPlan, FirstValuesPlanner, without};
+use super::record::{FieldRecord, RECORD_NAME};
+use super::{FirstValues, is_within};
 use crate::base::model::ids::Index;
+use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::engine::Refusal;
+use crate::settings::convert::content::{self, Content};
+use crate::settings::convert::shape::ShapeKind;
+use crate::settings::convert::source::Layer;
 use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
 
@@ -87,12 +91,100 @@ impl SettingsReader {
         Some(FirstValuesPlanner { first, reader: self, stored, record: &record }.plan())
     }
 
+    /// Takes the content that an update has `edited` from that of `plan`. Returns it without the first values that are
+    /// to stay in memory, unless the update has changed them.
+    pub(crate) fn without_unedited_first_values(
+        &self,
+        plan: &FirstValuesPlan,
+        edited: Content,
+        stored: &Node,
+    ) -> Content {
+        let Some(first) = self.first_values.as_ref().filter(|_| !plan.in_memory.is_empty()) else {
+            return edited;
+        };
+        let dir = stored.key();
+        let is_unedited = |path: &&String| has_same_text(edited.at(path), plan.content.at(path));
+        let is_in_memory = |path: &&String| plan.in_memory.iter().any(|outer| is_within(path, outer));
+
+        let fields = Vec::from_iter(first.fields.iter().filter(is_in_memory).filter(is_unedited).cloned());
+        let smallest = without(&edited, &fields, stored);
+        let mut with_record = smallest.clone();
+        with_record.put(RECORD_NAME, Content::untyped(plan.record.encode()));
+        if let Ok(completed) = self.with_first_values(&with_record.to_node(dir))
+            && self.reads_the_same(first, &completed, &edited.to_node(dir))
+        {
+            return smallest;
+        }
+
+        // Once a part of a struct is stored, its optional fields would lose their first values. So store all of it.
+        without(&edited, &Vec::from_iter(plan.in_memory.iter().filter(is_unedited).cloned()), stored)
+    }
+
+    /// Returns the keys in `stored` that have their first value, and hide another value in a file or a variable.
+    pub(crate) fn hiding_first_values(&self, stored: &Node) -> Vec<Key> {
+        let Some(first) = self.first_values.as_ref().filter(|_| self.has_local_defaults) else {
+            return Vec::new();
+        };
+        let local = self.stack().only(|layer| layer.is_file() || layer == Layer::EnvironmentDefault);
+        let content = Content::of(stored);
+
+        let mut keys = Vec::new();
+        let mut open = vec![(String::new(), &first.content)];
+        while let Some((path, first_value)) = open.pop() {
+            let Some(hidden) = local.iter().rev().find_map(|values| values.at(&path)) else { continue };
+            // Without a common name, the two directories may be different variants of an enum.
+            if let Content::Directory(children) = first_value
+                && children
+                    .keys()
+                    .any(|name| local.iter().any(|values| values.at(&format!("{path}/{name}")).is_some()))
+            {
+                open.extend(children.iter().rev().map(|(name, child)| (format!("{path}/{name}"), child)));
+                continue;
+            }
+            if !has_same_text(content.at(&path), Some(first_value))
+                || has_same_text(Some(hidden), Some(first_value))
+            {
+                continue;
+            }
+
+            // Different texts can mean the same value, as `60s` and `1m` do.
+            let deleted = without(&content, std::slice::from_ref(&path), stored).to_node(stored.key());
+            let is_replaced = first_value.as_directory().and(hidden.as_directory()).is_none()
+                || matches!(
+                    self.settings_type.shape_for_report(&Vec::from_iter(key::parts(&path))).kind,
+                    ShapeKind::Enum(_)
+                );
+            if is_replaced && !self.reads_the_same(first, stored, &deleted) {
+                keys.extend(content::below(stored.key(), &path));
+            }
+        }
+        keys
+    }
+
+    /// Whether the two directories give the same valid value.
+    fn reads_the_same(&self, first: &FirstValues, left: &Node, right: &Node) -> bool {
+        let value = |node| (first.serialize)(&self.merge(node).read().ok()?.value);
+        value(left).zip(value(right)).is_some_and(|(left, right)| left.difference(&right).is_none())
+    }
+
     fn assumed_record(&self, past: Past, stored: &Node) -> Option<FieldRecord> {
         let stays = if directory::is_missing(stored) {
             past.is_lost || past.created.is_some()
         } else {
-            past.is_lost && self.read(stored, &self.with_file(stored)).is_err()
+            past.is_lost && self.merge(stored).read().is_err()
         };
         if stays { None } else { Some(past.record) }
+    }
+}
+
+/// Whether both values exist, and would be stored as the same keys.
+fn has_same_text(left: Option<&Content>, right: Option<&Content>) -> bool {
+    match left.zip(right) {
+        Some((Content::Value(left), Content::Value(right))) => left.bytes == right.bytes,
+        Some((left, right)) => left.children().zip(right.children()).is_some_and(|(left, right)| {
+            left.len() == right.len()
+                && left.iter().all(|(name, child)| has_same_text(Some(child), right.get(name).copied()))
+        }),
+        None => false,
     }
 }

@@ -86,7 +86,7 @@ pub(crate) fn is_within(path: &str, outer: &str) -> bool {
 
 /// Removes the fields that are empty secrets, as `Secret::default()` is. Such a value only fills a field of the
 /// struct. If it were stored, a service whose password was never set would run with an empty one.
-fn remove_empty_secrets(content: &mut Content) {
+pub(crate) fn remove_empty_secrets(content: &mut Content) {
     match content {
         Content::Value(leaf) if leaf.is_secret && leaf.bytes.is_empty() => *content = Content::Missing(0),
         Content::Directory(children) => children.values_mut().for_each(remove_empty_secrets),

@@ -6,7 +6,8 @@ use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::engine::Refusal;
 use crate::settings::convert::content::{Children, Content};
-use crate::settings::convert::source::{Layers, Source, is_variable_for};
+use crate::settings::convert::source::{Layer, Source, is_variable_for};
+use crate::settings::layers::merge::Merged;
 use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::value::AnyValue;
@@ -16,11 +17,38 @@ pub(crate) struct FirstValuesPlan {
     pub(crate) content: Content,
     /// The paths that get their first value.
     pub(crate) added: Vec<String>,
+    /// Those of `added` that are not written. Replicas have run without these keys, so they may have values in their
+    /// files or variables, which a stored key would hide.
+    pub(super) in_memory: Vec<String>,
     pub(crate) record: FieldRecord,
     /// The record on which the plan is based.
     pub(crate) record_before: FieldRecord,
     /// Set if a field may have been renamed. The plan must then not be carried out.
     pub(crate) rename: Option<Refusal>,
+}
+
+impl FirstValuesPlan {
+    /// Returns the paths whose first values are written to the store.
+    pub(crate) fn written(&self) -> Vec<String> {
+        self.added.iter().filter(|path| !self.in_memory.contains(path)).cloned().collect()
+    }
+}
+
+/// Returns `content` without the values at `paths`, and without the directories that exist only for these values.
+pub(super) fn without(content: &Content, paths: &[String], stored: &Node) -> Content {
+    let mut content = content.clone();
+    for mut path in paths.iter().map(String::as_str) {
+        while content.contains(path) {
+            content.put(path, Content::Missing(0));
+            let Some((parent, _)) = path.rsplit_once('/') else { break };
+            let is_empty = content.at(parent).and_then(Content::children).is_some_and(|all| all.is_empty());
+            if !is_empty || stored.descendant(parent).is_some() {
+                break;
+            }
+            path = parent;
+        }
+    }
+    content
 }
 
 /// The inputs of a [`FirstValuesPlan`].
@@ -68,9 +96,12 @@ impl FirstValuesPlanner<'_> {
             rename = None;
         }
 
+        let mut in_memory = required.clone();
+        in_memory.retain(|path| self.reader.has_local_defaults && !self.record.is_new(path));
         added.extend(required);
         FirstValuesPlan {
-            record: self.next_record(&content),
+            record: self.next_record(&content, &in_memory),
+            in_memory,
             record_before: self.record.clone(),
             content,
             added,
@@ -88,8 +119,9 @@ impl FirstValuesPlanner<'_> {
 
     fn new_fields(&self) -> NewFields {
         let missing = directory::empty(self.stored.key());
-        let from_file = self.reader.with_file(&missing);
-        let defaults = Source::new(Layers { variables: None, ..self.reader.layers(&missing, &from_file) });
+        let local = self.reader.stack().only(|layer| layer.is_file() || layer == Layer::EnvironmentDefault);
+        let local = Merged::new(self.reader.settings_type, local, &missing);
+        let defaults = Source::new(local.layers());
         let has_defaults = !defaults.node.is_dir() || !defaults.children(&[]).is_empty();
         let has_keys = !self.stored.is_dir() || self.stored.children().next().is_some();
 
@@ -206,7 +238,7 @@ impl FirstValuesPlanner<'_> {
         content
     }
 
-    fn next_record(&self, content: &Content) -> FieldRecord {
+    fn next_record(&self, content: &Content, in_memory: &[String]) -> FieldRecord {
         let mut fields = self.record.fields.clone();
         let used = self.written_back(content).unwrap_or(Content::Missing(0));
         for (path, field) in &mut fields {
@@ -214,10 +246,11 @@ impl FirstValuesPlanner<'_> {
             field.is_current =
                 field.is_current && content.contains(path) && self.is_read(content, &used, path);
         }
+        let written = without(content, in_memory, self.stored);
         for path in &self.first.fields {
             let field = fields.entry(path.clone()).or_default();
             field.is_current = true;
-            field.was_set |= content.contains(path);
+            field.was_set |= written.contains(path);
         }
 
         let mut types = self.record.types.clone();
@@ -249,12 +282,12 @@ impl FirstValuesPlanner<'_> {
     }
 
     fn missing_key(&self, content: &Content) -> Option<Key> {
-        self.reader.missing_key(&content.to_node(self.stored.key()))
+        self.reader.merge(&content.to_node(self.stored.key())).missing_key()
     }
 
     fn read(&self, content: &Content) -> Result<AnyValue, Refusal> {
         let node = content.to_node(self.stored.key());
-        self.reader.read(&node, &self.reader.with_file(&node)).map(|reading| reading.value)
+        self.reader.merge(&node).read().map(|reading| reading.value)
     }
 }
 

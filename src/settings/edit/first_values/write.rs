@@ -1,6 +1,6 @@
 //! Turns a [`FirstValuesPlan`] into a transaction.
 
-use super::plan::FirstValuesPlan;
+use super::plan::{FirstValuesPlan, without};
 use super::record::{FieldRecord, RECORD_NAME};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
@@ -20,11 +20,12 @@ impl FirstValuesPlan {
         view: &View,
     ) -> Result<Option<Transaction<'a>>, Error> {
         let stored = directory::find(view.root(), dir);
-        if self.added.is_empty() && !self.changes_record(&stored) {
+        if self.written().is_empty() && !self.changes_record(&stored) {
             return Ok(None);
         }
 
-        let changes = Changes::new(store, dir, view.root(), &self.content)?;
+        let changes =
+            Changes::new(store, dir, view.root(), &without(&self.content, &self.in_memory, &stored))?;
         let transaction = if changes.is_empty() {
             // Other writers in a busy directory must not hold up a start that only updates the record.
             store.txn().check(dir).exists()

@@ -133,8 +133,8 @@ impl StartSearch<'_> {
             if let Some(transaction) = plan.transaction(self.store, self.dir, view)? {
                 transaction.submit().await?;
                 #[cfg(feature = "tracing")]
-                if !plan.added.is_empty() {
-                    crate::settings::live::trace::first_values(self.dir, &plan.added);
+                if let written @ [_, ..] = &plan.written()[..] {
+                    crate::settings::live::trace::first_values(self.dir, written);
                 }
             }
             return Ok(());
@@ -142,7 +142,7 @@ impl StartSearch<'_> {
 
         // The start is about to ask for a missing key. Once that is set, a process that writes nothing may start first,
         // which would make the directory look used. So record now that its first values are still due.
-        let lacks_key = !plan.added.is_empty() && self.reader.missing_key(&completed).is_some();
+        let lacks_key = !plan.added.is_empty() && self.reader.merge(&completed).missing_key().is_some();
         let needs_record = stored.child(RECORD_NAME).is_none() && plan.content.children().is_some();
         if lacks_key && needs_record && !plan.record_before.is_inherited() {
             let key = content::below(self.dir, RECORD_NAME)?;
@@ -164,7 +164,7 @@ impl StartSearch<'_> {
 
         let plan = self.reader.plan_first_values(&stored);
         let Some(plan) = plan.filter(|plan| !plan.added.is_empty() || plan.rename.is_some()) else {
-            let way_out = match self.reader.origin(&stored, &self.reader.with_file(&stored), &key) {
+            let way_out = match self.reader.merge(&stored).origin(&key) {
                 Origin::Default
                     if first.past().is_lost && FieldRecord::read(&stored).is_none() && stored.is_dir() =>
                 {
@@ -189,7 +189,7 @@ impl StartSearch<'_> {
         };
         let key = problem.key;
         let path = format!("/{}", key::below(&key, dir).unwrap_or_default());
-        let advice = match self.reader.origin(&completed, &self.reader.with_file(&completed), &key) {
+        let advice = match self.reader.merge(&completed).origin(&key) {
             // A check judges the whole value, so it does not tell which key is wrong.
             _ if key == *dir && completed.is_dir() => {
                 "correct `first_values`, or a value that replaces them in the store, the file or a variable"

@@ -57,12 +57,14 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// # Errors
     ///
     /// [`Error::Unreadable`] if the store contains a bad value, and there are no earlier values that may be
-    /// used. [`Error::NotMirrored`] if the store is a mirror that does not include the directory.
+    /// used, or if another layer contains a bad value. [`Error::InvalidSetting`] if a file cannot be read or parsed,
+    /// or if an override has a wrong path. [`Error::NotMirrored`] if the store is a mirror without the directory.
     /// [`Error::Unavailable`] if a mirror loses the connection to its member while it asks for earlier
     /// values, or if a member with [first values](SettingsBuilder::first_values) has neither data nor a leader.
     pub fn start(self) -> Waiter<Live<T>> {
+        let store = self.inner.store_to_keep_open();
         let started = self.inner.start();
-        Waiter::new(async move { started.await.map(Live::new) })
+        Waiter::new(async move { started.await.map(|shared| Live::new(shared, store)) })
     }
 
     /// Checks whether this program accepts the current settings, without following them or leaving a report.
@@ -116,7 +118,7 @@ impl UntypedBuilder {
             let search = StartSearch { store: &store, dir: &dir, reader: &reader, cached, has_leader };
             let first = match &reader.first_values {
                 Some(first_values) => search.run_with_first_values(&own_record, first_values).await?,
-                None => search.run(&own_record).await?,
+                None => search.run(&own_record).await.map_err(|error| with_sources(error, &search))?,
             };
 
             // A process that starts while the settings are invalid falls back to earlier ones, but normally
@@ -199,6 +201,17 @@ impl UntypedBuilder {
                 .collect())
         })
     }
+}
+
+/// Adds the layers to an `error` that blames the settings as a whole, as that of a check does.
+fn with_sources(mut error: Error, search: &StartSearch<'_>) -> Error {
+    if let Error::Unreadable { key, reason } = &mut error
+        && key == search.dir
+        && let Some(sources) = search.reader.merge(&search.current_content().0).sources(key)
+    {
+        *reason += &format!("; its values come from {sources}");
+    }
+    error
 }
 
 /// Brings the local store up to date with a linearizable read. Returns `false` if no leader answers, in which

@@ -1,0 +1,87 @@
+//! A [`Trial`] deserializes settings only to learn how their type treats them.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use super::content::Content;
+use super::hints::Choice;
+use super::refusal::Needed;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+
+/// Collects what happens while the type reads one version of the layers.
+#[derive(Default)]
+pub(crate) struct Trial {
+    may_have_buffered: Cell<bool>,
+    rejections: RefCell<Vec<Needed>>,
+    choices: RefCell<Rc<ChoicesByKey>>,
+}
+
+/// How the name and the value of a node were presented to the type, by the number of its tree and its key.
+pub(super) type ChoicesByKey = foldhash::HashMap<(usize, Key), [Option<Choice>; 2]>;
+
+impl Trial {
+    /// Returns a new trial that starts with the choices of this one. Finding them again would cost one pass over the
+    /// type for each buffered number.
+    pub(crate) fn with_same_choices(&self) -> Self {
+        Self { choices: self.choices.clone(), ..Self::default() }
+    }
+
+    /// Whether serde may have buffered a value, as it does for `flatten`, `tag` and `untagged`.
+    pub(crate) fn may_have_buffered(&self) -> bool {
+        self.may_have_buffered.get()
+    }
+
+    /// Returns what the type has expected instead of [`Marker::Invalid`], once for each time that it has read one.
+    pub(crate) fn rejections(self) -> Vec<Needed> {
+        self.rejections.into_inner()
+    }
+
+    /// Whether the type has read a [`Marker::Invalid`], which ends the trial.
+    pub(crate) fn is_over(&self) -> bool {
+        !self.rejections.borrow().is_empty()
+    }
+
+    pub(super) fn note_buffer(&self) {
+        self.may_have_buffered.set(true);
+    }
+
+    pub(super) fn note_rejection(&self, expected: Needed) {
+        self.rejections.borrow_mut().push(expected);
+    }
+
+    pub(super) fn choices(&self) -> Rc<ChoicesByKey> {
+        self.choices.borrow().clone()
+    }
+
+    pub(super) fn set_choices(&self, choices: ChoicesByKey) {
+        self.choices.replace(Rc::new(choices));
+    }
+}
+
+/// A value with a special meaning in a trial. serde's buffer keeps it until the real type reads it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Marker {
+    /// No type accepts this value. serde sees a newtype struct, which real content never is.
+    Invalid,
+    /// Only an `Option` accepts this value.
+    Null,
+}
+
+impl Marker {
+    pub(crate) fn content(self) -> Content {
+        Content::untyped(self.bytes())
+    }
+
+    pub(super) fn in_node(node: &Node) -> Option<Self> {
+        [Self::Invalid, Self::Null].into_iter().find(|marker| node.value() == marker.bytes())
+    }
+
+    /// These bytes are not UTF-8, so no text can be mistaken for them.
+    fn bytes(self) -> &'static [u8] {
+        match self {
+            Self::Invalid => b"\xff invalid",
+            Self::Null => b"\xff null",
+        }
+    }
+}

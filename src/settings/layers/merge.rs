@@ -1,0 +1,162 @@
+//! [`Merged`]: the result of merging all layers of settings.
+
+use super::origin::Origin;
+use super::reconcile::reconcile;
+use super::settings_type::SettingsType;
+use super::stack::{LayerValues, Stack, StackNodes, path_of};
+use crate::base::model::key::{self, Key};
+use crate::base::node::Node;
+use crate::engine::Refusal;
+use crate::settings::convert::content::Content;
+use crate::settings::convert::de::Reading;
+use crate::settings::convert::read_error::ReadError;
+use crate::settings::convert::source::{Layer, Layers, Source, is_variable_for};
+use crate::settings::edit::first_values::is_within;
+use crate::settings::live::value::AnyValue;
+
+/// One state of the settings directory, merged with the other layers of this process.
+pub(crate) struct Merged {
+    settings_type: SettingsType,
+    stored: Node,
+    /// The layers after [`reconcile`]. Empty if the store is the only layer.
+    stack: Stack,
+    nodes: StackNodes,
+    /// Set if the layers cannot be merged without the risk of mixing two variants of an enum.
+    conflict: Option<Refusal>,
+}
+
+impl Merged {
+    /// Merges the directory `stored` with the layers in `stack`. This runs the type's `Deserialize` code, so do not
+    /// hold a lock.
+    pub(crate) fn new(settings_type: SettingsType, mut stack: Stack, stored: &Node) -> Self {
+        let mut conflict = None;
+        let nodes = if stack.iter().next().is_none() {
+            StackNodes::of_store(stored)
+        } else {
+            stack.insert(LayerValues::store(stored));
+            conflict = reconcile(settings_type, stored.key(), &mut stack).err();
+            StackNodes::new(&stack, stored.key())
+        };
+        Self { settings_type, stored: stored.clone(), stack, nodes, conflict }
+    }
+
+    /// Returns the directory that was passed to [`Merged::new`].
+    pub(crate) fn stored(&self) -> &Node {
+        &self.stored
+    }
+
+    pub(crate) fn stack(&self) -> &Stack {
+        &self.stack
+    }
+
+    pub(crate) fn layers(&self) -> Layers<'_> {
+        self.nodes.layers()
+    }
+
+    /// Returns what the defaults and the files supply.
+    pub(crate) fn below_store(&self) -> Content {
+        self.stack.only(|layer| layer < Layer::Store).overlay()
+    }
+
+    /// Deserializes the settings, without running the program's checks. An error names its source, unless that is
+    /// the store.
+    pub(crate) fn read(&self) -> Result<Reading<AnyValue>, Refusal> {
+        if let Some(Refusal { key, reason }) = &self.conflict {
+            return Err(Refusal { key: key.clone(), reason: reason.clone() });
+        }
+        self.settings_type.read(self.layers()).map_err(|ReadError { key, reason, .. }| {
+            let key = key.unwrap_or_else(|| self.stored.key().clone());
+            match self.source_of_error(&key) {
+                Some(source) => Refusal { key, reason: format!("{reason} ({source})") },
+                None => Refusal { key, reason },
+            }
+        })
+    }
+
+    /// If the settings cannot be deserialized because a required key does not exist, returns that key.
+    pub(crate) fn missing_key(&self) -> Option<Key> {
+        self.settings_type.read(self.layers()).err().filter(ReadError::is_missing_key)?.key
+    }
+
+    /// Returns the source of the value at `key`.
+    pub(crate) fn origin(&self, key: &Key) -> Origin {
+        let path = path_of(key, self.stored.key());
+        let layers = self.layers();
+        let layer = layers.content.descendant(&path).and_then(|_| layers.key_layers?.get(key));
+
+        if self.stack.overridden_paths().any(|overridden| is_within(&path, overridden)) {
+            return Origin::Override;
+        }
+        if let Some(name) = self.stack.environment(Layer::Environment).and_then(|all| all.variable(key)) {
+            return Origin::Environment(name.to_owned());
+        }
+        if let Some(stored) = self.stored.descendant(&path)
+            && layers.stored.is_some_and(|in_effect| in_effect.descendant(&path).is_some())
+        {
+            return Origin::Store(stored.modified());
+        }
+        if let Some(name) = self.default_variable(key) {
+            return Origin::Environment(name.to_owned());
+        }
+        layer.and_then(|layer| self.stack.get(layer)?.origin()).unwrap_or(Origin::Default)
+    }
+
+    /// Lists the layers that set something at or below `key`, for an error that may be due to any of them. Returns
+    /// `None` if that is the store alone.
+    pub(crate) fn sources(&self, key: &Key) -> Option<String> {
+        let path = path_of(key, self.stored.key());
+        let layers = Vec::from_iter(self.stack.iter().rev().filter(|values| values.at(&path).is_some()));
+        if layers.iter().all(|values| values.layer() == Layer::Store) {
+            return None;
+        }
+        Some(Vec::from_iter(layers.iter().map(|values| values.name_at(key))).join(", "))
+    }
+
+    fn source_of_error(&self, key: &Key) -> Option<String> {
+        match self.origin(key) {
+            Origin::Store(_) => None,
+            Origin::Default => self.sources(key).or_else(|| self.source_that_requires(key)),
+            origin => Some(origin.to_string()),
+        }
+    }
+
+    /// Explains an error about the missing `key` by the layer that has made its directory. For example,
+    /// `APP__TLS__CERT` makes an optional `tls` struct present, so its other fields become required.
+    fn source_that_requires(&self, key: &Key) -> Option<String> {
+        let directory = key.parent()?;
+        let path = key::below(&directory, self.stored.key())?;
+        let lowest = self.stack.iter().find(|values| values.at(path).is_some())?;
+        // Replicas compare their reasons for refusing an edit of the store, so these must not name local layers.
+        if self.stack.get(Layer::Store)?.at(path).is_some() {
+            return None;
+        }
+        let origin = match lowest.environment() {
+            Some(environment) => Origin::Environment(environment.variable_below(&directory)?.to_owned()),
+            None => lowest.origin().filter(|origin| *origin != Origin::Default)?,
+        };
+        Some(format!("{origin} needs it"))
+    }
+
+    /// If the value at `key` comes from an environment variable that supplies a default, returns that
+    /// variable's name.
+    fn default_variable(&self, key: &Key) -> Option<&str> {
+        let variable = self.stack.environment(Layer::EnvironmentDefault)?.variable(key)?;
+
+        // A higher layer can hide the variable without containing `key`, for example by holding a shorter list or
+        // another variant of an enum. To detect that, walk down the path as the deserializer does.
+        let mut source = Source::new(self.layers());
+        let mut path = Vec::new();
+        for part in key::parts(key::below(key, self.stored.key())?) {
+            if !source.node.is_dir() {
+                break; // The rest of the path is inside a list in JSON.
+            }
+            let entries = source.entries(self.settings_type.shape_for_report(&path).kind);
+            let (name, child) = entries
+                .into_iter()
+                .find(|(name, child)| child.has_variables() && is_variable_for(part, name))?;
+            path.push(name);
+            source = child;
+        }
+        (source.layer() == Layer::EnvironmentDefault).then_some(variable)
+    }
+}
