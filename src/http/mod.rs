@@ -64,9 +64,12 @@ pub(crate) use startup::{NotReadyReason, Startup};
 pub(crate) use transport::hosts::HostWhitelist;
 pub use transport::limits::Limits;
 #[cfg(feature = "cli")]
-pub(crate) use transport::listener::{Listener, Protocol, widen_backlog};
+pub(crate) use transport::listener::widen_backlog;
+pub(crate) use transport::listener::{Listener, Protocol};
 #[cfg(feature = "tls")]
 pub use transport::tls::Tls;
+#[cfg(unix)]
+pub(crate) use transport::unix_socket::check_path as check_socket_path;
 
 /// The version of etcd that the server reports, in all APIs. Clients compare it with a minimum: kubeadm requires
 /// 3.5.24, and kube-apiserver asks for the progress of watches only from 3.5.13 on. Patroni parses it as three

@@ -136,6 +136,12 @@ impl Server {
         Ok(self)
     }
 
+    /// Adds a listener of any kind.
+    pub(crate) fn listener(mut self, listener: Listener) -> Self {
+        self.listeners.push(listener);
+        self
+    }
+
     /// Sets a function that writes a line to the program's log.
     #[cfg(feature = "cli")]
     pub(crate) fn log(mut self, log: fn(&str)) -> Self {

@@ -48,6 +48,8 @@ impl Store {
     /// Limits have the names of their [`Builder`] methods, as in `dir:data?tree_bytes=8G`.
     /// With the option `serve=HOST:PORT`, a store that is not a mirror serves the HTTP API and the web page
     /// until it closes. The port is bound at once, but requests are answered only when the store is open.
+    /// On Unix, `serve=unix:PATH` serves at a socket instead, to which only the same user and root can connect.
+    /// The socket may be in the data directory, as in `dir:data?serve=unix:data/api.sock`.
     /// In the manual, `docs/reference/options.md` lists all options.
     ///
     /// Members can start in any order, because a new one waits for the others, by default for ten minutes.

@@ -64,6 +64,9 @@ pub(super) fn check(url: &StoreUrl, has_feature: impl Fn(&str) -> bool) -> Resul
         }
     }
 
+    if url.text(SERVE).and_then(socket_path).is_some() {
+        check_unix_socket(url)?;
+    }
     if url.mode == StoreMode::Member {
         check_member(url)?;
     }
@@ -124,6 +127,20 @@ fn check_member(url: &StoreUrl) -> Result<(), Error> {
             names.join(", ")
         );
         return Err(url.invalid(NAME, &reason));
+    }
+    Ok(())
+}
+
+fn check_unix_socket(url: &StoreUrl) -> Result<(), Error> {
+    if cfg!(not(unix)) {
+        return Err(url.invalid(SERVE, "cannot be a Unix socket on this system: write `127.0.0.1:PORT`"));
+    }
+    for option in [CERT_FILE, CA_FILE, HOST_WHITELIST] {
+        if url.is_set(option) {
+            return Err(
+                url.invalid(option, "does not apply to a Unix socket: remove it, or write `serve=HOST:PORT`")
+            );
+        }
     }
     Ok(())
 }

@@ -340,3 +340,10 @@ fn a_store_is_shut_down_only_if_nobody_claims_it() {
     drop(UnclaimedStore(Some(store.clone())));
     assert!(watch.recv_timeout(Duration::from_secs(60)).unwrap_err().is_disconnected());
 }
+
+#[test]
+#[cfg(all(windows, feature = "http"))]
+fn a_unix_socket_is_refused_on_windows() {
+    let error = crate::Store::open_url("memory:?serve=unix:api.sock").wait().unwrap_err();
+    assert!(error.to_string().contains("cannot be a Unix socket on this system"), "{error}");
+}

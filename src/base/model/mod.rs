@@ -40,5 +40,4 @@ pub(crate) mod settings_problem;
 pub(crate) mod spelling;
 pub(crate) mod stamp;
 pub(crate) mod term_history;
-#[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) mod url;

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::base::model::duration;
+use crate::base::model::url::unix_path;
 
 /// Maximum length of the name of a replica or a host. Members and mirrors have the same limit.
 const NAME_BYTES_MAX: usize = 256;
@@ -21,6 +22,7 @@ pub(crate) enum ValueForm {
     Name,
     User,
     Address,
+    AddressOrSocket,
     Addresses,
     Peers,
     Hosts,
@@ -65,6 +67,10 @@ impl ValueForm {
             Self::Address => {
                 (text_if(is_address(text)), "HOST:PORT, such as `127.0.0.1:7001` or `[::1]:7001`")
             }
+            Self::AddressOrSocket => (
+                text_if(is_address(text) || socket_path(text).is_some()),
+                "HOST:PORT or unix:PATH, such as `127.0.0.1:2379`, `[::1]:2379` or `unix:/run/app/api.sock`",
+            ),
             Self::Addresses => (list_of(is_address), "a list of HOST:PORT, such as `web-1:2380,web-2:2380`"),
             Self::Peers => {
                 (list_of(is_peer), "a list of NAME=HOST:PORT, such as `a=10.0.0.1:2380,b=10.0.0.2:2380`")
@@ -108,6 +114,11 @@ fn is_host(text: &str) -> bool {
 
 fn is_address(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok())
+}
+
+/// Returns the path in `unix:PATH`, or `None` if `text` has another form. `unix:2379` is a host and a port.
+pub(crate) fn socket_path(text: &str) -> Option<&str> {
+    unix_path(text).filter(|path| !path.is_empty() && !path.contains('\0') && !is_address(text))
 }
 
 fn is_peer(text: &str) -> bool {

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 #[cfg(feature = "client")]
 pub(crate) use form::parse_size;
-pub(crate) use form::{OptionValue, ValueForm, is_client_url, is_name, items};
+pub(crate) use form::{OptionValue, ValueForm, is_client_url, is_name, items, socket_path};
 #[cfg(feature = "client")]
 pub(crate) use spelling::Vocabulary;
 pub(crate) use spelling::hint;

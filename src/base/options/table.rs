@@ -62,7 +62,7 @@ pub(crate) const QUEUE_BYTES: StoreOption = StoreOption::new("queue_bytes", Size
 
 // The HTTP server.
 pub(crate) const SERVE: StoreOption =
-    StoreOption::new("serve", Address, SERVERS).without_method().flag("listen-client-urls");
+    StoreOption::new("serve", AddressOrSocket, SERVERS).without_method().flag("listen-client-urls");
 pub(crate) const CLIENT_URL: StoreOption =
     StoreOption::new("client_url", ClientUrl, SERVERS).flag("advertise-client-urls");
 pub(crate) const HOST_WHITELIST: StoreOption =

@@ -11,7 +11,7 @@ impl ValueForm {
             Self::Path => ("file", Some("-----BEGIN")),
             Self::Name => ("web-1", Some("a/b")),
             Self::User => ("web", Some("web:password")),
-            Self::Address => ("host:1", Some("host")),
+            Self::Address | Self::AddressOrSocket => ("host:1", Some("host")),
             Self::Addresses => ("host:1,host:2", Some("host:1,host")),
             Self::Peers => ("a=host:1", Some("host:1")),
             Self::Hosts => ("host,[::1]", Some("host:1")),

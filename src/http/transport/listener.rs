@@ -18,7 +18,7 @@ use super::workers::WorkerPool;
 
 /// Length of the queue of connections that wait to be accepted. The system reduces it to its own limit, which
 /// is `net.core.somaxconn` on Linux.
-const BACKLOG: i32 = i32::MAX;
+pub(super) const BACKLOG: i32 = i32::MAX;
 
 /// Interval between the keep-alive probes of an idle connection. After several without a reply, the system
 /// closes the connection. So the server notices a client that has lost its power or its network.
@@ -105,6 +105,13 @@ impl Listener {
     #[cfg(unix)]
     pub(crate) fn unix(path: &std::path::Path) -> io::Result<Self> {
         let (file, socket) = unix_socket::bind(path)?;
+        Ok(Self { socket: Socket::Unix(file, socket), protocol: Protocol::Plain })
+    }
+
+    /// Like [`Listener::unix`], but only this user and root can connect.
+    #[cfg(unix)]
+    pub(crate) fn private_unix(path: &std::path::Path) -> io::Result<Self> {
+        let (file, socket) = unix_socket::bind_private(path)?;
         Ok(Self { socket: Socket::Unix(file, socket), protocol: Protocol::Plain })
     }
 

@@ -47,7 +47,7 @@ pub(super) mod response;
 #[cfg(feature = "tls")]
 pub(super) mod tls;
 #[cfg(unix)]
-mod unix_socket;
+pub(super) mod unix_socket;
 pub(super) mod upgrade;
 pub(super) mod waiting;
 mod wake_batch;

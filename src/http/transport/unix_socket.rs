@@ -2,17 +2,20 @@
 //!
 //! | at the path | result |
 //! | --- | --- |
-//! | nothing | a new socket, with the permissions that the umask allows |
+//! | nothing | a new socket |
 //! | a socket without a listener, as after a crash | it is replaced |
 //! | a socket with a listener, or any other file | an error; the file stays |
 
-use std::fs::{self, Metadata};
+use std::fs::{self, Metadata, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixListener;
 use std::path::{self, Path, PathBuf};
 
 use socket2::{Domain, SockAddr, Socket, Type};
+
+use super::listener::BACKLOG;
 
 /// The file of a listening Unix socket. Dropping this value removes the file, unless another file has
 /// replaced it.
@@ -27,9 +30,38 @@ pub(crate) struct SocketFile {
 }
 
 /// Listens at `path`, replacing a stale socket file if there is one. Error messages give the reason, but do
-/// not include the path.
+/// not include the path. The umask determines who can connect.
 pub(crate) fn bind(path: &Path) -> io::Result<(SocketFile, UnixListener)> {
     let absolute = path::absolute(path)?;
+    clear_path(path)?;
+    let listener = UnixListener::bind(path).map_err(explain)?;
+    Ok((SocketFile { path: absolute, created: fs::symlink_metadata(path)? }, listener))
+}
+
+/// Like [`bind`], but only this user and root can connect, whatever the umask is.
+pub(crate) fn bind_private(path: &Path) -> io::Result<(SocketFile, UnixListener)> {
+    let absolute = path::absolute(path)?;
+    clear_path(path)?;
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    socket.bind(&SockAddr::unix(path)?).map_err(explain)?;
+    let file = SocketFile { path: absolute, created: fs::symlink_metadata(path)? };
+
+    // A socket refuses all connections until it listens, so nobody can connect before its mode is set.
+    fs::set_permissions(path, Permissions::from_mode(0o600))?;
+    socket.listen(BACKLOG)?;
+    Ok((file, OwnedFd::from(socket).into()))
+}
+
+/// Removes a stale socket at `path`, if there is one. Fails as [`check_path`] does.
+fn clear_path(path: &Path) -> io::Result<()> {
+    if check_path(path)? {
+        fs::remove_file(path).map_err(explain)?;
+    }
+    Ok(())
+}
+
+/// Returns whether a stale socket is at `path`. Fails if anything else is there, or if the path is too long.
+pub(crate) fn check_path(path: &Path) -> io::Result<bool> {
     let address = SockAddr::unix(path).map_err(|error| {
         let bytes = path.as_os_str().len();
         io::Error::new(
@@ -38,12 +70,9 @@ pub(crate) fn bind(path: &Path) -> io::Result<(SocketFile, UnixListener)> {
         )
     })?;
 
-    if let Ok(existing) = fs::symlink_metadata(path) {
-        check_is_stale(&existing, &address)?;
-        fs::remove_file(path).map_err(explain)?;
-    }
-    let listener = UnixListener::bind(path).map_err(explain)?;
-    Ok((SocketFile { path: absolute, created: fs::symlink_metadata(path)? }, listener))
+    let Ok(existing) = fs::symlink_metadata(path) else { return Ok(false) };
+    check_is_stale(&existing, &address)?;
+    Ok(true)
 }
 
 /// Fails unless `existing` is a socket at which no server listens.
