@@ -157,6 +157,7 @@ fn run_command(
                 notes.extend(variables::shadowed(&self::program(), &path, &given));
             }
 
+            commands::data_dir::refuse_connection_flags(&program, &matches)?;
             let parsed =
                 Arguments::from_arg_matches(&matches).map_err(|why| CommandFailure::plain(why.render()))?;
             dispatch(parsed, &notes).map_err(|failure| failure.for_command(&path))

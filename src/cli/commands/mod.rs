@@ -6,7 +6,7 @@
 //!
 //! | purpose | modules |
 //! | --- | --- |
-//! | read and write keys | `read`, `tree`, `write`, `remove`, `edit` |
+//! | read and write keys | `read`, `tree`, `write`, `remove`, `edit`; without a server, `data_dir` |
 //! | follow changes | `watch`, `exec_watch`, `render` |
 //! | inspect and undo edits | `history`, `diff`, `settings` |
 //! | run another program, using `cli/wrap/` | `run`, `lock`, `register` |
@@ -36,6 +36,7 @@ pub(super) mod backup;
 mod compare;
 pub(super) mod completions;
 mod confirm;
+pub(super) mod data_dir;
 pub(super) mod diff;
 pub(super) mod edit;
 pub(super) mod exec_watch;

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::io::{self, IsTerminal as _, Write};
 
+use super::data_dir;
 use super::history::at_index_failure;
 use crate::cli::args::{Get, Ls};
 use crate::cli::client::{self, ResponseNode};
@@ -12,14 +13,17 @@ use crate::cli::output::{self, Format};
 use crate::cli::terminal;
 
 pub(crate) fn get(context: &CommandContext, get: &Get) -> Result<(), CommandFailure> {
-    let cluster = context.cluster()?;
-    let key = context::key(get.key.as_ref())?;
-    let request =
-        client::Get { key, sorted: get.sort, quorum: get.quorum, at: get.at, ..client::Get::default() };
-    let answer = cluster.get(&request, context.deadline()).map_err(|error| match (get.at, &get.key) {
-        (Some(_), Some(key)) => at_index_failure(&error, key),
-        _ => CommandFailure::server(&error),
-    })?;
+    let request = client::Get { sorted: get.sort, quorum: get.quorum, at: get.at, ..client::Get::default() };
+    let answer = if let Some(path) = &get.data_dir {
+        data_dir::get(path, &client::Get { key: context::key(get.key.as_ref())?, ..request })?
+    } else {
+        let cluster = context.cluster()?;
+        let request = client::Get { key: context::key(get.key.as_ref())?, ..request };
+        cluster.get(&request, context.deadline()).map_err(|error| match (get.at, &get.key) {
+            (Some(_), Some(key)) => at_index_failure(&error, key),
+            _ => CommandFailure::server(&error),
+        })?
+    };
     if answer.node.dir {
         return Err(CommandFailure::plain(format_args!("{}: is a directory", answer.node.key)));
     }
@@ -27,7 +31,6 @@ pub(crate) fn get(context: &CommandContext, get: &Get) -> Result<(), CommandFail
 }
 
 pub(crate) fn ls(context: &CommandContext, ls: &Ls) -> Result<(), CommandFailure> {
-    let cluster = context.cluster()?;
     let key = ls.key.as_ref().map_or(&b"/"[..], |key| key.as_encoded_bytes());
     let request = client::Get {
         key,
@@ -36,7 +39,13 @@ pub(crate) fn ls(context: &CommandContext, ls: &Ls) -> Result<(), CommandFailure
         quorum: ls.quorum,
         ..client::Get::default()
     };
-    let answer = cluster.get(&request, context.deadline()).map_err(|error| CommandFailure::server(&error))?;
+    let answer = match &ls.data_dir {
+        Some(path) => data_dir::get(path, &request)?,
+        None => context
+            .cluster()?
+            .get(&request, context.deadline())
+            .map_err(|error| CommandFailure::server(&error))?,
+    };
 
     let mut out = io::BufWriter::new(io::stdout().lock());
     if context.format == Format::Simple {

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::io;
 
+use super::data_dir;
 use crate::base::model::key::Key;
 use crate::cli::args::{Directory, Mk, Set, Update};
 use crate::cli::client::{ClusterClient, Exist, Get, Put, whole_directory};
@@ -15,7 +16,14 @@ use crate::cli::verdict::{self, Undo, VerdictFailure};
 pub(crate) fn set(context: &CommandContext, set: &Set) -> Result<(), CommandFailure> {
     let prev_value = set.swap_with_value.as_ref().map_or(&b""[..], |value| value.as_encoded_bytes());
     let put = Put { ttl: set.ttl, prev_value, prev_index: index(set.swap_with_index), ..Put::default() };
-    put_value(context, set.key.as_ref(), set.value.as_ref(), put)
+    let Some(path) = &set.data_dir else {
+        return put_value(context, set.key.as_ref(), set.value.as_ref(), put);
+    };
+
+    let key = context::key(set.key.as_ref())?;
+    let value = context::value(set.value.as_ref())?;
+    let answer = data_dir::set(context, path, &Put { key, value: Some(&value), ..put })?;
+    Ok(output::show(&mut io::stdout().lock(), &answer, &context.format)?)
 }
 
 pub(crate) fn mk(context: &CommandContext, mk: &Mk) -> Result<(), CommandFailure> {

@@ -77,7 +77,7 @@ pub(crate) fn finish(
     printed.map_err(VerdictFailure::Other)
 }
 
-/// Tells a user who has set `--verify` that it has no effect on an import into a data directory.
+/// Tells a user who has set `--verify` that it has no effect on a write to a data directory.
 pub(crate) fn warn_without_server(context: &CommandContext) {
     if context.global.verify {
         print_to_stderr(&messages::not_verified(

@@ -2,6 +2,7 @@
 //! with etcdctl.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use clap::Args;
 
@@ -11,7 +12,7 @@ use crate::cli::args::values::{integer, number};
 #[command(
     override_usage = "spinney get [OPTIONS] <KEY>",
     after_help = "Examples:\n  spinney get /message\n  spinney -o extended get /message\n  spinney -o json get --quorum \
-        /message\n  spinney get --at 1234 /message"
+        /message\n  spinney get --at 1234 /message\n  spinney get --data-dir ./data /message"
 )]
 pub(crate) struct Get {
     /// Key to read
@@ -27,12 +28,15 @@ pub(crate) struct Get {
     /// Show the value after the change with this index: see `spinney history`
     #[arg(long, value_name = "INDEX", value_parser = number::<u64>)]
     pub(crate) at: Option<u64>,
+    /// Read this data directory instead of a server; no server may have it open
+    #[arg(long, value_name = "DIR", conflicts_with = "quorum")]
+    pub(crate) data_dir: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
 #[command(
     override_usage = "spinney ls [OPTIONS] [KEY]",
-    after_help = "Examples:\n  spinney ls /services\n  spinney ls --recursive --sort -p /"
+    after_help = "Examples:\n  spinney ls /services\n  spinney ls --recursive --sort -p /\n  spinney ls --data-dir ./data /"
 )]
 pub(crate) struct Ls {
     /// Directory to list [default: /]
@@ -51,13 +55,17 @@ pub(crate) struct Ls {
     /// Linearizable read: the response includes every write acknowledged before
     #[arg(long, short)]
     pub(crate) quorum: bool,
+    /// Read this data directory instead of a server; no server may have it open
+    #[arg(long, value_name = "DIR", conflicts_with = "quorum")]
+    pub(crate) data_dir: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
 #[command(
     override_usage = "spinney set [OPTIONS] <KEY> [VALUE]",
     after_help = "Examples:\n  spinney set /message Hello\n  spinney set --ttl 30 /session alive\n  spinney set \
-        --swap-with-value Hello /message Goodbye\n  spinney set /config < config.json"
+        --swap-with-value Hello /message Goodbye\n  spinney set /config < config.json\n  spinney set --data-dir \
+        ./data /message Hello"
 )]
 pub(crate) struct Set {
     /// Key to write; created if missing
@@ -75,6 +83,9 @@ pub(crate) struct Set {
     /// Compare-and-swap: set the key only if this is the index of its last change
     #[arg(long, value_name = "INDEX", default_value = "0", value_parser = integer, hide_default_value = true)]
     pub(crate) swap_with_index: i64,
+    /// Write to this data directory instead of a server; it must exist, and no server may have it open
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
@@ -118,7 +129,7 @@ pub(crate) struct Update {
 #[command(
     override_usage = "spinney rm [OPTIONS] <KEY>",
     after_help = "Examples:\n  spinney rm /message\n  spinney rm --recursive /services\n  spinney rm --with-value me \
-        /lock"
+        /lock\n  spinney rm --data-dir ./data /message"
 )]
 pub(crate) struct Rm {
     /// Key to remove
@@ -137,6 +148,9 @@ pub(crate) struct Rm {
     /// Compare-and-delete: remove the key only if this is the index of its last change
     #[arg(long, value_name = "INDEX", default_value = "0", value_parser = integer, hide_default_value = true)]
     pub(crate) with_index: i64,
+    /// Write to this data directory instead of a server; it must exist, and no server may have it open
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]

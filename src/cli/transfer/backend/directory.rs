@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::{ApplyError, ImportStep, Precondition, StoredNode, StoredSubtree, checks, value_too_large};
 use crate::base::node::Node;
 use crate::cli::failure::{CommandFailure, explain};
+use crate::cli::transfer::reject_etcd_directory;
 use crate::compat::key_encoding::{self, ROLES, USERS};
 use crate::consensus::wal::WalError;
 use crate::error::Error;
@@ -16,9 +17,49 @@ use crate::store::{Put as PutBuilder, Store, Transaction};
 const WRITE_BYTES_MAX: usize = 15 << 20;
 
 /// Opens or creates a data directory, with size limits high enough for any value exported from a server.
-pub(super) fn open(path: &Path) -> Result<Store, Error> {
+pub(crate) fn open(path: &Path) -> Result<Store, Error> {
     let builder = Store::builder().dir(path).segment_bytes(16 << 20);
     builder.value_bytes(WRITE_BYTES_MAX).transaction_bytes(WRITE_BYTES_MAX).open()
+}
+
+/// Opens a data directory without changing it. Warns on stderr if it may lack changes of its cluster.
+pub(crate) fn open_read_only(path: &Path) -> Result<Store, CommandFailure> {
+    let store = open_with(path, "read from", |path| Store::open_read_only(path))?;
+    for warning in &store.status().warnings {
+        eprintln!("{warning}");
+    }
+    Ok(store)
+}
+
+/// Opens a data directory with the function `open`, and words its errors for the command line. `verb` says what
+/// the command does, such as `import into`.
+pub(crate) fn open_with(
+    path: &Path,
+    verb: &str,
+    open: fn(&Path) -> Result<Store, Error>,
+) -> Result<Store, CommandFailure> {
+    reject_etcd_directory(path)?;
+    open(path).map_err(|error| {
+        if let Some(failure) = not_a_data_directory(&error) {
+            return failure;
+        }
+        let hint = match error {
+            Error::Log(WalError::InUse { .. }) => "; to reach a running server, use --endpoints",
+            Error::InvalidSetting { setting: "listen", .. } => {
+                let why = format!(
+                    "it belongs to a cluster; to {verb} a cluster, name a running member with --endpoints"
+                );
+                return CommandFailure::plain(format_args!("cannot open {}: {why}", path.display()));
+            }
+            _ => "",
+        };
+        let reason = explain(&error);
+        if matches!(error, Error::Log(WalError::Io { .. } | WalError::NoSpace { .. })) {
+            // These messages name the directory already, as in `cannot open DIR: not a directory`.
+            return CommandFailure::plain(reason);
+        }
+        CommandFailure::plain(format_args!("cannot open {}: {reason}{hint}", path.display()))
+    })
 }
 
 /// If `error` means that a directory contains no store, returns a message suitable for commands that only

@@ -3,7 +3,7 @@
 //! A *backend* is either a running server ([`server`]) or a data directory that no server is using
 //! ([`directory`]). Start reading at [`Backend`], which forwards each call to one of the two.
 
-mod directory;
+pub(crate) mod directory;
 mod server;
 
 use std::collections::BTreeSet;
@@ -81,7 +81,7 @@ impl<'a> Backend<'a> {
             reject_etcd_directory(path)?;
             return Ok(Self::Missing(path.to_owned()));
         }
-        Self::open_by(context, data_dir, directory::open)
+        Self::open_by(context, data_dir, |path| directory::open_with(path, "import into", directory::open))
     }
 
     /// Returns the connection to the servers, or `None` for a data directory.
@@ -116,47 +116,19 @@ impl<'a> Backend<'a> {
         context: &'a CommandContext,
         data_dir: Option<&Path>,
     ) -> Result<Self, CommandFailure> {
-        let backend = Self::open_by(context, data_dir, |path| Store::open_read_only(path))?;
-        if let Self::Directory(store) = &backend {
-            for warning in &store.status().warnings {
-                eprintln!("{warning}");
-            }
-        }
-        Ok(backend)
+        Self::open_by(context, data_dir, directory::open_read_only)
     }
 
     /// Opens `data_dir` with the function `open`, or connects to the servers if `data_dir` is `None`.
     fn open_by(
         context: &'a CommandContext,
         data_dir: Option<&Path>,
-        open: impl FnOnce(&Path) -> Result<Store, Error>,
+        open: impl FnOnce(&Path) -> Result<Store, CommandFailure>,
     ) -> Result<Self, CommandFailure> {
         let Some(path) = data_dir else {
             return Ok(Self::Server(Server { context, cluster: context.cluster()? }));
         };
-
-        reject_etcd_directory(path)?;
-        let opened = open(path);
-        let opened = opened.map_err(|error| {
-            if let Some(failure) = not_a_data_directory(&error) {
-                return failure;
-            }
-            let hint = match error {
-                Error::Log(WalError::InUse { .. }) => "; to reach a running server, use --endpoints",
-                Error::InvalidSetting { setting: "listen", .. } => {
-                    let why = "it belongs to a cluster; to import into a cluster, name a running member with --endpoints";
-                    return CommandFailure::plain(format_args!("cannot open {}: {why}", path.display()));
-                }
-                _ => "",
-            };
-            let reason = explain(&error);
-            if matches!(error, Error::Log(WalError::Io { .. } | WalError::NoSpace { .. })) {
-                // These messages name the directory already, as in `cannot open DIR: not a directory`.
-                return CommandFailure::plain(reason);
-            }
-            CommandFailure::plain(format_args!("cannot open {}: {reason}{hint}", path.display()))
-        });
-        Ok(Self::Directory(opened?))
+        Ok(Self::Directory(open(path)?))
     }
 
     /// Reads the node at `key` with all keys below it. `hidden` includes hidden keys, if the server can list
