@@ -15,7 +15,8 @@ impl Store {
     /// Returns the file or directory at `key` from local memory. In a cluster or on a mirror, the result can
     /// be stale: use [`Store::get_latest`] to see all acknowledged writes.
     ///
-    /// A directory includes everything below it: see [`Node::children`].
+    /// A directory includes everything below it: see [`Node::children`]. To read a number or another type from
+    /// a key that may be missing, use [`Store::get_as`].
     ///
     /// # Errors
     ///

@@ -492,3 +492,24 @@ fn the_end_of_a_watch_is_an_error_of_the_store() {
     assert_eq!(watch.try_recv().unwrap_err(), spinney::TryRecvError::Disconnected);
     assert!(matches!(next(&watch), Err(Error::Closed)));
 }
+
+#[test]
+fn a_typed_read_is_none_only_for_a_missing_key() {
+    let store = any_store();
+    store.txn().set("/app/port", 80).set("/app/typo", "8o").set("/app/empty", "").commit().unwrap();
+    let view = store.view();
+    let both = |key: &str| [store.get_as::<u16>(key), view.get_as(key)];
+
+    for (key, expected) in [("/app/port", Some(80)), ("/app/none", None), ("/none/port", None)] {
+        assert_eq!(both(key).map(Result::unwrap), [expected; 2], "{key}");
+    }
+    for key in ["/app/typo", "/app/empty", "/app"] {
+        assert!(both(key).iter().all(|read| matches!(read, Err(Error::Unreadable { .. }))), "{key}");
+    }
+    assert!(both("/app/port/a").iter().all(|read| matches!(read, Err(Error::NotADirectory { .. }))));
+    assert!(both("/a//b").iter().all(|read| matches!(read, Err(Error::InvalidKey { .. }))));
+
+    store.set("/delays/0", "2s").unwrap();
+    assert_eq!(store.get_as("/delays").unwrap(), Some(vec![Duration::from_secs(2)]));
+    assert_eq!(view.get_as::<Vec<Duration>>("/delays").unwrap(), None);
+}

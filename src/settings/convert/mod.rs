@@ -5,7 +5,7 @@
 //!
 //! - Reading: `de.rs` deserializes nodes, and `scalar.rs` the text of a single value, helped by
 //!   `json.rs`. `source.rs` merges the *layers* that a value can come from: environment variables, the
-//!   store and a settings file.
+//!   store and a settings file. `get.rs` reads one stored key, without the other layers.
 //! - Reading types with `flatten`, `tag` or `untagged`: serde buffers their values without saying which types
 //!   it expects. `hints.rs` finds that out by trial and error, using `probe.rs`, `refusal.rs` and
 //!   `read_error.rs`. `swallowed.rs` finds the errors that serde hides in a flattened `Option`.
@@ -18,6 +18,7 @@ pub(super) mod bad_keys;
 pub(super) mod content;
 pub(super) mod de;
 pub(super) mod forward;
+mod get;
 pub(super) mod hints;
 pub(super) mod json;
 pub(super) mod names;
