@@ -8,6 +8,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+#[cfg(feature = "settings-file")]
+mod daemon;
+mod data_dir;
 mod faults;
 mod files;
 mod files_of_programs;
