@@ -258,7 +258,12 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     /// offer every possible spelling, each with a placeholder as its value. The type ignores the wrong
     /// spellings and refuses the placeholder of the right one, which the next attempt then uses.
     fn access_fields(self, children: Vec<(&'de str, Source<'de>)>) -> Result<ChildAccess<'de, 'h>> {
-        let children = self.with_doubled(children);
+        let mut children = self.with_doubled(children);
+        if self.hints.trial.is_some() {
+            sort::by_key(&mut children, |(_, child)| {
+                Marker::in_node(child.node) == Some(Marker::InvalidAndLast)
+            });
+        }
         if !self.source.has_variables() {
             return self.access(children);
         }
@@ -407,7 +412,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         self.note_buffer();
         match self.marker() {
             // A real newtype struct accepts one level of this marker, so it has as many as possible.
-            Some(Marker::Invalid) if self.depth <= DEPTH_MAX => {
+            Some(Marker::Invalid | Marker::InvalidAndLast) if self.depth <= DEPTH_MAX => {
                 return visitor.visit_newtype_struct(Self { depth: self.depth + 1, ..self });
             }
             Some(_) => return visitor.visit_none(),

@@ -163,12 +163,14 @@ impl<'de> Hints<'de> {
         }
     }
 
-    /// Leaves the current choices in the trial, if this is one.
+    /// Leaves the current choices in the trial, if this is one. `Plain` is left out, because a place also gets that
+    /// choice if the type has not reached it.
     pub(crate) fn save_choices(&self) {
         let Some(trial) = self.trial else { return };
         let mut saved = ChoicesByKey::default();
         for (tree, node) in self.all_nodes() {
-            let choices = [self.choice(node.name()), self.choice(content(node))];
+            let choices = [node.name(), content(node)]
+                .map(|text| self.choice(text).filter(|choice| *choice != Choice::Plain));
             if choices != [None, None] {
                 saved.insert((tree, node.key().clone()), choices);
             }
@@ -463,8 +465,7 @@ impl<'de> Hints<'de> {
                 let mut nodes = addresses.filter_map(|address| self.node(*address));
                 nodes.find(|node| node.text().is_some_and(|text| text.trim() == number))
             }
-            Some(ErrorClue::MissingField(_) | ErrorClue::DuplicateField(_) | ErrorClue::MissingValue)
-            | None => None,
+            _ => None,
         };
         match node {
             Some(node) => ReadError { key: Some(node.key().clone()), clue: None, ..error },

@@ -50,6 +50,8 @@ pub(crate) enum ErrorClue {
     DuplicateField(&'static str),
     /// A required key does not exist, and serde has not named its field.
     MissingValue,
+    /// The type has rejected the marker of a trial.
+    Marker,
 }
 
 impl ReadError {
@@ -124,6 +126,7 @@ impl serde::de::Error for ReadError {
             Unexpected::Str(text) => Some(ErrorClue::Address(address(text))),
             Unexpected::Unsigned(number) => Some(ErrorClue::Number(number.to_string())),
             Unexpected::Signed(number) => Some(ErrorClue::Number(number.to_string())),
+            Unexpected::NewtypeStruct => Some(ErrorClue::Marker),
             _ => None,
         };
         Self::reported(Self::mismatch(found, expected), clue)

@@ -111,7 +111,11 @@ impl<'de> Source<'de> {
     pub(crate) fn new(Layers { content, stored, variables, defaults, key_layers, .. }: Layers<'de>) -> Self {
         let source =
             Self { node: content, is_variable: false, stored, variables: None, defaults: None, key_layers };
-        source.with_defaults(defaults).with_variables(variables)
+
+        // Only an override ranks above the variables.
+        let is_visible =
+            |node: &&Node| node.is_dir() && content.is_dir() || source.layer() < Layer::Environment;
+        source.with_defaults(defaults.filter(is_visible)).with_variables(variables.filter(is_visible))
     }
 
     fn only_variables(node: &'de Node) -> Self {

@@ -64,6 +64,8 @@ impl Trial {
 pub(crate) enum Marker {
     /// No type accepts this value. serde sees a newtype struct, which real content never is.
     Invalid,
+    /// Like `Invalid`, but the type gets it after all other keys of its directory.
+    InvalidAndLast,
     /// Only an `Option` accepts this value.
     Null,
 }
@@ -74,13 +76,16 @@ impl Marker {
     }
 
     pub(super) fn in_node(node: &Node) -> Option<Self> {
-        [Self::Invalid, Self::Null].into_iter().find(|marker| node.value() == marker.bytes())
+        [Self::Invalid, Self::InvalidAndLast, Self::Null]
+            .into_iter()
+            .find(|marker| node.value() == marker.bytes())
     }
 
     /// These bytes are not UTF-8, so no text can be mistaken for them.
     fn bytes(self) -> &'static [u8] {
         match self {
             Self::Invalid => b"\xff invalid",
+            Self::InvalidAndLast => b"\xff last",
             Self::Null => b"\xff null",
         }
     }

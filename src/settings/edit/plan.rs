@@ -76,6 +76,15 @@ impl EditPlan<'_> {
             // Leaving the key out of the store would then bring back the default. `is_pinned` means that
             // reading back an earlier plan gave a wrong value here, so store an empty directory.
             (_, None) if is_pinned => Ok(Some(Content::Directory(Children::new()))),
+            // The value of a lower layer may belong to a variant that the edit replaces.
+            (_, after)
+                if is_pinned
+                    && is_unchanged
+                    && place.stored.is_none()
+                    && (self.overriding)(key).is_none() =>
+            {
+                Ok(after.cloned())
+            }
             _ if is_unchanged && has_layer => Ok(place.stored.cloned()),
             (None, Some(Content::Directory(after))) if place.stored.is_some() => {
                 self.directory(key, place, &Children::new(), after)

@@ -87,7 +87,9 @@ impl Merged {
         if self.stack.overridden_paths().any(|overridden| is_within(&path, overridden)) {
             return Origin::Override;
         }
-        if let Some(name) = self.stack.environment(Layer::Environment).and_then(|all| all.variable(key)) {
+        if let Some(name) = self.stack.environment(Layer::Environment).and_then(|all| all.variable(key))
+            && self.is_variable_in_effect(&path)
+        {
             return Origin::Environment(name.to_owned());
         }
         if let Some(stored) = self.stored.descendant(&path)
@@ -109,7 +111,15 @@ impl Merged {
         if layers.iter().all(|values| values.layer() == Layer::Store) {
             return None;
         }
-        Some(Vec::from_iter(layers.iter().map(|values| values.name_at(key))).join(", "))
+        let mut names = Vec::from_iter(layers.iter().map(|values| values.name_at(key)));
+        names.dedup();
+        Some(names.join(", "))
+    }
+
+    /// Whether the overriding variable at or above `path` is left. An override may have chosen another variant.
+    fn is_variable_in_effect(&self, path: &str) -> bool {
+        let Some(values) = self.stack.get(Layer::Environment) else { return false };
+        key::prefixes(path).any(|(prefix, _)| matches!(values.at(prefix), Some(Content::Value(_))))
     }
 
     fn source_of_error(&self, key: &Key) -> Option<String> {

@@ -29,6 +29,9 @@ use crate::settings::convert::shape::ShapeKind;
 use crate::settings::convert::source::{Layer, Layers, is_variable_for};
 use crate::settings::convert::trial::{Marker, Trial};
 
+/// Names in one directory.
+type NameSet = BTreeSet<String>;
+
 /// Applies the rules of this module to `stack`. Fails if a value may belong to a variant that was replaced.
 pub(super) fn reconcile(settings_type: SettingsType, dir: &Key, stack: &mut Stack) -> Result<(), Refusal> {
     let baseline = Outcome::default();
@@ -76,7 +79,10 @@ impl Reconciler<'_> {
     fn apply_overrides_and_nulls(&mut self) -> Vec<(Layer, String)> {
         let mut undecided = Vec::new();
         for values in self.stack.clone().iter().skip(1) {
-            if let Some(path) = values.overridden_path() {
+            // A single value hides the lower ones anyway. They stay for now, because they may be tags.
+            if let Some(path) = values.overridden_path()
+                && !matches!(values.at(path), Some(Content::Value(_)))
+            {
                 self.remove_below(values.layer(), path);
             }
             if !values.layer().is_file() {
@@ -139,10 +145,10 @@ impl Reconciler<'_> {
             ShapeKind::Struct(_) if !shape.may_be_tagged => self.follow_aliases(path, layers),
             ShapeKind::Struct(_) | ShapeKind::Flattened | ShapeKind::Opaque | ShapeKind::Secret => {
                 self.follow_aliases(path, layers);
-                self.follow_buffered_alias(path, layers);
+                self.follow_buffered_aliases(path, layers);
                 self.replace_whole_enum(path, layers);
                 self.compare_tags(path, layers);
-                self.reveal_flattened_variant(path, layers);
+                self.replace_flattened_enums(path, layers);
             }
         }
         for name in self.names(path, layers) {
@@ -167,25 +173,36 @@ impl Reconciler<'_> {
         }
     }
 
-    /// If serde has found a field twice, looks for its alias in the directory at `path`, and makes all layers use it.
-    fn follow_buffered_alias(&mut self, path: &str, layers: &[Layer]) {
-        let Some(&ErrorClue::DuplicateField(field)) = self.baseline.clue() else { return };
-        if self.has_changed || self.settings_type.field_id(path, field).is_some() {
+    /// Like [`Self::follow_aliases`], for buffered fields. serde calls an alias a duplicate if it has seen the field.
+    fn follow_buffered_aliases(&mut self, path: &str, layers: &[Layer]) {
+        if self.baseline.error.is_none() || !self.is_struct(path) {
             return;
         }
-        let causes_error = |name: &str| {
-            let outcome = self.trial(&|stack| stack.replace(&format!("{path}/{name}"), &Content::Missing(0)));
-            outcome.error != self.baseline.error && !outcome.clue().is_some_and(|clue| is_missing(clue, name))
-        };
-        let names = self.buffered_names(path, layers);
-        if names.contains(field)
-            && causes_error(field)
-            && let Some(alias) = names.iter().find(|name| *name != field && causes_error(name))
-        {
-            let is_fixed = |layer: &Layer| !layer.is_serialized() && self.has(*layer, path, field);
-            let (from, to) =
-                if layers.iter().any(is_fixed) { (alias.as_str(), field) } else { (field, alias.as_str()) };
-            layers.iter().for_each(|layer| self.rename(*layer, path, from, to));
+        for position in 1..layers.len() {
+            let lower = self.buffered_names(path, &layers[..position]);
+            let added = &self.buffered_names(path, layers) - &lower;
+            for name in &self.buffered_names(path, &[layers[position]]) - &lower {
+                let without = |other: Option<&String>| {
+                    self.quick_trial(&|stack| {
+                        remove_all(stack, path, added.iter().filter(|added| **added != name).chain(other));
+                        stack.replace(&format!("{path}/{name}"), &Marker::InvalidAndLast.content());
+                    })
+                };
+                if matches!(without(None).clue(), Some(ErrorClue::DuplicateField(_)))
+                    && let Some(other) = lower.iter().find(|other| without(Some(other)).trial.is_over())
+                {
+                    let has_fixed = |name| {
+                        layers.iter().any(|layer| !layer.is_serialized() && self.has(*layer, path, name))
+                    };
+                    let (from, to) = match (has_fixed(other), has_fixed(&name)) {
+                        (true, true) => continue,
+                        (true, false) => (&name, other),
+                        (false, _) => (other, &name),
+                    };
+                    layers.iter().for_each(|layer| self.rename(*layer, path, from, to));
+                    return;
+                }
+            }
         }
     }
 
@@ -228,7 +245,7 @@ impl Reconciler<'_> {
     }
 
     /// Splits `layers` where the value at `path` last changes. Returns `None` if it never does. A layer without a
-    /// value stays with the layer below it, whose variant it was written for.
+    /// value stays with the layer below it, whose variant it was written for. Overrides stay together.
     fn split_by_value<'l>(&self, path: &str, layers: &'l [Layer]) -> Option<(&'l [Layer], &'l [Layer])> {
         let value = |layer: &Layer| match self.values(*layer).at(path)? {
             Content::Value(leaf) => Some(leaf.bytes.trim_ascii()),
@@ -237,8 +254,9 @@ impl Reconciler<'_> {
         let chosen = layers.iter().rev().find_map(value)?;
         let last_other =
             layers.iter().rposition(|layer| value(layer).is_some_and(|other| other != chosen))?;
-        let first_chosen = layers[last_other..].iter().position(|layer| value(layer) == Some(chosen))?;
-        Some(layers.split_at(last_other + first_chosen))
+        let is_new = |layer: &Layer| value(layer).is_some() || matches!(layer, Layer::Override(_));
+        let first_new = (last_other + 1..layers.len()).find(|position| is_new(&layers[*position]))?;
+        Some(layers.split_at(first_new))
     }
 
     /// If `tag` is the tag of an adjacently tagged enum, returns the name of its content.
@@ -271,7 +289,7 @@ impl Reconciler<'_> {
         let mut suspects = Vec::new();
         for name in self.buffered_names(path, &[old, new].concat()) {
             let child = format!("{path}/{name}");
-            if name != tag && !self.is_read(&[&child], &without_tag) {
+            if name != tag && !self.is_read(&child, &without_tag) {
                 suspects.push(child);
             }
         }
@@ -282,7 +300,7 @@ impl Reconciler<'_> {
             else {
                 return false;
             };
-            self.is_read(&[suspect], &|stack| {
+            self.is_read(suspect, &|stack| {
                 stack.replace(&tag_path, variant);
                 for other in suspects.iter().filter(|other| *other != suspect) {
                     stack.replace(other, &Content::Missing(0));
@@ -313,7 +331,7 @@ impl Reconciler<'_> {
         let values = self.values(lower);
         let is_directory = values.at(path)?.as_directory().is_some();
         let mut above = upper.iter().filter_map(|layer| self.values(*layer).at(path)).peekable();
-        if above.peek().is_none() {
+        if above.peek().is_none() && (!is_directory || values.names(path).is_empty()) {
             return Some(path.to_owned());
         }
         if !is_directory || above.any(|content| content.as_directory().is_none()) {
@@ -322,40 +340,79 @@ impl Reconciler<'_> {
         values.names(path).iter().find_map(|name| self.inherited(lower, &format!("{path}/{name}"), upper))
     }
 
-    /// A flattened enum without a tag field takes the first variant that it finds among the keys at `path`. If that
-    /// makes it ignore the keys of a higher layer, removes the lower keys that are in the way.
-    fn reveal_flattened_variant(&mut self, path: &str, layers: &[Layer]) {
-        for &upper in layers.iter().rev() {
-            if self.baseline.error.is_some() || self.has_changed {
-                return;
-            }
+    /// A flattened enum without a tag field takes the first variant that it finds among the keys at `path`. If a
+    /// higher layer adds a key of such an enum, removes the variant of the lower layers.
+    fn replace_flattened_enums(&mut self, path: &str, layers: &[Layer]) {
+        for &upper in layers {
             let lower =
                 Vec::from_iter(layers.iter().copied().filter(|lower| replaces_untagged(upper, *lower)));
-            let upper_names = self.buffered_names(path, &[upper]);
             let lower_names = self.buffered_names(path, &lower);
-            if lower_names.is_subset(&upper_names)
-                || upper_names.is_subset(&lower_names)
-                || !self.is_struct(path)
-            {
+            let mut added = &self.buffered_names(path, &[upper]) - &lower_names;
+            if lower_names.is_empty() || added.is_empty() || !self.is_struct(path) {
                 continue;
             }
 
-            let added = upper_names.difference(&lower_names).map(|name| format!("{path}/{name}"));
-            let ignored = Vec::from_iter(added.filter(|child| self.expected_at(child).is_empty()));
-            if ignored.is_empty() {
+            // An error in an ordinary field ends the trial, whereas an enum ignores the key or tries its next variant.
+            added.retain(|name| {
+                self.with_marker(&format!("{path}/{name}")).clue() != Some(&ErrorClue::Marker)
+            });
+            if added.is_empty() {
                 continue;
             }
-            let ignored = Vec::from_iter(&ignored);
-            let is_in_the_way = |child: &String| {
-                self.is_read(&ignored, &|stack| {
-                    let layers = stack.iter_mut().filter(|values| lower.contains(&values.layer()));
-                    layers.for_each(|values| values.remove(child));
-                })
-            };
-            let inherited = lower_names.difference(&upper_names).map(|name| format!("{path}/{name}"));
-            for child in Vec::from_iter(inherited.filter(is_in_the_way)) {
-                lower.iter().for_each(|layer| self.remove(*layer, &child));
+            let replaced = self.untagged_variant(path, &lower_names, &added);
+            for name in replaced.unwrap_or_else(|| self.names_in_the_way(path, &lower_names, &added)) {
+                lower.iter().for_each(|layer| self.remove(*layer, &format!("{path}/{name}")));
             }
+        }
+    }
+
+    /// If a flattened untagged enum reads one of the `added` names, returns those of the `lower` names that it reads.
+    ///
+    /// The keys of such an enum are known by a common error: with a marker in any of them, no variant fits.
+    fn untagged_variant(&self, path: &str, lower: &NameSet, added: &NameSet) -> Option<NameSet> {
+        let attempt = |removed: Option<&String>, marked: Option<&String>| {
+            self.trial(&|stack| {
+                remove_all(stack, path, added.iter().filter(|name| Some(*name) != marked).chain(removed));
+                if let Some(name) = marked {
+                    stack.replace(&format!("{path}/{name}"), &Marker::Invalid.content());
+                }
+            })
+        };
+        let is_ordinary =
+            |name: &String| self.with_marker(&format!("{path}/{name}")).clue() == Some(&ErrorClue::Marker);
+        let lower = Vec::from_iter(lower.iter().filter(|name| !is_ordinary(name)));
+
+        lower.iter().find_map(|required| {
+            let no_variant = attempt(Some(required), None).error.filter(|error| error.clue.is_none())?;
+            let is_in_enum =
+                |outcome: Outcome| outcome.trial.is_over() && outcome.error.as_ref() == Some(&no_variant);
+            if !added.iter().any(|name| is_in_enum(attempt(Some(required), Some(name)))) {
+                return None;
+            }
+            Some(
+                lower.iter().copied().filter(|name| is_in_enum(attempt(None, Some(name)))).cloned().collect(),
+            )
+        })
+    }
+
+    /// Returns those of the `lower` names because of which the type ignores one of the `added` names.
+    fn names_in_the_way(&self, path: &str, lower: &NameSet, added: &NameSet) -> NameSet {
+        let mut ignored = Vec::from_iter(added.iter().map(|name| format!("{path}/{name}")));
+        ignored.retain(|child| {
+            let outcome = self.with_marker(child);
+            outcome.error.is_none() && !outcome.trial.is_over()
+        });
+        let is_in_the_way = |name: &&String| {
+            let outcome = self.quick_trial(&|stack| {
+                remove_all(stack, path, [*name]);
+                ignored.iter().for_each(|child| stack.replace(child, &Marker::Invalid.content()));
+            });
+            outcome.trial.is_over()
+        };
+        if ignored.is_empty() {
+            NameSet::new()
+        } else {
+            lower.iter().filter(is_in_the_way).cloned().collect()
         }
     }
 }
@@ -364,7 +421,11 @@ impl Reconciler<'_> {
 impl Reconciler<'_> {
     /// Returns what the type expects at the buffered `path`, once for each time that it reads that place.
     fn expected_at(&self, path: &str) -> Vec<Needed> {
-        self.quick_trial(&|stack| stack.replace(path, &Marker::Invalid.content())).trial.rejections()
+        self.with_marker(path).trial.rejections()
+    }
+
+    fn with_marker(&self, path: &str) -> Outcome {
+        self.quick_trial(&|stack| stack.replace(path, &Marker::Invalid.content()))
     }
 
     fn is_struct(&self, path: &str) -> bool {
@@ -372,11 +433,11 @@ impl Reconciler<'_> {
             || self.expected_at(path) == [Needed::Struct]
     }
 
-    /// Whether the type would read any of the buffered `paths` after `edit`.
-    fn is_read(&self, paths: &[&String], edit: &dyn Fn(&mut Stack)) -> bool {
+    /// Whether the type would read the buffered `path` after `edit`.
+    fn is_read(&self, path: &str, edit: &dyn Fn(&mut Stack)) -> bool {
         let outcome = self.trial(&|stack| {
             edit(stack);
-            paths.iter().for_each(|path| stack.replace(path, &Marker::Invalid.content()));
+            stack.replace(path, &Marker::Invalid.content());
         });
         outcome.trial.is_over()
     }
@@ -436,8 +497,8 @@ impl Reconciler<'_> {
 
     /// Returns the names that `layers` set in the directory at `path`. The name of a variable is spelt as in the type
     /// or in another layer, if possible.
-    fn names(&self, path: &str, layers: &[Layer]) -> BTreeSet<String> {
-        let mut names = BTreeSet::new();
+    fn names(&self, path: &str, layers: &[Layer]) -> NameSet {
+        let mut names = NameSet::new();
         for layer in layers {
             let own = self.values(*layer).names(path);
             if !layer.is_variables() {
@@ -461,7 +522,7 @@ impl Reconciler<'_> {
     }
 
     /// Like [`Self::names`], but without the fields that a struct at `path` is known to read itself.
-    fn buffered_names(&self, path: &str, layers: &[Layer]) -> BTreeSet<String> {
+    fn buffered_names(&self, path: &str, layers: &[Layer]) -> NameSet {
         let mut names = self.names(path, layers);
         names.retain(|name| self.settings_type.field_id(path, name).is_none());
         names
@@ -504,6 +565,13 @@ fn alias_in(values: &LayerValues, settings_type: SettingsType, path: &str, name:
     }
     let id = settings_type.field_id(path, name)?;
     values.names(path).into_iter().find(|other| settings_type.field_id(path, other) == Some(id))
+}
+
+/// Removes these `names` from the directory at `path`, in all layers.
+fn remove_all<'a>(stack: &mut Stack, path: &str, names: impl IntoIterator<Item = &'a String>) {
+    for name in names {
+        stack.replace(&format!("{path}/{name}"), &Content::Missing(0));
+    }
 }
 
 fn is_missing(clue: &ErrorClue, name: &str) -> bool {

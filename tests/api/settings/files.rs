@@ -401,6 +401,7 @@ fn an_edit_that_the_file_prevents_names_the_way_out() {
 
     let store = any_store();
     let (_data, retry) = with_file::<Retry>(&store, r#"{"t": "Times", "c": 1}"#);
-    let refused = retry.unwrap().update(|retry| *retry = Retry::Never).wait().unwrap_err().to_string();
-    assert!(refused.starts_with("refused: /app/c: delete this value in the file"), "{refused}");
+    let retry = retry.unwrap();
+    retry.update(|retry| *retry = Retry::Never).wait().unwrap();
+    assert!(matches!(*retry.load(), Retry::Never), "the content of another variant is not in the way");
 }

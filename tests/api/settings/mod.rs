@@ -14,6 +14,7 @@ mod history;
 #[cfg(feature = "http")]
 mod keys;
 mod laws;
+mod layers;
 mod live;
 #[cfg(feature = "settings-file")]
 mod optional_file;

@@ -1,0 +1,111 @@
+//! `SettingsBuilder::defaults`.
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use spinney::{Origin, Secret};
+
+use super::{App, Net, assert_contains, with_defaults};
+use crate::any_store;
+use crate::support::wait_until;
+
+#[test]
+fn defaults_are_never_stored_and_return_when_a_key_is_deleted() {
+    let store = any_store();
+    let app = with_defaults(&store).guard().start().wait().unwrap();
+    assert_eq!(*app.load(), App::default());
+    assert!(store.get("/app").is_err());
+
+    app.update(|app| app.net.port = 81).wait().unwrap();
+    assert_eq!(app.load().net, Net { host: "localhost".into(), port: 81 });
+    assert_eq!(store.get_as("/app").unwrap(), Some(json!({"net": {"port": "81"}})));
+    assert_eq!(app.origin("net/host"), Origin::Default);
+
+    store.delete("/app/net/port").unwrap();
+    wait_until("the key is reset", || *app.load() == App::default());
+}
+
+#[test]
+fn partial_defaults_are_merged() {
+    let store = any_store();
+    let app = with_defaults(&store).defaults(json!({"net": {"port": 9}})).start().wait().unwrap();
+    assert_eq!(app.load().net, Net { host: "localhost".into(), port: 9 });
+
+    let error = with_defaults(&store).defaults(json!({"workers": "many"})).start().wait().unwrap_err();
+    assert_contains(&error, "cannot read /app/workers: ");
+    assert_contains(&error, " (the defaults)");
+}
+
+#[test]
+fn a_release_can_remove_one_field_and_add_another() {
+    #[derive(Serialize, Deserialize)]
+    struct Later {
+        label: String,
+    }
+    let store = any_store();
+    with_defaults(&store).start().wait().unwrap().update(|app| app.workers = 3).wait().unwrap();
+    let later =
+        store.settings::<Later>("/app").defaults(Later { label: "new".into() }).start().wait().unwrap();
+    assert_eq!(later.load().label, "new");
+    assert_eq!(later.unknown(), ["/app/workers"]);
+}
+
+#[test]
+fn a_default_follows_the_alias_in_the_store() {
+    let store = any_store();
+    store.txn().set("/app/threads", 5).set("/app/network/port", 81).commit().unwrap();
+    let app = with_defaults(&store).start().wait().unwrap();
+    assert_eq!((app.load().workers, app.load().net.port), (5, 81));
+
+    app.update(|app| (app.workers, app.net.host) = (6, "far".into())).wait().unwrap();
+    assert_eq!((app.load().workers, &app.load().net), (6, &Net { host: "far".into(), port: 81 }));
+}
+
+#[test]
+fn a_default_follows_an_alias_under_flatten() {
+    #[derive(Deserialize)]
+    struct Outer {
+        #[serde(flatten)]
+        app: App,
+    }
+    let store = any_store();
+    store.txn().set("/app/threads", 5).set("/app/network/port", 81).commit().unwrap();
+    let outer = store.settings::<Outer>("/app").defaults(App::default()).start().wait().unwrap();
+    assert_eq!((outer.load().app.workers, outer.load().app.net.port), (5, 81));
+}
+
+#[test]
+fn an_empty_secret_is_no_default() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Login {
+        password: Secret<String>,
+    }
+    let error = any_store().settings::<Login>("/app").defaults(Login::default()).start().wait().unwrap_err();
+    assert_contains(error, "/app/password: the key is missing");
+}
+
+#[test]
+fn an_update_can_empty_a_default_list_but_not_remove_a_default() {
+    let store = any_store();
+    let app = with_defaults(&store).start().wait().unwrap();
+    let reason = "this value cannot be removed, because the program's defaults contain it";
+    assert_contains(app.update(|app| app.banner = None).wait().unwrap_err(), reason);
+    assert_contains(app.update(|app| app.limits.clear()).wait().unwrap_err(), reason);
+
+    app.update(|app| app.hosts.clear()).wait().unwrap();
+    assert!(app.load().hosts.is_empty());
+}
+
+#[test]
+fn the_guard_keeps_a_default_item_out_of_a_stored_list() {
+    let store = any_store();
+    let app = with_defaults(&store).guard().start().wait().unwrap();
+    app.update(|app| app.hosts = vec!["x".into(), "y".into()]).wait().unwrap();
+    assert_contains(store.delete("/app/hosts/0").unwrap_err(), "would have a gap");
+}
+
+#[test]
+fn first_values_are_written_despite_defaults() {
+    let store = any_store();
+    with_defaults(&store).first_values(App { workers: 7, ..App::default() }).start().wait().unwrap();
+    assert_eq!(store.get_as("/app/workers").unwrap(), Some(7));
+}

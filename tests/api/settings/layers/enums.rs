@@ -1,0 +1,255 @@
+//! Variants of an enum in different layers. The variants share the field `token`, which must not pass between them.
+
+use std::fmt::Debug;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use spinney::{Error, Live};
+
+use super::assert_contains;
+use super::files::Files;
+use crate::any_store;
+use crate::settings::variables::has_variables;
+
+macro_rules! backend {
+    ($name:ident, $($attribute:tt)*) => {
+        #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+        #[serde($($attribute)*)]
+        enum $name {
+            Disk { size: u32, token: Option<String> },
+            Remote { url: String, token: Option<String> },
+        }
+
+        impl Backend for $name {
+            fn disk(token: Option<&str>) -> Self {
+                Self::Disk { size: 1, token: token.map(Into::into) }
+            }
+
+            fn remote(token: Option<&str>) -> Self {
+                Self::Remote { url: "far".into(), token: token.map(Into::into) }
+            }
+        }
+    };
+}
+
+backend!(External,);
+backend!(Internal, tag = "kind");
+backend!(Strict, tag = "kind", deny_unknown_fields, expecting = "a backend");
+backend!(Adjacent, tag = "kind", content = "with");
+backend!(ContentFirst, tag = "t", content = "c");
+backend!(Untagged, untagged);
+
+trait Settings: Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static {}
+impl<T: Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static> Settings for T {}
+
+trait Backend: Settings {
+    fn disk(token: Option<&str>) -> Self;
+    fn remote(token: Option<&str>) -> Self;
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Pair<T> {
+    first: T,
+    second: T,
+}
+
+/// A value between two other flattened structs, whose fields must survive a change of its variant.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Flat<T> {
+    #[serde(flatten)]
+    before: Log,
+    #[serde(flatten)]
+    inner: T,
+    #[serde(flatten)]
+    after: Pool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Log {
+    level: Level,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+enum Level {
+    Info,
+    Debug,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Pool {
+    workers: u32,
+}
+
+fn pair<T: Clone>(value: T) -> Pair<T> {
+    Pair { first: value.clone(), second: value }
+}
+
+fn flat<T>(inner: T) -> Flat<T> {
+    Flat { before: Log { level: Level::Info }, inner, after: Pool { workers: 4 } }
+}
+
+/// Returns `value` as a person would write it: without the fields that are `None`.
+fn text_of(value: impl Serialize) -> Value {
+    match serde_json::to_value(value).unwrap() {
+        Value::Object(fields) => fields
+            .into_iter()
+            .filter(|(_, field)| !field.is_null())
+            .map(|(name, field)| (name, text_of(field)))
+            .collect(),
+        value => value,
+    }
+}
+
+/// Names a lower layer, and then a higher one.
+#[derive(Clone, Copy, Debug)]
+enum Places {
+    DefaultsAndFile,
+    DefaultsAndStore,
+    TwoFiles,
+    FileAndStore,
+}
+use Places::{DefaultsAndFile, DefaultsAndStore, FileAndStore, TwoFiles};
+
+const ALL: &[Places] = &[DefaultsAndFile, DefaultsAndStore, TwoFiles, FileAndStore];
+
+/// In an untagged enum, a stored key edits the variant of a file.
+const FOR_UNTAGGED: &[Places] = &[DefaultsAndFile, DefaultsAndStore, TwoFiles];
+
+fn start<T: Settings>(places: Places, lower: &T, upper: Value) -> Result<(Live<T>, Files), Error> {
+    let store = any_store();
+    let mut settings = store.settings::<T>("/app").keep_open();
+    let mut files = Vec::new();
+    match places {
+        DefaultsAndFile | DefaultsAndStore => settings = settings.defaults(lower),
+        TwoFiles | FileAndStore => files.push(text_of(lower)),
+    }
+    match places {
+        DefaultsAndFile | TwoFiles => files.push(upper),
+        DefaultsAndStore | FileAndStore => drop(store.txn().write("/app", &upper).commit()?),
+    }
+    let files = Files::new(&files);
+    Ok((files.add_to(settings).start().wait()?, files))
+}
+
+#[track_caller]
+fn assert_merged<T: Settings>(all: &[Places], lower: T, upper: impl Serialize, expected: T) {
+    for &places in all {
+        let result = start(places, &lower, text_of(&upper)).map(|(live, _)| T::clone(&live.load()));
+        assert_eq!(result.as_ref().ok(), Some(&expected), "{places:?}, {}: {result:?}", text_of(&upper));
+    }
+}
+
+/// Returns a variant with a token and another variant without, in both orders.
+fn changes<B: Backend>() -> [(B, B); 2] {
+    [(B::disk(Some("t")), B::remote(None)), (B::remote(Some("t")), B::disk(None))]
+}
+
+#[test]
+fn another_variant_replaces_the_value() {
+    fn check<B: Backend>(places: &[Places]) {
+        for (old, new) in changes::<B>() {
+            assert_merged(places, old.clone(), &new, new.clone());
+            assert_merged(places, flat(pair(old)), pair(&new), flat(pair(new.clone())));
+        }
+    }
+    check::<External>(ALL);
+    check::<Internal>(ALL);
+    check::<Strict>(ALL);
+    check::<Adjacent>(ALL);
+    check::<ContentFirst>(ALL);
+    check::<Untagged>(FOR_UNTAGGED);
+}
+
+#[test]
+fn the_same_variant_is_merged() {
+    fn check<B: Backend>(places: &[Places]) {
+        assert_merged(places, B::disk(Some("t")), B::disk(None), B::disk(Some("t")));
+        assert_merged(places, flat(B::disk(Some("t"))), B::disk(None), flat(B::disk(Some("t"))));
+    }
+    check::<External>(ALL);
+    check::<Adjacent>(ALL);
+    check::<Internal>(&[TwoFiles, FileAndStore]);
+    check::<Untagged>(&[FileAndStore]);
+}
+
+#[test]
+fn the_default_of_an_enum_is_dropped_if_a_part_may_be_meant_for_another_variant() {
+    let error = start(DefaultsAndFile, &Internal::disk(None), json!({"url": "far"})).err().unwrap();
+    assert_contains(error, "/app/kind: the key is missing");
+    assert!(start(DefaultsAndFile, &Untagged::disk(None), json!({"token": "t"})).is_err());
+}
+
+#[test]
+fn another_variant_of_a_flattened_enum_leaves_its_neighbors_alone() {
+    fn check<B: Backend>(places: &[Places]) {
+        for (old, new) in changes::<B>() {
+            assert_merged(places, flat(old), &new, flat(new.clone()));
+        }
+    }
+    check::<External>(ALL);
+    check::<Adjacent>(ALL);
+    check::<Untagged>(FOR_UNTAGGED);
+    assert_merged(ALL, flat(Internal::disk(None)), Internal::remote(None), flat(Internal::remote(None)));
+}
+
+#[test]
+fn a_flattened_tag_fails_clearly_if_its_variant_would_inherit_a_value() {
+    let old = flat(Internal::disk(Some("t")));
+    for &places in ALL {
+        let error = start(places, &old, text_of(Internal::remote(None))).err().unwrap();
+        assert_contains(&error, "cannot read /app/token: ");
+        assert_contains(&error, "changes `kind`");
+    }
+    assert_merged(ALL, old, Internal::remote(Some("u")), flat(Internal::remote(Some("u"))));
+}
+
+#[test]
+fn an_ordinary_enum_field_is_no_tag() {
+    let lower = flat(Adjacent::disk(Some("t")));
+    let expected = Flat { before: Log { level: Level::Debug }, ..lower.clone() };
+    assert_merged(ALL, lower.clone(), json!({"level": "Debug"}), expected);
+
+    let error = start(TwoFiles, &lower, json!({"level": "Loud"})).err().unwrap();
+    assert_contains(&error, "/app/level: the variant must be one of");
+    assert_contains(&error, "1.json)");
+}
+
+#[test]
+fn an_update_can_edit_or_switch_the_variant_of_a_lower_layer() {
+    fn check<T: Settings>(places: &[Places], values: [T; 4]) {
+        for (&places, first) in places.iter().flat_map(|places| [(places, 1), (places, 2)]) {
+            let (live, _files) = start(places, &values[0], json!({})).unwrap();
+            for value in &values[first..] {
+                let edited = value.clone();
+                live.update(move |settings| settings.clone_from(&edited)).wait().unwrap();
+                assert_eq!(*live.load(), *value);
+            }
+        }
+    }
+    fn values<B: Backend>() -> [B; 4] {
+        [B::disk(Some("t")), B::disk(Some("u")), B::remote(Some("t")), B::disk(Some("t"))]
+    }
+    let both = &[DefaultsAndStore, FileAndStore];
+    check(both, values::<Internal>());
+    check(both, values::<Internal>().map(flat));
+    check(both, values::<Internal>().map(pair).map(flat));
+    check(both, values::<Adjacent>().map(flat));
+    check(both, values::<External>().map(flat));
+    check(&[DefaultsAndStore], values::<Untagged>().map(pair).map(flat));
+}
+
+#[test]
+fn variables_and_overrides_switch_the_variant_of_the_store() {
+    if !has_variables(&[("SWITCH_KIND", "Remote"), ("SWITCH_URL", "far")]) {
+        return;
+    }
+    let store = any_store();
+    store.txn().write("/app", &Internal::disk(Some("t"))).commit().unwrap();
+    let settings = || store.settings::<Internal>("/app");
+    let overridden = settings().override_value("kind", Some("Remote")).override_value("url", Some("far"));
+    let tag_last = settings().override_value("url", Some("far")).override_value("kind", Some("Remote"));
+    for settings in [settings().environment("SWITCH_"), overridden, tag_last] {
+        assert_eq!(*settings.start().wait().unwrap().load(), Internal::remote(None));
+    }
+}

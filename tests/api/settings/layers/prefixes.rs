@@ -1,0 +1,49 @@
+//! The prefixes of environment variables.
+
+use spinney::Origin;
+
+use super::with_defaults;
+use crate::any_store;
+use crate::settings::variables::has_variables;
+
+#[test]
+fn a_prefix_may_be_lowercase_or_include_its_separator() {
+    if !has_variables(&[
+        ("ONE_NET__PORT", "1"),
+        ("TWO__NET__PORT", "2"),
+        ("OLD___NET__PORT", "3"),
+        ("low__net__port", "4"),
+        ("LOW__NET__PORT", "5"),
+    ]) {
+        return;
+    }
+    let store = any_store();
+    for (prefix, port) in [
+        ("ONE_", 1),
+        ("one_", 1),
+        ("ONE", 80),
+        ("two", 2),
+        ("TWO_", 2),
+        ("TWO__", 2),
+        ("OLD_", 3),
+        ("low", 4),
+    ] {
+        for settings in
+            [with_defaults(&store).environment(prefix), with_defaults(&store).environment_defaults(prefix)]
+        {
+            assert_eq!(settings.start().wait().unwrap().load().net.port, port, "{prefix}");
+        }
+    }
+}
+
+#[test]
+fn a_second_prefix_is_merged() {
+    if !has_variables(&[("SHOP_THREADS", "5"), ("SHOP_BANNER", "a"), ("SHOP_TEST_BANNER", "b")]) {
+        return;
+    }
+    let store = any_store();
+    let app = with_defaults(&store).environment("SHOP_").environment("SHOP_TEST_").start().wait().unwrap();
+    assert_eq!((app.load().workers, app.load().banner.as_deref()), (5, Some("b")));
+    assert_eq!(app.origin("banner"), Origin::Environment("SHOP_TEST_BANNER".into()));
+    assert!(app.unknown().is_empty());
+}
