@@ -18,15 +18,16 @@
 //!
 //! # Typed settings
 //!
-//! [`Store::settings`] reads a directory of keys as a struct, and keeps the struct up to date. With `guard`,
-//! this process also refuses writes that the struct could not be read from. See [`settings`].
+//! [`Store::settings`] reads a directory of keys as a struct, and keeps the struct up to date. Defaults, files,
+//! environment variables and flags can be further layers. With `guard`, this process also refuses writes that the
+//! struct could not be read from. See [`settings`].
 //!
 //! ```
 //! #[derive(serde::Serialize, serde::Deserialize)]
 //! struct App { workers: u32 }
 //!
 //! let store = spinney::Store::in_memory();
-//! let app = store.settings("/app").first_values(App { workers: 4 }).guard().start().wait()?;
+//! let app = store.settings::<App>("/app").defaults(App { workers: 4 }).guard().start().wait()?;
 //! let edit = store.set("/app/workers", 8)?;
 //! app.applied(edit.index()).wait()?; // All replicas have it now.
 //! assert_eq!(app.load().workers, 8);
@@ -158,7 +159,7 @@
 //! | `v3` | etcd's v3 API on that server, by gRPC and JSON, once [`Store::enable_v3`] was called |
 //! | `tls` | TLS for that server, and between members |
 //! | `ui` | a web page for keys, history, locks and the cluster: `http::Server::ui` |
-//! | `settings-file` | a file as a layer of settings: `SettingsBuilder::file` |
+//! | `settings-file` | files as layers of settings: `SettingsBuilder::file` |
 //! | `stream` | `Watch`, `Updates`, `Problems` and `Leaders` as streams of `futures_core` |
 //! | `testing` | the `testing` module: a cluster in one process, with faults, for the tests of your program |
 //! | `tracing` | events for the crate `tracing`, such as when a problem begins and ends, or settings are applied |
@@ -414,7 +415,7 @@ pub mod internals {
 /// Code examples of the manual, as doctests.
 #[cfg(doctest)]
 mod manual {
-    #[cfg(feature = "ui")]
+    #[cfg(all(feature = "settings-file", feature = "ui"))]
     #[doc = include_str!("../README.md")]
     struct Readme;
     #[cfg(feature = "testing")]
@@ -438,6 +439,9 @@ mod manual {
     #[cfg(feature = "settings-file")]
     #[doc = include_str!("../docs/guides/settings.md")]
     struct Settings;
+    #[cfg(feature = "settings-file")]
+    #[doc = include_str!("../docs/reference/layers.md")]
+    struct Layers;
     #[doc = include_str!("../docs/guides/settings-changes.md")]
     struct SettingsChanges;
     #[cfg(all(feature = "connect-tls", feature = "http"))]

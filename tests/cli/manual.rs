@@ -428,7 +428,7 @@ fn the_service_in_the_readme_follows_one_edit_and_refuses_the_other() {
     let store = Store::in_memory();
     let check = |app: &App| if app.workers > 0 { Ok(()) } else { Err("at least one worker is needed") };
     let app =
-        store.settings("/app").first_values(App { workers: 4 }).check(check).guard().start().wait().unwrap();
+        store.settings("/app").defaults(App { workers: 4 }).check(check).guard().start().wait().unwrap();
     let (_server, url) = serve(&store);
     for (command, printed) in transcript("README.md", "A service with live settings") {
         for mut client in clients() {
