@@ -1,6 +1,7 @@
 //! Mirrors that start while they cannot read their settings: after a typo, in a deploy, and in a rollback.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -170,4 +171,22 @@ fn a_member_restarts_after_a_typo_although_a_mirror_has_read_the_good_values_lat
     (0..3).for_each(|_| forget_edits(&member));
     drop(on_member);
     assert_eq!(start_on_member().load().timeout, 30);
+}
+
+#[test]
+fn a_mirror_starts_long_after_a_replica_has_announced_a_bad_address() {
+    type Addresses = BTreeMap<String, SocketAddr>;
+    let member = Member::serve(Store::builder().history(20).open().unwrap());
+    let register =
+        |key, address| member.store.register(key, address, Duration::from_secs(600)).wait().unwrap();
+    let _good = register("/app/web-1", "10.0.0.1:80");
+    let running = start::<Addresses>(&member).unwrap();
+    running.wait_for_reports(1, false);
+    let before = member.store.now();
+    wait_until("the time has advanced", || member.store.now() > before);
+
+    let _bad = register("/app/web-2", "web-2:80");
+    running.wait_for_reports(1, true);
+    (0..30).for_each(|n| drop(member.store.set("/other", n).unwrap()));
+    assert_eq!(*start::<Addresses>(&member).unwrap().app.load(), *running.app.load());
 }

@@ -6,7 +6,7 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::{FallbackPlan, FallbackQuestion, SavedState};
 use crate::base::node::Node;
-use crate::settings::reports::fleet::timeline::Timeline;
+use crate::settings::reports::fleet::timeline::{Timeline, file_at, files};
 use crate::settings::reports::fleet::{Fleet, copies};
 use crate::settings::reports::keys::{FIRST_VALUE, KeyReport};
 use crate::settings::reports::record::{self, StoredRecord};
@@ -74,8 +74,22 @@ pub(in crate::settings) fn plan_with(
 ) -> FallbackPlan {
     let cached = question.cached.iter().map(|standing| standing.active);
     let oldest = fleet.applied_indexes().chain(cached).min().unwrap_or_default();
-    let timeline = Timeline::read(store, &question.directory, oldest, question.problem.index);
+    let mut timeline = Timeline::read(store, &question.directory, oldest, question.problem.index);
+
+    // A key that expired before the watch history begins is left only in the states that replicas have saved.
+    let mut older = fleet.saved.iter().filter(|saved| saved.index < timeline.watched_since);
+    if !timeline.has_ttl_keys && older.any(|saved| has_unlogged_key(store, &question.directory, saved)) {
+        timeline.has_ttl_keys = true;
+    }
     plan(question, starter, fleet, &timeline)
+}
+
+/// Whether the state `saved` has a key that is missing when the edit log rebuilds that state.
+fn has_unlogged_key(store: &Store, dir: &Key, saved: &SavedState) -> bool {
+    let (Some(whole), Ok(rebuilt)) = (load_saved(store, dir, saved), store.get_at(dir, saved.index)) else {
+        return false;
+    };
+    files(&whole).any(|file| rebuilt.as_ref().is_none_or(|rebuilt| file_at(rebuilt, file.key()).is_none()))
 }
 
 /// Loads an earlier version of the settings in `dir`. `saved` says where it is stored: in a member's status

@@ -107,7 +107,7 @@ fn states_down_to(
     // have followed it.
     let mut oldest_beyond_limit = None;
     for edit in timeline.edits.iter().rev() {
-        if edit.previous < floor {
+        if edit.previous < floor.max(timeline.whole_since()) {
             break;
         }
         if states.len() < UNDONE_EDITS_MAX {
@@ -175,7 +175,7 @@ fn is_in_use(index: Index, question: &FallbackQuestion, fleet: &Fleet, timeline:
 /// Whether a running replica is known to use the state at `index`.
 fn is_running_with(index: Index, fleet: &Fleet, timeline: &Timeline) -> bool {
     // A deletion before the timeline leaves no trace, so an earlier index may mean any state.
-    let state = if index < timeline.known_since { None } else { Some(timeline.state_number(index)) };
+    let state = if index < timeline.whole_since() { None } else { Some(timeline.state_number(index)) };
     let is_same = |active| active == index || Some(timeline.state_number(active)) == state;
     fleet.copies_in_use.contains(&index)
         || fleet.groups_that_are(&[Presence::Running]).any(|group| is_same(group.standing.active))
@@ -192,7 +192,7 @@ fn states_before_the_bad_key(question: &FallbackQuestion, timeline: &Timeline) -
     let edits_max = if *bad_key == question.directory { 1 } else { UNDONE_EDITS_MAX };
     let may_undo = |edit: &&DirectoryEdit| {
         let deletes = edit.changes.iter().any(|change| change.action.is_removal());
-        edit.touches(bad_key) && !deletes && edit.previous >= timeline.created
+        edit.touches(bad_key) && !deletes && edit.previous >= timeline.created.max(timeline.whole_since())
     };
     let edits = timeline.edits.iter().rev().take_while(may_undo).take(edits_max);
     edits

@@ -19,6 +19,8 @@ use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::shared::StartingValue;
 use crate::settings::live::value::CheckedValue;
+use crate::settings::reports::fleet::timeline::{file_at, files};
+use crate::state::tree::is_permanent;
 use crate::store::Store;
 
 /// When a starting process cannot read the current settings, it waits at most this long for the running
@@ -173,7 +175,11 @@ impl StartSearch<'_> {
     async fn load(&self, candidate: &Candidate) -> Result<Option<Node>, Error> {
         match &candidate.source {
             StateSource::History => match self.store.node_at(self.dir, candidate.index).await {
-                Ok(node) => Ok(Some(node.unwrap_or_else(|| directory::empty(self.dir)))),
+                Ok(node) => {
+                    let content = node.unwrap_or_else(|| directory::empty(self.dir));
+                    let is_partial = lacks_a_key(&content, candidate.index, &self.current_content().0);
+                    Ok((!is_partial).then_some(content))
+                }
                 Err(Error::HistoryGone { .. }) => Ok(None),
                 Err(error) => Err(error),
             },
@@ -191,6 +197,13 @@ impl StartSearch<'_> {
             }
         }
     }
+}
+
+/// Whether `earlier`, the rebuilt state at `index`, lacks a key of `current` that existed by then. This happens to keys
+/// with a TTL if the watch history has moved on since the plan was made, or if a member up to version 0.6 made it.
+fn lacks_a_key(earlier: &Node, index: Index, current: &Node) -> bool {
+    let mut with_ttl = files(current).filter(|file| !is_permanent(file));
+    with_ttl.any(|file| file.created() <= index && file_at(earlier, file.key()).is_none())
 }
 
 /// Whether the directory `earlier`, which was read at `index`, was deleted, and `current` has taken its name.

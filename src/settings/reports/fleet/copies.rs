@@ -9,17 +9,18 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::timeline::Timeline;
 use crate::base::model::codec;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
+#[cfg(feature = "http")]
+use crate::error::Error;
 use crate::settings::convert::names;
 use crate::settings::live::directory;
 use crate::settings::reports::record::EXPIRY;
 use crate::state::tree::Value;
 use crate::store::{Store, View};
-#[cfg(feature = "http")]
-use {super::timeline::Timeline, crate::error::Error};
 
 /// The directory in the store that holds all saved copies of earlier settings.
 pub(super) const COPIES: &str = "/_spinney/copies";
@@ -93,17 +94,12 @@ pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -
         return Ok(());
     }
 
-    let from = match timeline.state_number(kept) {
-        // The settings at `kept` are older than the store's history, so they cannot be reconstructed and
-        // copied.
-        0 => return Ok(()),
-        // We need the index at which the settings being copied came into effect, but the edit that produced
-        // them is older than the known history. Use the directory's last write before that history, as
-        // inferred from the nodes' modification indexes.
-        1 => timeline.last_earlier_write,
-        _ => timeline.start_of_state(kept),
-    };
     let Some(edit) = timeline.next_edit(kept) else { return Ok(()) };
+    if kept < timeline.last_earlier_write || edit.previous < timeline.whole_since() {
+        return Ok(());
+    }
+
+    let from = timeline.previous_edit(kept).map_or(timeline.last_earlier_write, |edit| edit.index);
     let Ok(content) = store.get_at(dir, edit.previous) else { return Ok(()) };
     let until = edit.previous.max(kept);
     let entries: Entries = content.as_ref().map(directory::entries).unwrap_or_default();
@@ -143,7 +139,8 @@ pub(crate) fn discard(store: &Store, dir: &Key, until: Index) {
     // This copy of earlier settings may look unused only because the mirrors that run with them are
     // reconnecting. If the edit log no longer reaches back to those settings, the copy could not be saved
     // again. So give it a TTL instead of deleting it, which leaves the mirrors time to return.
-    let is_irreplaceable = until < store.engine().state().edits().oldest();
+    let whole_since = Timeline::read(store, dir, until, store.index()).whole_since();
+    let is_irreplaceable = until < whole_since.max(store.engine().state().edits().oldest());
     if is_irreplaceable {
         if store.get(&key).is_ok_and(|copy| copy.deadline().is_none()) {
             drop(store.put(key).refresh().ttl(EXPIRY).submit());

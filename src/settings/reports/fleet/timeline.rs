@@ -13,19 +13,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::base::model::edit::Edit;
-use crate::base::model::event::Change;
+use crate::base::model::event::{Change, Effect};
 use crate::base::model::ids::Index;
-use crate::base::model::key::Key;
+use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
+use crate::state::tree::is_permanent;
 use crate::state::watch::{Filter, UndoableHistory};
 use crate::store::Store;
 
 /// The edits of one directory in a range of indexes.
 #[derive(Debug, Default)]
 pub(crate) struct Timeline {
-    /// The timeline lists all edits of the directory after this store index. Earlier edits were not loaded,
+    /// The timeline lists all edits of permanent keys after this store index. Earlier edits were not loaded,
     /// or the store's history no longer contains them.
     pub(crate) known_since: Index,
+    /// The oldest index whose state the watch history can rebuild. Unlike the edit log, it covers keys with a TTL.
+    pub(crate) watched_since: Index,
+    /// Whether the directory is known to have, or to have had, a key with a TTL or a lease.
+    pub(crate) has_ttl_keys: bool,
     /// The index of the directory's last write before the edits that this timeline lists. It is inferred from
     /// the nodes' modification indexes. A deletion leaves no node behind, so the directory may still have
     /// lost a key between this index and the start of the timeline. Nodes with a TTL are not considered.
@@ -105,6 +110,13 @@ impl Timeline {
             known_since < change.index() && change.index() <= until && filter.matches(change)
         };
 
+        let current = view.root().descendant(dir);
+        let watched_since = complete_since(&history).max(undoable_since(&history)).min(until);
+        let recent = history.changes.iter().filter(|effect| filter.matches(&effect.change));
+        let replaced =
+            recent.filter_map(|effect| effect.removed.as_ref().or(effect.change.prev_node.as_ref()));
+        let has_ttl_keys = current.into_iter().chain(replaced).any(|node| has_ttl_file_in(dir, node));
+
         // Merge the changes from the watch history and the edit log, ordered by index. If both contain a
         // change, the edit log's entry wins, because only it says which transaction the change belongs to.
         let mut changes = BTreeMap::new();
@@ -122,13 +134,18 @@ impl Timeline {
         }
         let edits = group_into_edits(&Vec::from_iter(changes.into_values()));
 
-        let current = view.root().descendant(dir);
         // The change that deletes a directory does not contain the nodes below it.
         let mut changes = edits.iter().flat_map(|edit| &edit.changes);
         let has_lost_nodes = changes.any(|change| change.action.is_removal() && change.node.is_dir());
         let earlier = if has_lost_nodes { store.local_node_at(dir, known_since) } else { None };
         let last_earlier_write = last_write_until(known_since, earlier.as_ref().or(current), &edits);
-        Self { known_since, last_earlier_write, created: last_creation(dir, current, &edits), edits }
+        let created = last_creation(dir, current, &edits);
+        Self { known_since, watched_since, has_ttl_keys, last_earlier_write, created, edits }
+    }
+
+    /// Returns the oldest index from which the store knows every state of the directory, with all its keys.
+    pub(crate) fn whole_since(&self) -> Index {
+        if self.has_ttl_keys { self.watched_since } else { self.known_since }
     }
 
     /// Returns the index of the directory's newest change. If the timeline lists no edits, this is estimated
@@ -146,20 +163,23 @@ impl Timeline {
 
     /// Returns the first index at which the directory certainly had the same content as at `index`.
     pub(crate) fn start_of_state(&self, index: Index) -> Index {
-        match self.edits[..self.edits_until(index)].last() {
-            Some(edit) => edit.index,
-            None => index.min(self.known_since),
-        }
+        let earliest = index.min(self.whole_since());
+        self.previous_edit(index).map_or(earliest, |edit| edit.index.max(earliest))
     }
 
     /// Returns the last index at which the directory certainly had the same content as at `index`. Returns
-    /// `None` if it has not been edited since. If `index` is older than this timeline, the next edit is
+    /// `None` if it has not been edited since. If `index` is before [`Self::whole_since`], the next edit is
     /// unknown, so `index` itself is returned.
     pub(crate) fn end_of_state(&self, index: Index) -> Option<Index> {
-        if index < self.known_since {
+        if index < self.whole_since() {
             return Some(index);
         }
         self.next_edit(index).map(|edit| edit.previous.max(index))
+    }
+
+    /// Returns the last known edit at or before `index`.
+    pub(crate) fn previous_edit(&self, index: Index) -> Option<&DirectoryEdit> {
+        self.edits[..self.edits_until(index)].last()
     }
 
     /// Returns the first known edit after `index`.
@@ -207,6 +227,31 @@ fn complete_since(history: &UndoableHistory) -> Index {
         Some([.., last]) => last.change.index(),
         _ => history.last,
     }
+}
+
+/// Returns the index after which all changes in `history` can be undone. A restart drops the content of deleted
+/// directories from it.
+fn undoable_since(history: &UndoableHistory) -> Index {
+    let is_final = |Effect { change, removed, .. }: &&Effect| {
+        change.action.is_removal() && change.node.is_dir() && removed.is_none()
+    };
+    history.changes.iter().rfind(is_final).map(|effect| effect.change.index()).unwrap_or_default()
+}
+
+/// Whether `top` or a node below it is a file in `dir` that has a TTL or a lease.
+fn has_ttl_file_in(dir: &Key, top: &Node) -> bool {
+    files(top).any(|file| !is_permanent(file) && file.key().is_within(dir))
+}
+
+/// Iterates over the files at and below `top`, except for hidden ones.
+pub(crate) fn files(top: &Node) -> impl Iterator<Item = &Node> {
+    std::iter::once(top).chain(top.descendants()).filter(|node| !node.is_dir())
+}
+
+/// Returns the file at `key`, if that is `top` or lies below it.
+pub(crate) fn file_at<'a>(top: &'a Node, key: &Key) -> Option<&'a Node> {
+    let node = if top.key() == key { top } else { top.descendant(key::below(key, top.key())?)? };
+    (!node.is_dir()).then_some(node)
 }
 
 /// Groups changes into one edit per transaction. Each change is paired with the index before its edit, or with

@@ -2,6 +2,7 @@
 
 mod edits;
 mod read_back;
+mod restarts;
 mod updates;
 
 use std::collections::BTreeMap;
