@@ -12,8 +12,8 @@
 //!
 //! A record contains only the values that the settings type reads as plain text, numbers and so on. For
 //! secrets it stores just the keys. The same goes for keys that the type does not use, because a newer
-//! version of the type may read them as secrets. When a record is restored, the omitted values are taken from
-//! the store's history, or else from its current content.
+//! version of the type may read them as secrets. A member that refuses an edit saves the omitted values in a
+//! [copy](copies). Without one, a record can be restored only while the store still has those very values.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -22,13 +22,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::fleet::mark;
+use super::fleet::timeline::file_at;
+use super::fleet::{copies, mark};
 use super::keys::KeyReport;
 use crate::base::collections::sort;
 use crate::base::model::codec;
 use crate::base::model::event::Change;
 use crate::base::model::ids::{Index, MemberId};
-use crate::base::model::key::{self, Key};
+use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::engine::Pending;
 use crate::error::Error;
@@ -77,7 +78,7 @@ pub(crate) const EXPIRY: Duration = Duration::from_secs(30);
 
 /// What one member publishes about the settings in one directory: its active values, and why it refuses newer
 /// ones, if it does.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Record {
     format: u8,
     /// The store index at which the member read the settings that it runs with.
@@ -89,64 +90,52 @@ pub(crate) struct Record {
     /// out. A stored record may end with an extra entry, [`KEYS`], which lists the keys that the member
     /// reads.
     values: Vec<(Key, Option<Value>)>,
+    /// The whole directory, if `values` omits some of it. It is never stored in the record, only in a copy.
+    #[serde(skip)]
+    unredacted: Option<Node>,
 }
 
 impl Record {
-    /// Creates the status record of a member that runs with the settings directory `values`, read at `index`.
+    /// Creates the status record of a member that runs with the settings directory `content`, read at `index`.
     /// Only the keys in `plain` keep their values. All other values are redacted, because they may be secret.
     pub(crate) fn new(
-        values: &Node,
+        content: &Node,
         plain: &HashSet<Key>,
         index: Index,
         problem: Option<Problem>,
         has_guard: bool,
     ) -> Self {
-        let mut values = directory::entries(values);
+        let mut values = directory::entries(content);
+        let mut unredacted = None;
         for (key, value) in &mut values {
             if value.is_some() && !plain.contains(key) && key.name() != RECORD_NAME {
                 *value = Some(Value::new(REDACTED.as_bytes()));
+                unredacted = Some(content.clone());
             }
         }
-        Self { format: FORMAT, index, problem, has_guard, values }
+        Self { format: FORMAT, index, problem, has_guard, values, unredacted }
     }
 
     /// Rebuilds the settings directory `dir` from the values that a member saved in this status record. The
     /// record omits values that may be secret, so they are taken from the nearest state in the store's history, or
-    /// else from its current content. A key that is in neither is left out, because somebody has deleted it.
+    /// else from its current content.
     ///
-    /// Returns `None` if a value that the member has read went away with the whole directory, which is no such choice.
+    /// Returns `None` if one of them has been overwritten or deleted in both, because a mix of two states could
+    /// pair an old host with a new password.
     pub(crate) fn node(mut self, store: &Store, dir: &Key) -> Option<Node> {
         let nearest = match store.get_at(dir, self.index) {
             Err(Error::HistoryGone { oldest }) => store.get_at(dir, oldest),
             exact => exact,
         };
-        let is_same_directory = |node: &Node| !node.is_dir() || node.created() <= self.index;
-        let contents =
-            [nearest.ok().flatten(), store.get(dir).ok()].map(|node| node.filter(is_same_directory));
-        let is_redacted =
-            |value: &Option<Value>| value.as_ref().is_some_and(|value| *value.0 == *REDACTED.as_bytes());
-        if contents.iter().all(Option::is_none)
-            && let Some(report) = KeyReport::decode_all(self.keys()).next()
-        {
-            let was_read = |key| report.origins.get(key).is_some_and(|origin| origin == "store");
-            if self.values.iter().any(|(key, value)| is_redacted(value) && was_read(key)) {
-                return None;
+        let contents = [nearest.ok().flatten(), store.get(dir).ok()];
+
+        for (key, value) in &mut self.values {
+            if value.as_ref().is_some_and(|value| *value.0 == *REDACTED.as_bytes()) {
+                let mut files = contents.iter().flatten().filter_map(|content| file_at(content, key));
+                let unchanged = files.find(|file| file.modified() <= self.index)?;
+                *value = Some(Value::new(unchanged.value()));
             }
         }
-
-        let value_of = |key: &Key| {
-            let path = key::below(key, dir).unwrap_or_default();
-            let mut nodes = contents.iter().flatten().filter_map(|content| content.descendant(path));
-            nodes.find(|node| !node.is_dir()).map(|node| Value::new(node.value()))
-        };
-
-        self.values.retain_mut(|(key, value)| {
-            if !is_redacted(value) {
-                return true;
-            }
-            *value = value_of(key);
-            value.is_some()
-        });
         Some(directory::build(dir, self.values, self.index))
     }
 
@@ -186,7 +175,18 @@ impl Record {
     /// out, and only the list of secret keys is attached. If that list does not fit either, it is dropped. If
     /// the record is still too large, the write deletes `key` instead, and only the applied index is saved,
     /// in a separate key.
+    ///
+    /// If the member refuses an edit and the record omits values, a copy of the whole directory is saved first.
     pub(crate) fn submit(mut self, store: &Store, dir: &Key, key: &str, keys: &[u8]) -> Pending<Arc<Change>> {
+        // A problem with a settings file has no later index than the active values.
+        let refuses_edit = self.problem.as_ref().is_some_and(|problem| problem.index > self.index);
+        if refuses_edit
+            && !self.has_ended()
+            && let Some(content) = &self.unredacted
+        {
+            copies::save_own(store, content, self.index);
+        }
+
         let limit = store.engine().config().value_bytes;
         let is_routine = self.problem.is_none() && !self.has_ended();
         if codec::encoded_len(&self) > if is_routine { limit.min(ROUTINE_BYTES_MAX) } else { limit } {

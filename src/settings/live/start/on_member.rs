@@ -93,8 +93,8 @@ fn has_unlogged_key(store: &Store, dir: &Key, saved: &SavedState) -> bool {
 }
 
 /// Loads an earlier version of the settings in `dir`. `saved` says where it is stored: in a member's status
-/// record, or in a copy that a member saved for its mirrors. Returns `None` if it has since been replaced or
-/// deleted.
+/// record, or in a copy. Returns `None` if it has since been replaced or deleted, or if a value that the
+/// record omits is lost.
 pub(crate) fn load_saved(store: &Store, dir: &Key, saved: &SavedState) -> Option<Node> {
     let Some(name) = &saved.record else {
         return copies::load(&store.view(), dir, saved.index);

@@ -121,7 +121,7 @@ fn states_down_to(
     }
 
     // Add the versions of the settings that are stored outside the history, which may already have dropped
-    // them: in the mirror's cache, in copies saved for mirrors, and in members' status records.
+    // them: in the mirror's cache, in copies, and in members' status records.
     let cached =
         question.cached.iter().enumerate().map(|(n, standing)| (standing.active, StateSource::Cache(n)));
     let saved = fleet.saved.iter().map(|saved| (saved.index, StateSource::Saved(saved.clone())));

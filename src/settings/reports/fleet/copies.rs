@@ -1,26 +1,30 @@
-//! Saved copies of the last good settings, which mirrors keep running with while they refuse a bad edit.
+//! Saved copies of the last good settings, which replicas keep running with while they refuse a bad edit.
 //!
-//! A typo can stay in the store for so long that the edit log no longer contains the good values. A member
-//! can then restart from the values in its own record, but mirrors write no records. So when mirrors refuse
-//! an edit, their member saves a copy of the state that they still run with. It takes the content from its
-//! own edit log and never from a mirror's report, because even a read-only user can send reports.
+//! A typo can stay in the store for so long that the history no longer contains the good values. Mirrors write
+//! no records, and a member's record omits all values that may be secret. So a member saves a copy of the state
+//! that it or its mirrors still run with. For mirrors, it takes the content from its own history and never from
+//! their reports, because even a read-only user can send those.
 //!
 //! Like the edit log, a copy contains secrets. It is deleted once no replica needs it in order to start.
+
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::timeline::Timeline;
 use crate::base::model::codec;
+use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-#[cfg(feature = "http")]
-use crate::error::Error;
+use crate::engine::Pending;
 use crate::settings::convert::names;
 use crate::settings::live::directory;
 use crate::settings::reports::record::EXPIRY;
 use crate::state::tree::Value;
 use crate::store::{Store, View};
+#[cfg(feature = "http")]
+use crate::{error::Error, settings::reports::record};
 
 /// The directory in the store that holds all saved copies of earlier settings.
 pub(super) const COPIES: &str = "/_spinney/copies";
@@ -29,14 +33,13 @@ pub(super) const COPIES: &str = "/_spinney/copies";
 /// [`Entries`] follow.
 const FORMAT: u8 = 1;
 
-/// The maximum number of saved copies of earlier settings per directory. Several can be needed during a
+/// The maximum number of copies that are saved for the mirrors of one directory. Several can be needed during a
 /// deploy, when each version of the program may be running with a different earlier state.
 #[cfg(feature = "http")]
 const COPIES_PER_DIRECTORY_MAX: usize = 3;
 
 /// The maximum total size of all saved copies of earlier settings. It equals the default size limit of the
 /// edit log.
-#[cfg(feature = "http")]
 const TOTAL_BYTES_MAX: usize = 32 << 20;
 
 /// The content of a saved copy of earlier settings: files with their values, and directories with `None`. The
@@ -82,15 +85,14 @@ pub(crate) fn load(view: &View, dir: &Key, until: Index) -> Option<Node> {
 /// edited since, or the copy would exceed a limit.
 #[cfg(feature = "http")]
 pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -> Result<(), Error> {
-    let config = store.engine().config();
     let existing = list(&store.view(), dir);
     if let Some(copy) = existing.iter().find(|copy| copy.contains(kept)) {
         return cancel_expiry(store, &key_of(dir, copy.until));
     }
 
-    // Save no copy if the edit log is disabled, because the operator may have disabled it to keep old secrets
-    // off the disk.
-    if existing.len() >= COPIES_PER_DIRECTORY_MAX || config.edits.edits == 0 {
+    let records = record::read_all(store, dir);
+    let is_for_mirrors = |copy: &&Period| records.iter().all(|stored| stored.record.index != copy.until);
+    if existing.iter().filter(is_for_mirrors).count() >= COPIES_PER_DIRECTORY_MAX {
         return Ok(());
     }
 
@@ -103,22 +105,34 @@ pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -
     let Ok(content) = store.get_at(dir, edit.previous) else { return Ok(()) };
     let until = edit.previous.max(kept);
     let entries: Entries = content.as_ref().map(directory::entries).unwrap_or_default();
-    let copy = (FORMAT, Period { from, until }, entries);
+    submit(store, dir, Period { from, until }, entries).map_or(Ok(()), |write| write.wait().map(drop))
+}
 
+/// Saves `content`, which this member read at `index` and still runs with. Does not wait for the write. If that fails,
+/// the member's next report repeats it.
+pub(crate) fn save_own(store: &Store, content: &Node, index: Index) {
+    drop(submit(store, content.key(), Period { from: index, until: index }, directory::entries(content)));
+}
+
+/// Submits the write of a copy, which also ends any TTL from [`discard`]. Returns `None` if the copy would exceed a
+/// size limit, or if the edit log is disabled, which an operator may have done to keep old secrets off the disk.
+fn submit(store: &Store, dir: &Key, mut period: Period, entries: Entries) -> Option<Pending<Arc<Change>>> {
+    // A copy that ends at the same index has the same content. Keep its period, which other replicas rely on.
+    if let Some(same) = list(&store.view(), dir).iter().find(|copy| copy.until == period.until) {
+        period.from = period.from.min(same.from);
+    }
+    let key = key_of(dir, period.until);
+    let copy = (FORMAT, period, entries);
+
+    let config = store.engine().config();
     let bytes = codec::encoded_len(&copy);
-    let total: usize =
-        store.get(COPIES).map_or(0, |all| all.descendants().map(|node| node.value().len()).sum());
-    let key = key_of(dir, until);
-    if bytes > config.value_bytes || total + bytes > TOTAL_BYTES_MAX || store.get(&key).is_ok() {
-        return Ok(());
+    let other_bytes: usize = store.get(COPIES).map_or(0, |all| {
+        all.descendants().filter(|node| node.key().as_str() != key).map(|node| node.value().len()).sum()
+    });
+    if config.edits.edits == 0 || bytes > config.value_bytes || other_bytes + bytes > TOTAL_BYTES_MAX {
+        return None;
     }
-
-    match store.put(key).value(codec::encode(&copy)).if_absent().send() {
-        // Another member has just saved a copy of the same settings for its own mirrors, which serves equally
-        // well.
-        Err(Error::KeyExists { .. }) => Ok(()),
-        result => result.map(drop),
-    }
+    Some(store.put(key).value(codec::encode(&copy)).submit())
 }
 
 /// Makes the saved copy of earlier settings at `key` permanent again, if [`discard`] has given it a TTL.
@@ -136,9 +150,9 @@ fn cancel_expiry(store: &Store, key: &str) -> Result<(), Error> {
 pub(crate) fn discard(store: &Store, dir: &Key, until: Index) {
     let key = key_of(dir, until);
 
-    // This copy of earlier settings may look unused only because the mirrors that run with them are
-    // reconnecting. If the edit log no longer reaches back to those settings, the copy could not be saved
-    // again. So give it a TTL instead of deleting it, which leaves the mirrors time to return.
+    // This copy of earlier settings may look unused only because its replicas are restarting or
+    // reconnecting. If the history no longer reaches back to those settings, the copy could not be saved
+    // again. So give it a TTL instead of deleting it, which leaves the replicas time to return.
     let whole_since = Timeline::read(store, dir, until, store.index()).whole_since();
     let is_irreplaceable = until < whole_since.max(store.engine().state().edits().oldest());
     if is_irreplaceable {

@@ -9,7 +9,7 @@
 //!   /_spinney/settings/DIR/mirrors-MEMBER          `summary` of a member's mirrors, with a TTL
 //!   /_spinney/settings/DIR/mirrors-MEMBER-counts   `counts` of those mirrors by their state, with a TTL
 //!   /_spinney/applied/DIR                          `mark`: the newest edit that was applied; it outlasts the replicas
-//!   /_spinney/copies/DIR/INDEX                     `copies` of the states that mirrors keep during a bad edit
+//!   /_spinney/copies/DIR/INDEX                     `copies` of the states that replicas keep during a bad edit
 //! ```
 //!
 //! Start reading at [`Fleet::read`], which collects these keys. [`timeline`] relates the indexes in them to
@@ -47,8 +47,8 @@ pub(crate) struct Fleet {
     pub(crate) are_marks_full: bool,
     pub(crate) groups: Vec<(Presence, ReplicaGroup)>,
     /// A process that starts while the settings are invalid needs an earlier version, which the store's
-    /// history may have dropped. This lists the versions stored elsewhere: first full copies saved for
-    /// mirrors, and then members' status records, which omit values that may be secret.
+    /// history may have dropped. This lists the versions stored elsewhere: first full copies,
+    /// and then members' status records, which omit values that may be secret.
     pub(crate) saved: Vec<SavedState>,
     /// Those of `saved` in which the directory had no keys.
     pub(crate) empty: Vec<SavedState>,
@@ -189,7 +189,7 @@ impl Fleet {
         self.groups_that_are(&[Presence::Running]).any(|group| !group.standing.has_read(index))
     }
 
-    /// Members save copies of the last valid settings, so that mirrors can start during a bad edit. This
+    /// Members save copies of the last valid settings, so that replicas can start during a bad edit. This
     /// deletes each copy of `dir` that no running process uses, once newer settings have been applied. A copy
     /// that the edit log could not recreate gets a TTL instead. It does not wait for the writes, and a failed
     /// one is retried after the next status report.

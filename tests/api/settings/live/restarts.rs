@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use spinney::{Error, Live, Store};
+use spinney::{Error, Live, Secret, Store};
+
+use crate::support::{directory, retry_while_locked, wait_until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -47,4 +49,111 @@ fn a_start_after_a_typo_keeps_the_keys_with_a_ttl() {
         let app = start::<App>(&store).unwrap().load();
         assert_eq!((app.workers, app.read_only), (4, true));
     }
+}
+
+fn forgetful_store() -> Store {
+    Store::builder().history(SHORT).edits(SHORT).open().unwrap()
+}
+
+#[test]
+fn a_flattened_field_survives_a_typo_that_outlasts_the_edits() {
+    #[derive(Deserialize)]
+    struct App {
+        #[serde(flatten)]
+        pool: Pool,
+    }
+    #[derive(Deserialize)]
+    struct Pool {
+        workers: u32,
+    }
+    let store = forgetful_store();
+    store.set("/app/workers", 4).unwrap();
+    let running = start::<App>(&store).unwrap();
+
+    store.set("/app/workers", "4O").unwrap();
+    stop_after_refusal(&store, running);
+    write_other_keys(&store);
+    assert_eq!(start::<App>(&store).unwrap().load().pool.workers, 4);
+}
+
+#[derive(Debug, Deserialize)]
+struct Database {
+    host: String,
+    password: Secret<String>,
+    pool: u32,
+}
+
+fn set_database(store: &Store, host: &str, pool: &str) {
+    let password = format!("for-{host}");
+    store
+        .txn()
+        .set("/app/host", host)
+        .set("/app/password", password)
+        .set("/app/pool", pool)
+        .commit()
+        .unwrap();
+}
+
+#[track_caller]
+fn start_with_old_database(store: &Store) -> Live<Database> {
+    let live = start::<Database>(store).unwrap();
+    let db = live.load();
+    assert_eq!((db.host.as_str(), db.password.expose().as_str(), db.pool), ("old", "for-old", 4));
+    live
+}
+
+/// Whether a permanent key below `dir` contains the old password.
+fn keeps_old_password(store: &Store, dir: &str) -> bool {
+    let dir = store.get(dir).unwrap();
+    let mut permanent = dir.descendants().filter(|node| node.deadline().is_none());
+    permanent.any(|node| String::from_utf8_lossy(node.value()).contains("for-old"))
+}
+
+#[test]
+fn a_restart_takes_no_part_of_a_refused_edit() {
+    let data = directory();
+    let builder = || Store::builder().history(SHORT).edits(SHORT).dir(data.path());
+    let store = builder().open().unwrap();
+    set_database(&store, "old", "4");
+    let running = start_with_old_database(&store);
+    assert!(!keeps_old_password(&store, "/_spinney"));
+
+    set_database(&store, "new", "4O");
+    stop_after_refusal(&store, running);
+    write_other_keys(&store);
+    drop(store);
+    let store = retry_while_locked(|| builder().open()).unwrap();
+    let _running = start_with_old_database(&store);
+    assert!(!keeps_old_password(&store, "/_spinney/settings"));
+
+    store.set("/app/pool", 40).unwrap();
+    wait_until("the copy is discarded", || !keeps_old_password(&store, "/_spinney"));
+}
+
+#[test]
+fn a_start_saves_the_state_before_an_edit_that_was_made_while_it_was_stopped() {
+    let store = forgetful_store();
+    set_database(&store, "old", "4");
+    drop(start_with_old_database(&store));
+
+    set_database(&store, "new", "4O");
+    drop(start_with_old_database(&store));
+    write_other_keys(&store);
+    start_with_old_database(&store);
+}
+
+#[test]
+fn without_edits_no_secret_is_copied_and_a_restart_needs_it_unchanged() {
+    let store = Store::builder().history(SHORT).edits(0).open().unwrap();
+    set_database(&store, "old", "4");
+    drop(start_with_old_database(&store));
+
+    store.set("/app/pool", "4O").unwrap();
+    write_other_keys(&store);
+    drop(start_with_old_database(&store));
+    assert!(!keeps_old_password(&store, "/_spinney"));
+
+    set_database(&store, "new", "4O");
+    write_other_keys(&store);
+    start::<Database>(&store).unwrap_err();
 }
