@@ -7,7 +7,7 @@ use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::{FallbackPlan, FallbackQuestion, SavedState};
 use crate::base::node::Node;
 use crate::settings::reports::fleet::timeline::{Timeline, file_at, files};
-use crate::settings::reports::fleet::{Fleet, copies};
+use crate::settings::reports::fleet::{Fleet, copies, mark};
 use crate::settings::reports::keys::{FIRST_VALUE, KeyReport};
 use crate::settings::reports::record::{self, StoredRecord};
 use crate::settings::reports::summary::Summary;
@@ -51,6 +51,19 @@ pub(super) fn read_plan(
     let mut plan = plan_with(store, question, starter, &fleet);
     plan.awaits_reports |= is_pending;
     plan
+}
+
+/// Whether `store` is a single store, and no mirror follows `dir` or has applied newer values than the store's own program.
+pub(super) fn is_single_process(store: &Store, dir: &Key) -> bool {
+    #[cfg(feature = "cluster")]
+    if store.cluster().is_some() {
+        return false;
+    }
+    if store.engine().is_mirror() || !Summary::read_all(store, dir).is_empty() {
+        return false;
+    }
+    mark::read(&store.view(), dir)
+        <= record::read_all(store, dir).iter().map(|stored| stored.record.index).max()
 }
 
 /// Whether a replica has reported that it reads a first value of `dir` from memory.

@@ -85,10 +85,37 @@ impl StartSearch<'_> {
             // edit may have repaired the content, and may even be why the search failed: once another process
             // has applied it, nobody may start with earlier values.
             if self.current_content().0 == content || retries == RETRIES_MAX {
-                return Err(start_error(problem, plan.floor));
+                return Err(self.start_error(problem, &plan).await);
             }
             retries += 1;
         }
+    }
+
+    /// Builds the error for a replica that can use neither the current settings nor any state in `plan`.
+    async fn start_error(&self, Problem { key, mut reason, .. }: Problem, plan: &FallbackPlan) -> Error {
+        if self.is_oldest_state_lost(plan).await {
+            reason += "; some of the last good values are no longer stored";
+        }
+        if let Some(floor) = plan.floor
+            && !on_member::is_single_process(self.store, self.dir)
+        {
+            reason += &format!(
+                "; a replica has already used the settings of index {floor}, so this one must not start with older values"
+            );
+        }
+        reason += &format!("; correct {key} and start again");
+        Error::Unreadable { key, reason }
+    }
+
+    /// Whether no source can supply the oldest state in `plan`, which is the one that replicas have used.
+    async fn is_oldest_state_lost(&self, plan: &FallbackPlan) -> bool {
+        let Some(oldest) = plan.candidates.last() else { return false };
+        for candidate in &plan.candidates {
+            if candidate.index == oldest.index && !matches!(self.load(candidate).await, Ok(None)) {
+                return false;
+            }
+        }
+        true
     }
 
     /// Whether any replica has run with this directory since it was `created`, even one that has stopped, and without
@@ -211,15 +238,4 @@ fn is_made_again(earlier: &Node, index: Index, current: &Node) -> bool {
     // The indexes in `earlier` say nothing if it was rebuilt from a member's record.
     let exists = |node: &Node| node.is_dir() && !directory::is_missing(node);
     exists(earlier) && exists(current) && index < current.created()
-}
-
-/// Builds the error for a replica that can use neither the current settings nor any earlier ones.
-fn start_error(Problem { key, mut reason, .. }: Problem, floor: Option<Index>) -> Error {
-    if let Some(floor) = floor {
-        reason += &format!(
-            "; a replica has already used the settings of index {floor}, so this one must not start with older values"
-        );
-    }
-    reason += &format!("; correct {key} and start again");
-    Error::Unreadable { key, reason }
 }

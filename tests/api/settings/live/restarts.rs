@@ -157,3 +157,39 @@ fn without_edits_no_secret_is_copied_and_a_restart_needs_it_unchanged() {
     write_other_keys(&store);
     start::<Database>(&store).unwrap_err();
 }
+
+#[test]
+fn a_start_fails_with_the_reason_if_no_whole_state_is_left() {
+    let store = forgetful_store();
+    set_database(&store, "old", "4");
+    drop(start_with_old_database(&store));
+
+    set_database(&store, "new", "4O");
+    write_other_keys(&store);
+    assert_eq!(
+        start::<Database>(&store).unwrap_err().to_string(),
+        "cannot read /app/pool: \"4O\" is not a whole number from 0 to 4294967295; \
+         some of the last good values are no longer stored; correct /app/pool and start again"
+    );
+}
+
+#[cfg(feature = "settings-file")]
+#[test]
+fn a_single_process_with_a_bad_file_reads_nothing_about_replicas() {
+    let (store, data) = (forgetful_store(), directory());
+    let path = data.path().join("app.json");
+    let start_with = |text: &str| {
+        std::fs::write(&path, text).unwrap();
+        let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text);
+        store.settings::<Database>("/app").file(&path, parse).start().wait()
+    };
+    store.txn().set("/app/host", "old").set("/app/password", "for-old").commit().unwrap();
+    drop(start_with(r#"{"pool": 4}"#).unwrap());
+
+    write_other_keys(&store);
+    let reason = r#"cannot read /app/pool: "4O" is not a whole number from 0 to 4294967295"#;
+    assert_eq!(
+        start_with(r#"{"pool": "4O"}"#).unwrap_err().to_string(),
+        format!("{reason} (file {}); correct /app/pool and start again", path.display())
+    );
+}
