@@ -1,8 +1,10 @@
 //! Simulates the edits that operators make, and checks the resulting verdicts and guard decisions (invariants
 //! 7 to 9 in the parent module).
 
+use std::time::Duration;
+
 use super::programs::{HOST_OF_THE_FILE, Version};
-use super::world::{Process, REPLICAS, SERVERS, World, dir};
+use super::world::{Process, REPLICAS, SERVERS, WATCHED_CHANGES, World, dir};
 use crate::base::model::ids::Index;
 use crate::base::node::Node;
 use crate::settings::live::directory;
@@ -14,36 +16,46 @@ use crate::store::Transaction;
 /// One transaction: paths below the directory, each with its new value or with `None` to delete it.
 type Edit = Vec<(&'static str, Option<String>)>;
 
+/// The name of the key that has a TTL.
+const TTL_KEY: &str = "surge";
+
+/// So long that the key ends only when the model deletes it.
+const TTL: Duration = Duration::from_secs(86_400);
+
 impl World<'_> {
     /// Picks a random edit. It may be valid for all versions of the program, for some, or for none.
     fn any_edit(&mut self) -> Edit {
         let set = |path, value: &str| (path, Some(value.to_owned()));
         let database = set("database", &format!("db-{}", self.states.len()));
+        let password = set("password", &format!("for-db-{}", self.states.len()));
         let mut edit = match self.random_below(16) {
             0 | 1 => vec![set("pool", "20")],
             2 => vec![set("pool", "80")],
             3 => vec![set("pool", "2O")],
-            4 => vec![set("workers", "4")],
-            5 => vec![database.clone(), set("workers", "many")],
+            4 => vec![set("workers/count", "4")],
+            5 => vec![database.clone(), password.clone(), set("workers/count", "many")],
             6 => vec![set("timeout", "30")],
             7 => vec![set("timeout", "30s")],
             8 => vec![("timeout", None)],
             9 => vec![("pool", None)],
             10 | 11 => vec![set("hosts/0", "a"), set("hosts/1", "b")],
             12 | 13 => vec![("hosts/0", None)],
-            14 => vec![set("pool", "2O"), set("workers", "many")],
+            14 => vec![set("pool", "2O"), set("workers/count", "many")],
             _ => Vec::new(),
         };
 
         // Deleting a key that does not exist would make the transaction fail.
         edit.retain(|(path, value)| value.is_some() || self.content().descendant(path).is_some());
-        if edit.is_empty() { vec![database] } else { edit }
+        if edit.is_empty() { vec![database, password] } else { edit }
     }
 
     fn transaction(&self, edit: &Edit) -> Transaction<'_> {
         let mut transaction = self.store.txn();
         for (path, value) in edit {
             transaction = match value {
+                Some(value) if *path == TTL_KEY => {
+                    transaction.put(format!("/app/{path}"), |put| put.value(value).ttl(TTL))
+                }
                 Some(value) => transaction.set(format!("/app/{path}"), value),
                 None => transaction.remove(format!("/app/{path}"), |remove| remove.recursive()),
             };
@@ -51,13 +63,16 @@ impl World<'_> {
         transaction
     }
 
-    fn write(&mut self, edit: &Edit) -> Index {
-        // Without an edit log, edits are told apart only by their timestamps, so wait for the clock to
-        // advance.
+    /// Waits for the clock to advance in runs that rely on the watch history, which tells edits apart by their times.
+    fn separate_edits(&self) {
         let before = self.store.now();
-        while !self.has_edit_log && self.store.now() == before {
+        while (!self.has_edit_log || self.uses_ttl_key) && self.store.now() == before {
             std::thread::yield_now();
         }
+    }
+
+    fn write(&mut self, edit: &Edit) -> Index {
+        self.separate_edits();
         self.transaction(edit).commit().unwrap();
         self.add_state(&format!("{edit:?}"));
         self.store.index()
@@ -75,6 +90,39 @@ impl World<'_> {
         self.write(&edit);
     }
 
+    /// Gives the key with a TTL a good or a bad value, or deletes it.
+    pub(super) fn edit_ttl_key(&mut self) {
+        match self.random_below(4) {
+            0 if self.content().child(TTL_KEY).is_some() => _ = self.write(&vec![(TTL_KEY, None)]),
+            1 => self.set_ttl_key("1O"),
+            _ => self.set_ttl_key(&self.states.len().to_string()),
+        }
+    }
+
+    fn set_ttl_key(&mut self, value: &str) {
+        let mut edit = vec![(TTL_KEY, Some(value.to_owned()))];
+        if directory::is_missing(&self.content()) || self.random_below(4) == 0 {
+            edit.push(("database", Some(format!("db-{}", self.states.len()))));
+        }
+        self.write(&edit);
+    }
+
+    /// Returns the last state that has the key with a TTL.
+    pub(super) fn last_state_with_ttl_key(&self) -> Option<usize> {
+        self.states.iter().rposition(|(_, content)| content.child(TTL_KEY).is_some())
+    }
+
+    /// Sets the key with a TTL again if it is gone, and the watch history could forget that within the `coming` changes.
+    /// A store cannot take account of a key that has left no trace.
+    pub(super) fn keep_trace_of_ttl_key(&mut self, coming: usize) {
+        if let Some(state) = self.last_state_with_ttl_key()
+            && let Some((deleted, _)) = self.states.get(state + 1)
+            && (self.store.index().get() - deleted.get()) as usize + coming >= WATCHED_CHANGES
+        {
+            self.set_ttl_key("1");
+        }
+    }
+
     pub(super) fn delete_directory(&mut self) {
         if !directory::is_missing(&self.content()) {
             self.write(&vec![("", None)]);
@@ -83,10 +131,13 @@ impl World<'_> {
 
     /// Writes content that all versions accept.
     pub(super) fn repair(&mut self) {
-        let mut edit = vec![("pool", Some("20".to_owned())), ("workers", Some("4".to_owned()))];
+        let mut edit = vec![("pool", Some("20".to_owned())), ("workers/count", Some("4".to_owned()))];
         edit.push(("database", Some("repaired".to_owned())));
         if self.content().child("timeout").is_some() {
             edit.push(("timeout", None));
+        }
+        if self.last_state_with_ttl_key().is_some() {
+            edit.push((TTL_KEY, Some("1".to_owned())));
         }
         self.write(&edit);
     }
@@ -226,6 +277,7 @@ impl World<'_> {
 
     /// Undoes a refused edit as a client would, and asserts that this restores the content `before`.
     fn take_back(&mut self, verdict: &Verdict, before: &Node) {
+        self.separate_edits();
         if !self.store.revert(&verdict.directory, verdict.previous).wait().unwrap().is_empty() {
             self.add_state("taken back");
         }

@@ -9,8 +9,8 @@
 //! mirrors, the plan of a start, the guard and the verdict are the real code. The model remembers each state
 //! that the directory has had, and checks these invariants:
 //!
-//! 1. A replica starts with content that the directory really had at some time, except for values that a
-//!    member's record omits.
+//! 1. A replica starts with content that the directory really had at some time, including its secrets,
+//!    flattened fields and keys with a TTL. No record contains a secret.
 //! 2. It starts with the newest state that it can read, and does not fail while the history contains a state
 //!    that it is allowed to use.
 //! 3. It never starts with a state older than one that a committed report shows as applied, except to match
@@ -43,7 +43,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::test_sizes::quick_and_long;
 use programs::Programs;
-use world::{REPLICAS, SERVERS, World};
+use world::{REPLICAS, SERVERS, WATCHED_CHANGES, World};
 
 const STEPS: usize = 150;
 
@@ -54,6 +54,8 @@ const SITUATIONS: &[&str] = &[
     "a start fails although an older state is readable",
     "a start joins replicas behind the floor",
     "a start takes a state that the history has lost",
+    "a start takes a secret that the history has lost",
+    "a start takes a state of which the edits lack a key",
     "a mirror goes back without a member",
     "a guard refuses a typo while another key is bad",
     "a guard accepts one step of a repair",
@@ -72,8 +74,8 @@ const SITUATIONS: &[&str] = &[
 const SEEDS_FOR_ALL_SITUATIONS: u64 = 100;
 
 /// Returns the situations that the run has reached.
-fn run_seed(seed: u64, programs: &Programs) -> BTreeSet<&'static str> {
-    let mut world = World::new(seed, programs);
+fn run_seed(seed: u64, uses_ttl_key: bool, programs: &Programs) -> BTreeSet<&'static str> {
+    let mut world = World::new(seed, uses_ttl_key, programs);
     let result = catch_unwind(AssertUnwindSafe(|| {
         run(&mut world);
         first_values::run(&mut world);
@@ -88,18 +90,18 @@ fn run_seed(seed: u64, programs: &Programs) -> BTreeSet<&'static str> {
 fn rare_deletions_keep_the_invariants() {
     let programs = Programs::new();
     for seed in [1_250_404, 1_251_067, 1_252_010, 1_260_457, 1_260_625, 1_320_260, 1_332_741, 1_341_333] {
-        run_seed(seed, &programs);
+        run_seed(seed, false, &programs);
     }
     // Here, the only mirror runs while the directory is deleted, so the next edit needs no verdict.
-    run_seed(179_870_161_900_637, &programs);
+    run_seed(179_870_161_900_637, false, &programs);
     // Here, a stopped member's record has the values from before a deletion that the edits have dropped.
-    run_seed(179_873_604_900_433, &programs);
+    run_seed(179_873_604_900_433, false, &programs);
 }
 
 /// In this seed, a mirror starts from a member's record, and later needs its cache to start without a member.
 #[test]
 fn a_cache_of_values_from_a_record_serves_the_next_start() {
-    run_seed(1_320_391, &Programs::new());
+    run_seed(1_320_391, false, &Programs::new());
 }
 
 fn a_fleet_keeps_the_invariants(default_seeds: u64) {
@@ -110,7 +112,8 @@ fn a_fleet_keeps_the_invariants(default_seeds: u64) {
     let programs = Programs::new();
     let mut reached = BTreeSet::new();
     for seed in first..first + seeds {
-        reached.extend(run_seed(seed, &programs));
+        let uses_ttl_key = seed % 2 == 1;
+        reached.extend(run_seed(seed, uses_ttl_key, &programs));
     }
     if first == 0 && seeds >= SEEDS_FOR_ALL_SITUATIONS {
         let missed: Vec<_> = SITUATIONS.iter().filter(|situation| !reached.contains(**situation)).collect();
@@ -123,6 +126,11 @@ quick_and_long!(a_fleet_keeps_the_invariants, 2, 100);
 /// Runs [`STEPS`] random events, then repairs the settings and checks that all activity stops.
 fn run(world: &mut World<'_>) {
     for _ in 0..STEPS {
+        if world.uses_ttl_key && world.random_below(12) == 0 {
+            world.edit_ttl_key();
+        }
+        world.keep_trace_of_ttl_key(WATCHED_CHANGES / 2);
+
         let replica = world.random_below(REPLICAS);
         let server = world.random_below(SERVERS);
         match world.random_below(100) {

@@ -15,7 +15,7 @@ use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::start::search::StartSearch;
 use crate::settings::live::value::{AnyValue, CheckedValue};
 use crate::settings::reports::record::Record;
-use crate::settings::{Problem, SettingsBuilder};
+use crate::settings::{Problem, Secret, SettingsBuilder};
 use crate::store::{Store, block_on};
 
 /// The only item of the list `hosts` in the settings file.
@@ -42,9 +42,24 @@ pub(super) enum Version {
 struct App<Pool, Timeout> {
     database: String,
     hosts: Vec<String>,
+    password: Secret<String>,
     pool: Pool,
+    /// Its key has a TTL.
+    surge: Pool,
     timeout: Timeout,
-    workers: Pool,
+    workers: Flattened<Workers<Pool>>,
+}
+
+#[derive(Default, Deserialize)]
+struct Flattened<T> {
+    #[serde(flatten)]
+    _fields: T,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, bound = "Count: Default + DeserializeOwned")]
+struct Workers<Count> {
+    count: Count,
 }
 
 /// The values that a replica has read.
@@ -150,7 +165,8 @@ impl Version {
     /// under test.
     pub(super) fn bad_keys(self, content: &Node) -> Vec<&str> {
         let is_bad = |node: &&Node| match (self, node.name()) {
-            (Self::Lax, _) | (Self::WithVariable, "pool") | (_, "database" | "hosts") => false,
+            (Self::Lax, _) | (Self::WithVariable, "pool") | (_, "database" | "hosts" | "password") => false,
+            (_, "workers") => node.children().any(|count| count.parse::<u32>().is_none()),
             (Self::New, "timeout") => !node.value().ends_with(b"0s"),
             _ => node.parse::<u32>().is_none(),
         };

@@ -36,7 +36,7 @@ impl World<'_> {
                 continue;
             };
             let kept = self.state_at(twin.active.index);
-            let is_saved = other.server.is_none() || other.copied == Some(kept) || self.is_in_history(kept);
+            let is_saved = other.server.is_none() || other.copied == Some(kept) || self.can_rebuild(kept);
             assert!(
                 !is_saved || Some(kept) < floor,
                 "the start fails, but the same version runs with state {kept}"
@@ -117,8 +117,7 @@ impl World<'_> {
         // Find the newest earlier settings that the program can read and the history still contains. Those of an
         // earlier directory, and of a deleted one that nobody has used, are not always allowed.
         let created = self.last_creation();
-        let is_readable =
-            |state: &usize| self.is_in_history(*state) && program.accepts(&self.states[*state].1);
+        let is_readable = |state: &usize| self.can_rebuild(*state) && program.accepts(&self.states[*state].1);
         let is_unused = directory::is_missing(&self.content()) && floor < Some(created);
         let newest_readable =
             (created.max(1)..self.current_state()).rfind(is_readable).filter(|_| !is_unused);
@@ -176,15 +175,16 @@ impl World<'_> {
     /// Asserts that the content of `active` equals what the directory really contained in the state numbered
     /// `state`.
     fn check_content(&mut self, active: &Active, state: usize) {
-        let mut expected = directory::entries(&self.states[state].1);
-        let mut actual = directory::entries(&active.content);
-        if !self.is_in_history(state) {
+        let expected = directory::entries(&self.states[state].1);
+        let actual = directory::entries(&active.content);
+        if !self.can_rebuild(state) {
             self.reached.insert("a start takes a state that the history has lost");
-            // The settings may have been restored from a member's status record, which omits values that an
-            // environment variable overrides. `WithVariable` overrides `pool`, so do not compare that key.
-            if self.versions.contains(&Version::WithVariable) {
-                expected.retain(|(key, _)| key.name() != "pool");
-                actual.retain(|(key, _)| key.name() != "pool");
+            let password = |content: &Node| content.child("password").map(|node| node.value().to_vec());
+            if password(&active.content).is_some_and(|old| Some(old) != password(&self.content())) {
+                self.reached.insert("a start takes a secret that the history has lost");
+            }
+            if self.is_in_history(state) {
+                self.reached.insert("a start takes a state of which the edits lack a key");
             }
         }
         assert!(actual == expected, "the directory never had the content {actual:?}");
@@ -208,10 +208,15 @@ impl World<'_> {
         // index. If the history has dropped it, use the keys' highest modification index, as the real code
         // does.
         let content = self.content();
-        let last_change = if self.current_state() == 0 || self.is_in_history(self.current_state() - 1) {
+        let last_change = if self.current_state() == 0 || self.can_rebuild(self.current_state() - 1) {
             self.states[self.current_state()].0
         } else {
-            content.descendants().map(Node::modified).max().unwrap_or_default()
+            content
+                .descendants()
+                .filter(|node| node.deadline().is_none())
+                .map(Node::modified)
+                .max()
+                .unwrap_or_default()
         };
         let is_same = |other: &Problem| {
             other.key == problem.key && other.reason == problem.reason && other.index >= last_change

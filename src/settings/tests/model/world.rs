@@ -25,6 +25,10 @@ pub(super) const SERVERS: usize = 2;
 /// The number of edits that the store's edit log retains.
 const EDITS: usize = 8;
 
+/// The length of the watch history in runs that have an edit log and a key with a TTL. One step of the model makes
+/// fewer than half as many changes.
+pub(super) const WATCHED_CHANGES: usize = 80;
+
 pub(super) fn dir() -> Key {
     Key::from_canonical("/app")
 }
@@ -38,6 +42,7 @@ pub(super) struct World<'a> {
     pub(super) versions: Vec<Version>,
     pub(super) store: Store,
     pub(super) has_edit_log: bool,
+    pub(super) uses_ttl_key: bool,
     /// Each state that the directory has had, with the index at which it began. The model refers to them by
     /// position.
     pub(super) states: Vec<(Index, Node)>,
@@ -95,11 +100,15 @@ struct Server {
 }
 
 impl<'a> World<'a> {
-    pub(super) fn new(seed: u64, programs: &'a Programs) -> Self {
+    pub(super) fn new(seed: u64, uses_ttl_key: bool, programs: &'a Programs) -> Self {
         let mut random = Random::new(seed);
         let has_edit_log = random.between(0, 9) > 0;
         let edits = if has_edit_log { EDITS } else { 0 };
-        let history = if has_edit_log { 1 } else { 10_000 };
+        let history = match (has_edit_log, uses_ttl_key) {
+            (true, false) => 1,
+            (true, true) => WATCHED_CHANGES,
+            (false, _) => 10_000,
+        };
 
         let mut versions = vec![Version::Old, Version::Old];
         for version in
@@ -119,13 +128,14 @@ impl<'a> World<'a> {
             versions,
             store: Store::builder().edits(edits).history(history).open().unwrap(),
             has_edit_log,
+            uses_ttl_key,
             states: vec![(Index::default(), directory::empty(&dir()))],
             floor: None,
             remembers_mirrors: false,
             replicas: (0..REPLICAS).map(replica).collect(),
             servers: (0..SERVERS).map(|_| Server::default()).collect(),
             last_mark: None,
-            log: vec![format!("{members} members, edit log: {has_edit_log}")],
+            log: vec![format!("{members} members, edit log: {has_edit_log}, key with a TTL: {uses_ttl_key}")],
             reached: BTreeSet::new(),
         }
     }
@@ -156,7 +166,18 @@ impl<'a> World<'a> {
         (1..self.states.len()).rfind(|state| is_missing(state - 1) && !is_missing(*state)).unwrap_or(0)
     }
 
-    /// Returns true if the store's history can still restore the earlier settings at position `state` in
+    /// Whether the store's history can still rebuild `state` with all its keys. Once the directory has had a key with a
+    /// TTL, the watch history must reach back to a change before the edit that replaced the state.
+    pub(super) fn can_rebuild(&self, state: usize) -> bool {
+        if !self.has_edit_log || self.last_state_with_ttl_key().is_none() {
+            return self.is_in_history(state);
+        }
+        let (_, history) = self.store.view_with_history(Index::default());
+        let edit = history.changes.iter().find(|effect| effect.change.index() == self.states[state + 1].0);
+        history.first.get() <= 1 || edit.is_some_and(|edit| edit.change.time > history.changes[0].change.time)
+    }
+
+    /// Returns true if the store's history can still restore the permanent keys at position `state` in
     /// `states`. That requires the edit which replaced them.
     pub(super) fn is_in_history(&self, state: usize) -> bool {
         !self.has_edit_log || self.store.engine().state().edits().oldest() < self.states[state + 1].0
@@ -221,7 +242,11 @@ impl<'a> World<'a> {
             let mut record = active.record;
             record.problem = problem;
             record.has_guard = has_guard;
-            record.submit(&self.store, &dir(), &Self::record_key(replica), &[]).wait().unwrap();
+            let stored = record.submit(&self.store, &dir(), &Self::record_key(replica), &[]).wait().unwrap();
+            assert!(
+                !String::from_utf8_lossy(stored.node.value()).contains("for-db"),
+                "a record has a secret"
+            );
             self.replicas[replica].committed = report;
             self.floor = self.floor.max(applied);
             self.clean_up_copies();
@@ -250,13 +275,16 @@ impl<'a> World<'a> {
         }
         self.note(format!("server {number} has written"));
 
-        let has_space = copies::list(&self.store.view(), &dir()).len() < 3;
+        let records = record::read_all(&self.store, &dir());
+        let mut for_mirrors = copies::list(&self.store.view(), &dir());
+        for_mirrors.retain(|copy| records.iter().all(|stored| stored.record.index != copy.until));
+        let has_space = for_mirrors.len() < 3;
         for replica in self.mirrors_of(number) {
             let report = self.replicas[replica].delivered.clone();
             if let Some(ReplicaGroup { standing: SettingsProgress { active, problem: Some(_) }, .. }) =
                 &report
                 && has_space
-                && self.is_in_history(self.state_at(*active))
+                && self.can_rebuild(self.state_at(*active))
             {
                 self.replicas[replica].copied = Some(self.state_at(*active));
             }
@@ -325,6 +353,14 @@ impl<'a> World<'a> {
     pub(super) fn shorten_history(&mut self) {
         for _ in 0..self.random_below(2 * EDITS) {
             self.store.set("/other", 1).unwrap();
+        }
+        if self.uses_ttl_key {
+            // These writes shorten only the watch history.
+            let writes = self.random_below(2 * WATCHED_CHANGES);
+            self.keep_trace_of_ttl_key(writes);
+            for _ in 0..writes {
+                self.store.put("/lock").ttl(Duration::from_secs(86_400)).send().unwrap();
+            }
         }
         let oldest = self.store.engine().state().edits().oldest();
         self.note(format!("the edits reach back to {oldest}"));
