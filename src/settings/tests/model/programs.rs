@@ -9,8 +9,10 @@ use super::world::dir;
 use crate::base::model::ids::Index;
 use crate::base::model::settings_fallback::{FallbackPlan, SettingsProgress};
 use crate::base::node::Node;
+use crate::settings::convert::source::Layer;
 use crate::settings::guard::rules;
 use crate::settings::layers::environment::Environment;
+use crate::settings::layers::stack::LayerValues;
 use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::start::search::StartSearch;
 use crate::settings::live::value::{AnyValue, CheckedValue};
@@ -87,6 +89,15 @@ impl Program {
         }
     }
 
+    fn with_variable(self, name: &str, value: &str) -> Self {
+        let variables =
+            Environment::read(&dir(), &["APP".to_owned()], [(name.into(), value.into())].into_iter());
+        let mut stack = self.reader.stack();
+        stack.insert(LayerValues::variables(Layer::Environment, variables.unwrap()));
+        self.reader.set_stack(stack);
+        self
+    }
+
     fn active(&self, CheckedValue { value, info }: CheckedValue) -> Active {
         let record = info.record(None, false);
         Active { index: info.version.index, content: info.node, hosts: (self.hosts)(&value), record }
@@ -135,16 +146,13 @@ impl Programs {
         let check = |app: &App<u32, u32>| if app.pool <= 50 { Ok(()) } else { Err("the pool is too large") };
         let demand = |app: &App<u32, u32>| if app.database.is_empty() { Err("no database") } else { Ok(()) };
 
-        let mut with_variable = Program::new::<u32, u32>(store.settings(dir()));
-        let variables = [("APP__POOL".into(), "5".into())];
-        with_variable.reader.environment = Environment::read(&dir(), "APP", variables.into_iter());
         Self {
             old: Program::new::<u32, u32>(store.settings(dir()).file(file.path(), parse)),
             new: Program::new::<u32, Duration>(store.settings(dir())),
             strict: Program::new::<u32, u32>(store.settings(dir()).check(check)),
             demanding: Program::new::<u32, u32>(store.settings(dir()).check(demand)),
             lax: Program::new::<String, String>(store.settings(dir())),
-            with_variable,
+            with_variable: Program::new::<u32, u32>(store.settings(dir())).with_variable("APP__POOL", "5"),
         }
     }
 
