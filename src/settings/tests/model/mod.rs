@@ -79,6 +79,7 @@ fn run_seed(seed: u64, uses_ttl_key: bool, programs: &Programs) -> BTreeSet<&'st
     let result = catch_unwind(AssertUnwindSafe(|| {
         run(&mut world);
         first_values::run(&mut world);
+        run_outage(&mut world);
     }));
     assert!(result.is_ok(), "{}\nrepeat it with SPINNEY_SEED={seed} SPINNEY_SEEDS=1", world.log.join("\n"));
     world.reached
@@ -158,4 +159,12 @@ fn run(world: &mut World<'_>) {
     world.restart(REPLICAS - 1);
     world.settle();
     world.check_idle_fleet();
+}
+
+/// Edits the settings while all replicas are down, so that nobody saves a copy, and then restarts them.
+fn run_outage(world: &mut World<'_>) {
+    (0..REPLICAS).for_each(|replica| world.stop(replica));
+    (0..4).for_each(|_| world.edit_with_curl());
+    world.shorten_history();
+    (0..REPLICAS).for_each(|replica| world.restart(replica));
 }
