@@ -52,6 +52,10 @@ fn the_daemon_follows_its_layers_and_survives_a_crash() {
         "ctl settings /daemon | grep ^/ | awk '{ print $2 }' | xargs",
         "file override environment store\n",
     );
+    shell.expect(
+        "ctl set /daemon/net/port 2 > /dev/null",
+        "warning: a flag … overrides /daemon/net/port on 1 of 1 replica\n",
+    );
     shell.expect("grep ^listener daemon.log", "listener: bound to 127.0.0.1:0\n");
 
     shell.run(crash);

@@ -44,7 +44,10 @@ pub(super) fn warnings(verdict: &Verdict) -> Vec<String> {
     }
     for (key, replicas) in &verdict.overridden {
         let replicas = out_of_total(*replicas, verdict);
-        lines.push(format!("warning: an environment variable overrides {} on {replicas}", name(key)));
+        lines.push(format!(
+            "warning: a flag or an environment variable overrides {} on {replicas}",
+            name(key)
+        ));
     }
     for key in &verdict.from_file {
         lines.push(format!(

@@ -233,7 +233,7 @@ fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, timeline: &Timeline) ->
 }
 
 /// Adds warnings for edits that may be valid but probably lack the intended effect: keys that no replica
-/// reads, keys overridden by environment variables, and deleted list items that a settings file fills in
+/// reads, keys overridden by flags or variables, and deleted list items that a settings file fills in
 /// again.
 fn add_warnings(verdict: &mut Verdict, edits: &[DirectoryEdit], overview: &Overview, view: &View) {
     for (key, nearest) in &overview.unknown {
@@ -243,13 +243,11 @@ fn add_warnings(verdict: &mut Verdict, edits: &[DirectoryEdit], overview: &Overv
     }
 
     for (key, origins) in &overview.keys {
-        if let Some(replicas) = origins.get("environment")
-            && view.get(key).is_ok()
-            && edits.iter().any(|edit| edit.touches(key))
-        {
-            // Count the processes on which an environment variable overrides the key. Each entry stands for
-            // that many mirrors, or for one member if `mirrors` is 0.
-            let count = replicas.iter().map(|entry| entry.mirrors.max(1)).sum();
+        // Each entry stands for that many mirrors, or for one member if `mirrors` is 0.
+        let overriding =
+            ["environment", "override"].into_iter().filter_map(|origin| origins.get(origin)).flatten();
+        let count = overriding.map(|entry| entry.mirrors.max(1)).sum();
+        if count > 0 && view.get(key).is_ok() && edits.iter().any(|edit| edit.touches(key)) {
             verdict.overridden.insert(key.clone(), count);
         }
     }

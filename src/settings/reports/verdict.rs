@@ -46,7 +46,7 @@ pub(crate) struct Verdict {
     /// List items that the edit deleted from the store, and that a replica now takes from its settings file
     /// instead.
     pub(crate) from_file: Vec<Key>,
-    /// Keys that the edit wrote but that an environment variable overrides, each with the number of replicas
+    /// Keys that the edit wrote but that a flag or a variable overrides, each with the number of replicas
     /// on which it does.
     pub(crate) overridden: BTreeMap<Key, u64>,
 }

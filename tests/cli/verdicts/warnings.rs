@@ -159,7 +159,7 @@ fn an_edit_that_a_variable_overrides_is_not_called_applied() {
     let _plain = fleet.guarded::<App>();
     let _pinned = fleet.replica::<App>(|mirror| mirror.settings("/app").environment("PINNED"));
     let (_, _, err) = fleet.run(&["set", "/app/pool", "30"]);
-    assert_eq!(err, "warning: an environment variable overrides /app/pool on 1 of 2 replicas\n");
+    assert_eq!(err, "warning: a flag or an environment variable overrides /app/pool on 1 of 2 replicas\n");
     assert_eq!(fleet.run(&["set", "/app/workers", "3"]).2, "");
 }
 

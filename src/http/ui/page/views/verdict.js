@@ -175,7 +175,7 @@ function warningsOf(verdict) {
     lines.push(["No replica reads ", keyText(key), ".", hint]);
   }
   for (const [key, count] of Object.entries(verdict.overridden)) {
-    lines.push(["An environment variable overrides ", keyText(key), ` on ${formatShare(count, verdict)}.`]);
+    lines.push(["A flag or a variable overrides ", keyText(key), ` on ${formatShare(count, verdict)}.`]);
   }
   for (const key of verdict.from_file) {
     const advice = "To remove an item from a list, write the whole list.";
