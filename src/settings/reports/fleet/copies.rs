@@ -24,7 +24,7 @@ use crate::settings::reports::record::EXPIRY;
 use crate::state::tree::Value;
 use crate::store::{Store, View};
 #[cfg(feature = "http")]
-use crate::{error::Error, settings::reports::record};
+use {crate::error::Error, crate::settings::reports::record};
 
 /// The directory in the store that holds all saved copies of earlier settings.
 pub(super) const COPIES: &str = "/_spinney/copies";
@@ -111,6 +111,9 @@ pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -
 /// Saves `content`, which this member read at `index` and still runs with. Does not wait for the write. If that fails,
 /// the member's next report repeats it.
 pub(crate) fn save_own(store: &Store, content: &Node, index: Index) {
+    if store.get(key_of(content.key(), index)).is_ok_and(|copy| copy.deadline().is_none()) {
+        return;
+    }
     drop(submit(store, content.key(), Period { from: index, until: index }, directory::entries(content)));
 }
 
