@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::de::DEPTH_MAX;
+use super::ser::{TEXT, VARIANT};
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
@@ -41,6 +42,13 @@ pub(crate) struct Leaf {
     pub(crate) kind: &'static str,
     /// Whether the value is in a [`Secret`](crate::settings::Secret).
     pub(crate) is_secret: bool,
+}
+
+impl Leaf {
+    /// Returns false if the value is known to be a number, a bool or the like.
+    pub(crate) fn may_be_text(&self) -> bool {
+        matches!(self.kind, "" | TEXT | VARIANT)
+    }
 }
 
 impl Content {

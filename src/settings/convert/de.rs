@@ -129,7 +129,7 @@ pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Resu
         top.pass()
     });
     let value = result.map_err(|error| error.at(layers.content.key()))?;
-    hints.save_choices();
+    hints.save_choices(true);
 
     // `plain` lists the keys whose values are certainly not secret, so that a member may copy them into the
     // status record that it publishes. If a `Secret` was deserialized and we do not know from which key,

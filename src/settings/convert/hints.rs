@@ -137,7 +137,7 @@ struct ChoiceSearch {
 impl<'de> Hints<'de> {
     pub(crate) fn new(layers: Layers<'de>) -> Self {
         let hints = Self {
-            roots: [Some(layers.content), layers.variables, layers.defaults],
+            roots: [Some(layers.content), layers.variables, layers.default_variables],
             nodes: OnceCell::new(),
             choices: RefCell::default(),
             probes: RefCell::default(),
@@ -163,14 +163,16 @@ impl<'de> Hints<'de> {
         }
     }
 
-    /// Leaves the current choices in the trial, if this is one. `Plain` is left out, because a place also gets that
-    /// choice if the type has not reached it.
-    pub(crate) fn save_choices(&self) {
+    /// Leaves the current choices in the trial, if this is one.
+    ///
+    /// Unless the type `has_read_all` of its input, `Plain` is left out, because a place that was not reached also
+    /// gets that choice.
+    pub(crate) fn save_choices(&self, has_read_all: bool) {
         let Some(trial) = self.trial else { return };
         let mut saved = ChoicesByKey::default();
         for (tree, node) in self.all_nodes() {
             let choices = [node.name(), content(node)]
-                .map(|text| self.choice(text).filter(|choice| *choice != Choice::Plain));
+                .map(|text| self.choice(text).filter(|choice| has_read_all || *choice != Choice::Plain));
             if choices != [None, None] {
                 saved.insert((tree, node.key().clone()), choices);
             }
@@ -194,7 +196,7 @@ impl<'de> Hints<'de> {
                 trial.note_rejection(*expected);
             }
         }
-        trial.is_over()
+        trial.has_read_marker()
     }
 
     /// Returns how `text` should be presented to serde, for example as a number, or `None` if no earlier
@@ -267,7 +269,7 @@ impl<'de> Hints<'de> {
             let step = self.next_step(&refusals, probes, result.as_ref().err());
             self.probes.borrow_mut().truncate(probes);
             match (step, result) {
-                (_, result) if self.trial.is_some_and(Trial::is_over) => return result,
+                (_, result) if self.trial.is_some_and(Trial::has_read_marker) => return result,
                 (None, result) if self.ends_trial(&refusals) => return result,
                 (Some(step), _) => search.steps.push(step),
                 (None, Ok(())) => {
@@ -327,7 +329,7 @@ impl<'de> Hints<'de> {
             search.furthest = Some((search.steps.len(), self.locate(error, &search.steps)));
             search.dead_ends = 0;
             if !search.steps.is_empty() {
-                self.save_choices();
+                self.save_choices(false);
             }
         }
     }

@@ -18,6 +18,9 @@ use crate::settings::secret::REDACTED;
 /// Each serialized value records the name of its type in [`Leaf::kind`]. This is the name for strings.
 pub(crate) const TEXT: &str = "text";
 
+/// The [`Leaf::kind`] of a unit variant.
+pub(super) const VARIANT: &str = "variant";
+
 /// Precedes the name of each field in [`ContentSerializer::MarkingFields`]. No encoded name begins with it.
 const FIELD_MARK: char = '_';
 
@@ -261,7 +264,7 @@ impl Serializer for ContentSerializer {
     }
 
     fn serialize_unit_variant(self, _: Name, _: u32, variant: Name) -> Written {
-        self.text("variant", variant)
+        self.text(VARIANT, variant)
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Written {

@@ -23,7 +23,7 @@ pub(crate) struct Layers<'de> {
     /// The environment variables that override the store.
     pub(crate) variables: Option<&'de Node>,
     /// The environment variables that serve as defaults. They override the settings file, but not the store.
-    pub(crate) defaults: Option<&'de Node>,
+    pub(crate) default_variables: Option<&'de Node>,
     pub(crate) key_layers: Option<&'de KeyLayers>,
     /// Set if the value is read only to learn about its type.
     pub(crate) trial: Option<&'de Trial>,
@@ -32,7 +32,14 @@ pub(crate) struct Layers<'de> {
 impl<'de> Layers<'de> {
     /// Returns `content` as the only source.
     pub(crate) fn single(content: &'de Node) -> Self {
-        Self { content, stored: None, variables: None, defaults: None, key_layers: None, trial: None }
+        Self {
+            content,
+            stored: None,
+            variables: None,
+            default_variables: None,
+            key_layers: None,
+            trial: None,
+        }
     }
 }
 
@@ -108,14 +115,18 @@ impl<'de> Source<'de> {
     /// Combines what the environment, the store and the settings file contain at one key. Where two sources
     /// both contain a directory, the directories are merged. Otherwise, the source with the higher priority
     /// hides the other.
-    pub(crate) fn new(Layers { content, stored, variables, defaults, key_layers, .. }: Layers<'de>) -> Self {
+    pub(crate) fn new(
+        Layers { content, stored, variables, default_variables, key_layers, .. }: Layers<'de>,
+    ) -> Self {
         let source =
             Self { node: content, is_variable: false, stored, variables: None, defaults: None, key_layers };
 
         // Only an override ranks above the variables.
         let is_visible =
             |node: &&Node| node.is_dir() && content.is_dir() || source.layer() < Layer::Environment;
-        source.with_defaults(defaults.filter(is_visible)).with_variables(variables.filter(is_visible))
+        source
+            .with_defaults(default_variables.filter(is_visible))
+            .with_variables(variables.filter(is_visible))
     }
 
     fn only_variables(node: &'de Node) -> Self {
@@ -204,7 +215,7 @@ impl<'de> Source<'de> {
                 let mut layers = Layers { stored, key_layers: self.key_layers, ..Layers::single(content) };
                 if self.has_variables() && !is_misspelt(name) {
                     layers.variables = find_variable(self.variables, name);
-                    layers.defaults = find_variable(self.defaults, name);
+                    layers.default_variables = find_variable(self.defaults, name);
                 }
                 children.push((name, Self::new(layers)));
             }

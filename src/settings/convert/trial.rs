@@ -38,7 +38,7 @@ impl Trial {
     }
 
     /// Whether the type has read a [`Marker::Invalid`], which ends the trial.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn has_read_marker(&self) -> bool {
         !self.rejections.borrow().is_empty()
     }
 

@@ -65,9 +65,8 @@ impl EditPlan<'_> {
             return Ok(place.stored.cloned());
         }
 
-        let has_layer = place.stored.or(place.lower).is_some()
-            || place.variables.is_some()
-            || (self.overriding)(key).is_some();
+        let is_from_below = place.stored.is_none() && (self.overriding)(key).is_none();
+        let has_layer = !is_from_below || place.lower.is_some() || place.variables.is_some();
         match (place.before, place.after) {
             (Some(Content::Directory(before)), Some(Content::Directory(after))) => {
                 self.directory(key, place, before, after)
@@ -76,15 +75,9 @@ impl EditPlan<'_> {
             // Leaving the key out of the store would then bring back the default. `is_pinned` means that
             // reading back an earlier plan gave a wrong value here, so store an empty directory.
             (_, None) if is_pinned => Ok(Some(Content::Directory(Children::new()))),
-            // The value of a lower layer may belong to a variant that the edit replaces.
-            (_, after)
-                if is_pinned
-                    && is_unchanged
-                    && place.stored.is_none()
-                    && (self.overriding)(key).is_none() =>
-            {
-                Ok(after.cloned())
-            }
+            // An earlier plan has left this value to a lower layer, but did not read back right. The value there may
+            // belong to a variant that the edit replaces.
+            (_, after) if is_pinned && is_unchanged && is_from_below => Ok(after.cloned()),
             _ if is_unchanged && has_layer => Ok(place.stored.cloned()),
             (None, Some(Content::Directory(after))) if place.stored.is_some() => {
                 self.directory(key, place, &Children::new(), after)

@@ -70,7 +70,7 @@ impl SettingsEdit<'_> {
         let top = KeyContents {
             stored: self.stored.existing().or(is_directory.then_some(&empty)),
             lower: lower.existing(),
-            variables: self.merged.layers().defaults,
+            variables: self.merged.layers().default_variables,
             before: self.before.existing(),
             after: self.after.existing(),
             needs_defaults: false,

@@ -20,10 +20,8 @@ use crate::settings::live::reader::SettingsReader;
 /// numbers. Refuses the edit from `before` to `after` if it opens such a gap in a stored list that had none,
 /// because deleting an item would then bring in the file's item.
 pub(super) fn check(reader: &SettingsReader, before: &Node, after: &Node) -> Result<(), Refusal> {
-    let is_list = |(_, part): (String, &Content)| matches!(part, Content::List(_));
-    if directory::is_missing(before)
-        || !reader.stack().iter().any(|values| values.content().parts().any(is_list))
-    {
+    let has_gap = |node: &Node| are_single_items(node.children().map(Node::name), usize::MAX);
+    if directory::is_missing(before) || !std::iter::once(after).chain(after.descendants()).any(has_gap) {
         return Ok(());
     }
     check_below(&reader.merge(after).below_store(), before, after)

@@ -9,6 +9,7 @@ use crate::base::node::Node;
 use crate::engine::Refusal;
 use crate::settings::convert::bad_keys::{BadKeys, content_at};
 use crate::settings::convert::content::Content;
+use crate::settings::convert::source::Layer;
 use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
 
@@ -22,8 +23,9 @@ pub(in crate::settings) fn check_edit(
     after: &Node,
     active: &Node,
 ) -> Result<(), Refusal> {
-    let result =
-        check_values(reader, before, after, active).and_then(|()| super::lists::check(reader, before, after));
+    let result = check_values(reader, before, after, active)
+        .and_then(|()| check_overridden_values(reader, before, after, active))
+        .and_then(|()| super::lists::check(reader, before, after));
 
     // Always accept an edit that restores the values that this process currently runs with, so that an
     // operator can undo any mistake.
@@ -76,6 +78,25 @@ fn check_values(reader: &SettingsReader, before: &Node, after: &Node, active: &N
         return read_and_check(reader, after);
     }
     Ok(())
+}
+
+/// If the edit writes a value that an override hides, checks it without the overrides. The next start may lack the flag.
+fn check_overridden_values(
+    reader: &SettingsReader,
+    before: &Node,
+    after: &Node,
+    active: &Node,
+) -> Result<(), Refusal> {
+    let stack = reader.stack();
+    let is_written = |path: &str| {
+        let [old, new] = [before, after].map(|directory| directory.descendant(path).map(Content::of));
+        new.is_some() && new != old
+    };
+    if !stack.overridden_paths().any(is_written) {
+        return Ok(());
+    }
+    let without_overrides = reader.with_stack(stack.only(|layer| !matches!(layer, Layer::Override(_))));
+    check_values(&without_overrides, before, after, active)
 }
 
 fn read_and_check(reader: &SettingsReader, content: &Node) -> Result<(), Refusal> {

@@ -25,6 +25,19 @@ pub(crate) struct Environment {
 }
 
 impl Environment {
+    /// Reads this process's variables with one of the `prefixes`. A variable is left to the other layer of variables
+    /// if one of its `other_prefixes` is longer, as `APP_DEFAULT_` is beside `APP_`.
+    pub(crate) fn of_process(dir: &Key, prefixes: &[String], other_prefixes: &[String]) -> Option<Self> {
+        if prefixes.is_empty() {
+            return None;
+        }
+        let longest = |prefixes: &[String], name: &str| {
+            prefixes.iter().filter_map(|prefix| prefix_length(prefix, name)).max()
+        };
+        let is_own = |name: &str| longest(prefixes, name) >= longest(other_prefixes, name);
+        Self::read(dir, prefixes, std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_own)))
+    }
+
     /// Collects the variables that start with one of the `prefixes`, of which the last has the highest priority. With
     /// the prefix `APP`, `APP__LIMITS__RATE` sets `limits/rate` below `dir`. Returns `None` if there are none.
     ///
@@ -93,7 +106,12 @@ impl Environment {
 /// Returns the lowercase key below `dir` that the environment variable `name` sets. Returns `None` if the
 /// name does not start with `prefix`, or does not form a valid key.
 pub(crate) fn variable_key(dir: &Key, prefix: &str, name: &str) -> Option<Key> {
-    key_below(dir, name.strip_prefix(prefix)?.strip_prefix(SEPARATOR)?)
+    key_below(dir, &name[prefix_length(prefix, name)?..])
+}
+
+/// Returns how many bytes of the variable `name` are `prefix` and its separator, or `None` if it has another prefix.
+fn prefix_length(prefix: &str, name: &str) -> Option<usize> {
+    beginnings(prefix).iter().filter(|beginning| name.starts_with(*beginning)).map(String::len).max()
 }
 
 /// Lists how the name of a variable with this `prefix` can begin, best first.

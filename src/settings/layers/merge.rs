@@ -18,6 +18,8 @@ use crate::settings::live::value::AnyValue;
 pub(crate) struct Merged {
     settings_type: SettingsType,
     stored: Node,
+    /// The layers besides the store, as the program has given them.
+    given: Stack,
     /// The layers after [`reconcile`]. Empty if the store is the only layer.
     stack: Stack,
     nodes: StackNodes,
@@ -28,7 +30,8 @@ pub(crate) struct Merged {
 impl Merged {
     /// Merges the directory `stored` with the layers in `stack`. This runs the type's `Deserialize` code, so do not
     /// hold a lock.
-    pub(crate) fn new(settings_type: SettingsType, mut stack: Stack, stored: &Node) -> Self {
+    pub(crate) fn new(settings_type: SettingsType, given: Stack, stored: &Node) -> Self {
+        let mut stack = given.clone();
         let mut conflict = None;
         let nodes = if stack.iter().next().is_none() {
             StackNodes::of_store(stored)
@@ -37,7 +40,7 @@ impl Merged {
             conflict = reconcile(settings_type, stored.key(), &mut stack).err();
             StackNodes::new(&stack, stored.key())
         };
-        Self { settings_type, stored: stored.clone(), stack, nodes, conflict }
+        Self { settings_type, stored: stored.clone(), given, stack, nodes, conflict }
     }
 
     /// Returns the directory that was passed to [`Merged::new`].
@@ -125,9 +128,21 @@ impl Merged {
     fn source_of_error(&self, key: &Key) -> Option<String> {
         match self.origin(key) {
             Origin::Store(_) => None,
-            Origin::Default => self.sources(key).or_else(|| self.source_that_requires(key)),
+            Origin::Default => self
+                .sources(key)
+                .or_else(|| self.replaced_source(key))
+                .or_else(|| self.source_that_requires(key)),
             origin => Some(origin.to_string()),
         }
+    }
+
+    /// Explains an error about the missing `key`, if a layer has lost its value there to a higher layer.
+    fn replaced_source(&self, key: &Key) -> Option<String> {
+        let path = path_of(key, self.stored.key());
+        let lower = self.given.iter().rfind(|values| values.at(&path).is_some())?.name();
+        let directory = key.parent()?;
+        let upper = self.sources(&directory).unwrap_or_else(|| "the store".to_owned());
+        Some(format!("{directory} from {upper} replaces the value from {lower} as a whole"))
     }
 
     /// Explains an error about the missing `key` by the layer that has made its directory. For example,

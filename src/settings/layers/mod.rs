@@ -6,7 +6,7 @@
 //!   defaults ─► files ─► environment defaults ─► the store ─► environment ─► overrides
 //! ```
 //!
-//! Start with `stack.rs`, the ordered list of layers, and `merge.rs`, which merges them. `reconcile.rs` has the
+//! Start with `stack.rs`, the ordered list of layers, and `merge.rs`, which merges them. `reconcile` has the
 //! rules that depend on the settings type, such as that two variants of an enum never mix.
 //!
 //! `environment.rs`, `overrides.rs` and `file.rs` each read one kind of layer, and `file_watcher.rs` notices when a

@@ -2,6 +2,7 @@
 //!
 //! Paths are relative to the settings directory, such as `/limits/rate`. The empty path is the whole value.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use super::environment::Environment;
@@ -11,6 +12,7 @@ use crate::base::node::Node;
 use crate::settings::convert::content::{Children, Content};
 use crate::settings::convert::names;
 use crate::settings::convert::source::{KeyLayers, Layer, Layers, is_variable_for};
+use crate::settings::convert::trial::Marker;
 use crate::settings::edit::first_values::is_within;
 use crate::settings::edit::plan::are_single_items;
 use crate::settings::live::directory;
@@ -67,13 +69,24 @@ impl Stack {
         differing.filter_map(|(values, _)| Some(values.origin()?.to_string())).collect()
     }
 
-    pub(super) fn overridden_paths(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn overridden_paths(&self) -> impl Iterator<Item = &str> {
         self.iter().filter_map(LayerValues::overridden_path)
     }
 
     /// Replaces the value at `path` in each layer that has one.
     pub(super) fn replace(&mut self, path: &str, content: &Content) {
         self.iter_mut().for_each(|values| values.replace(path, content.clone()));
+    }
+
+    pub(super) fn mark(&mut self, path: &str, marker: Marker) {
+        self.replace(path, &marker.content());
+    }
+
+    /// Removes these `names` from the directory at `path`, in all layers.
+    pub(super) fn remove_children(&mut self, path: &str, names: impl IntoIterator<Item = impl Display>) {
+        for name in names {
+            self.iter_mut().for_each(|values| values.remove(&format!("{path}/{name}")));
+        }
     }
 
     /// Merges the layers key by key: directories are merged, and values and lists are replaced.
@@ -250,6 +263,15 @@ impl LayerValues {
         self.replace(path, Content::Missing(0));
     }
 
+    /// Removes everything else from the directory that contains `path`.
+    pub(super) fn remove_siblings(&mut self, path: &str) {
+        let is_variables = self.layer.is_variables();
+        let is_same =
+            |own: &str, name: &str| if is_variables { is_variable_for(own, name) } else { own == name };
+        self.content = Arc::new(without_siblings(&self.content, &Vec::from_iter(key::parts(path)), &is_same));
+        self.node = None;
+    }
+
     /// Copies the child `name` of the directory at `path` to `new_name`, if this layer has that child.
     pub(super) fn copy(&mut self, path: &str, name: &str, new_name: &str) {
         if let Some(child) = self.at(&format!("{path}/{name}")).cloned()
@@ -283,12 +305,26 @@ impl LayerValues {
     }
 }
 
+/// Copies `content`, except for the siblings of the node at `path`.
+fn without_siblings(content: &Content, path: &[&str], is_same: &dyn Fn(&str, &str) -> bool) -> Content {
+    let (Content::Directory(children), [name, rest @ ..]) = (content, path) else { return content.clone() };
+    let mut kept = Children::new();
+    for (own, child) in children {
+        if is_same(own, name) {
+            kept.insert(own.clone(), without_siblings(child, rest, is_same));
+        } else if !rest.is_empty() {
+            kept.insert(own.clone(), child.clone());
+        }
+    }
+    Content::Directory(kept)
+}
+
 /// The layers of a [`Stack`] as nodes, from which the deserializer borrows.
 pub(super) struct StackNodes {
     content: Node,
     stored: Node,
     variables: Option<Node>,
-    defaults: Option<Node>,
+    default_variables: Option<Node>,
     key_layers: KeyLayers,
 }
 
@@ -296,7 +332,13 @@ impl StackNodes {
     /// Returns the nodes for settings whose only layer is the store.
     pub(super) fn of_store(stored: &Node) -> Self {
         let key_layers = KeyLayers::default();
-        Self { content: stored.clone(), stored: stored.clone(), variables: None, defaults: None, key_layers }
+        Self {
+            content: stored.clone(),
+            stored: stored.clone(),
+            variables: None,
+            default_variables: None,
+            key_layers,
+        }
     }
 
     pub(super) fn new(stack: &Stack, dir: &Key) -> Self {
@@ -305,7 +347,7 @@ impl StackNodes {
         };
         let mut nodes = Self::of_store(&node(Layer::Store).unwrap_or_else(|| directory::empty(dir)));
         nodes.variables = node(Layer::Environment);
-        nodes.defaults = node(Layer::EnvironmentDefault);
+        nodes.default_variables = node(Layer::EnvironmentDefault);
 
         for values in stack.iter().filter(|values| values.layer.is_serialized()) {
             nodes.key_layers.add(dir, &values.content, values.layer);
@@ -320,7 +362,7 @@ impl StackNodes {
         Layers {
             stored: Some(&self.stored),
             variables: self.variables.as_ref(),
-            defaults: self.defaults.as_ref(),
+            default_variables: self.default_variables.as_ref(),
             key_layers: (!self.key_layers.is_empty()).then_some(&self.key_layers),
             ..Layers::single(&self.content)
         }

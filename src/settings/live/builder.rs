@@ -19,7 +19,7 @@ use crate::settings::convert::source::Layer;
 use crate::settings::edit::first_values::{FirstValues, remove_empty_secrets};
 use crate::settings::layers::environment::Environment;
 #[cfg(feature = "settings-file")]
-use crate::settings::layers::file::{FileOptions, Files};
+use crate::settings::layers::file::{FileOptions, Files, parse_failure};
 use crate::settings::layers::overrides::Override;
 use crate::settings::layers::stack::{LayerValues, Stack};
 use crate::store::{self, Store};
@@ -101,7 +101,8 @@ impl Store {
 
 impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// Supplies the values that no other layer sets. They are not stored, so a new version of the program can change
-    /// them, and deleting a key from the store resets it.
+    /// them, and deleting a key from the store resets it. To reset a list, delete its directory: without items, it is
+    /// an empty list.
     ///
     /// `values` is usually `T::default()`, but may be any struct or map with some of the fields of `T`. The values of
     /// several calls are merged, and the last call wins. Unlike with `#[serde(default)]`, setting one field of a nested
@@ -126,7 +127,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     ///
     /// - An empty [`Secret`](crate::Secret) is no default, so another layer must supply that secret.
     /// - The default of an internally tagged or untagged enum is dropped once another layer sets any part of that
-    ///   enum, because the part may be meant for another variant.
+    ///   enum, because the part may be meant for another variant. The other fields then have only serde's defaults.
     /// - The store cannot remove a default `Some` or map entry, so [`Live::update`](crate::Live::update) refuses that.
     pub fn defaults(mut self, values: impl Serialize) -> Self {
         self.inner.defaults.push(ser::content_with_marked_secrets(&values));
@@ -271,7 +272,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     ///
     /// | `prefix` | the variable for `limits/max_rate` |
     /// | --- | --- |
-    /// | `APP_` or `app_` | `APP_LIMITS__MAX_RATE` |
+    /// | `APP_` or `app_` | `APP_LIMITS__MAX_RATE` or `APP__LIMITS__MAX_RATE` |
     /// | `APP` or `app` | `APP__LIMITS__MAX_RATE` |
     ///
     /// Prefer `APP` in Kubernetes, which sets variables such as `APP_PORT` for a service named `app`. After several
@@ -318,7 +319,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// too, but edits of the store still apply.
     ///
     /// The reason contains the first line of the error from `parse`, and all members can see it. So this line
-    /// must not contain secrets.
+    /// must not contain secrets. For `toml::Table`, it also contains the cause, which that crate puts last.
     ///
     /// Renaming a new file over the old one is safe on all systems. If the file is written in place, the
     /// settings have to work out when it is complete:
@@ -351,10 +352,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         parse: impl Fn(&str) -> Result<V, E> + Send + Sync + 'static,
     ) -> Self {
         let parse = move |text: &str| {
-            // Keep only the first line of the parser's error message. Some parsers quote the file in the
-            // following lines, and the file can contain secrets.
-            let reason = |error: E| error.to_string().lines().next().unwrap_or_default().to_owned();
-            let value = parse(text).map_err(reason)?;
+            let value =
+                parse(text).map_err(|error| parse_failure(&error.to_string(), std::any::type_name::<V>()))?;
             ser::content_of_file(&value).map_err(|error| error.to_string())
         };
         let path = path.as_ref().to_owned();
@@ -403,7 +402,7 @@ impl UntypedBuilder {
 
         let mut reader = self.reader;
         reader.first_values = self.first_values.transpose()?.map(Arc::new);
-        reader.has_local_defaults = !self.environment_defaults.is_empty();
+        reader.has_files_or_default_variables = !self.environment_defaults.is_empty();
 
         let mut stack = Stack::default();
         for (number, defaults) in self.defaults.into_iter().enumerate() {
@@ -414,15 +413,14 @@ impl UntypedBuilder {
         }
         #[cfg(feature = "settings-file")]
         {
-            reader.has_local_defaults |= !self.files.is_empty();
+            reader.has_files_or_default_variables |= !self.files.is_empty();
             reader.files = Files::read(self.files, &mut stack)?;
         }
-        for (layer, prefixes) in
-            [(Layer::EnvironmentDefault, self.environment_defaults), (Layer::Environment, self.environment)]
-        {
-            if !prefixes.is_empty()
-                && let Some(variables) = Environment::read(&dir, &prefixes, std::env::vars_os())
-            {
+        for (layer, prefixes, others) in [
+            (Layer::EnvironmentDefault, &self.environment_defaults, &self.environment),
+            (Layer::Environment, &self.environment, &self.environment_defaults),
+        ] {
+            if let Some(variables) = Environment::of_process(&dir, prefixes, others) {
                 stack.insert(LayerValues::variables(layer, variables));
             }
         }

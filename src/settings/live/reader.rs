@@ -32,7 +32,7 @@ pub(crate) struct SettingsReader {
     #[cfg(feature = "settings-file")]
     pub(super) files: Files,
     /// Whether the program reads files or environment defaults, even if this process has none.
-    pub(crate) has_local_defaults: bool,
+    pub(crate) has_files_or_default_variables: bool,
     pub(crate) first_values: Option<Arc<FirstValues>>,
 }
 
@@ -50,7 +50,7 @@ impl SettingsReader {
             stack: Mutex::default(),
             #[cfg(feature = "settings-file")]
             files: Files::default(),
-            has_local_defaults: false,
+            has_files_or_default_variables: false,
             first_values: None,
         }
     }
@@ -63,12 +63,12 @@ impl SettingsReader {
         *self.stack.lock() = stack;
     }
 
-    /// Returns a reader with other layers, for trying out an edit of the files.
-    #[cfg(feature = "settings-file")]
-    pub(super) fn with_stack(&self, stack: Stack) -> Self {
+    /// Returns a reader with other layers, for trying them out.
+    pub(crate) fn with_stack(&self, stack: Stack) -> Self {
         Self {
             stack: Mutex::new(stack),
             checks: self.checks.clone(),
+            #[cfg(feature = "settings-file")]
             files: Files::default(),
             first_values: self.first_values.clone(),
             ..*self

@@ -191,9 +191,10 @@ fn an_error_names_the_file_that_has_the_value() {
     let store = any_store();
     let reason = r#"cannot read /app/limits/free: "many" is not a whole number from 0 to 4294967295"#;
     let in_file = start(&store, &path).unwrap_err().to_string();
-    let way_out = "; correct /app/limits/free and start again";
+    let way_out = "; correct the value at its source and start again";
     assert_eq!(in_file, format!("{reason} (file {}){way_out}", path.display()));
     store.set("/app/limits/free", "many").unwrap();
+    let way_out = "; correct /app/limits/free and start again";
     assert_eq!(start(&store, &path).unwrap_err().to_string(), format!("{reason}{way_out}"));
 
     store.set("/app/limits/free", 10).unwrap();

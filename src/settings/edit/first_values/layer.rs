@@ -91,8 +91,8 @@ impl SettingsReader {
         Some(FirstValuesPlanner { first, reader: self, stored, record: &record }.plan())
     }
 
-    /// Takes the content that an update has `edited` from that of `plan`. Returns it without the first values that are
-    /// to stay in memory, unless the update has changed them.
+    /// Returns what an update has to store. `edited` is the content of `plan` after the update, so it includes the
+    /// first values that are to stay in memory. Those are removed again, unless the update has changed them.
     pub(crate) fn without_unedited_first_values(
         &self,
         plan: &FirstValuesPlan,
@@ -122,7 +122,7 @@ impl SettingsReader {
 
     /// Returns the keys in `stored` that have their first value, and hide another value in a file or a variable.
     pub(crate) fn hiding_first_values(&self, stored: &Node) -> Vec<Key> {
-        let Some(first) = self.first_values.as_ref().filter(|_| self.has_local_defaults) else {
+        let Some(first) = self.first_values.as_ref().filter(|_| self.has_files_or_default_variables) else {
             return Vec::new();
         };
         let local = self.stack().only(|layer| layer.is_file() || layer == Layer::EnvironmentDefault);

@@ -97,7 +97,7 @@ impl FirstValuesPlanner<'_> {
         }
 
         let mut in_memory = required.clone();
-        in_memory.retain(|path| self.reader.has_local_defaults && !self.record.is_new(path));
+        in_memory.retain(|path| self.reader.has_files_or_default_variables && !self.record.is_new(path));
         added.extend(required);
         FirstValuesPlan {
             record: self.next_record(&content, &in_memory),

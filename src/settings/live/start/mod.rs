@@ -118,7 +118,7 @@ impl UntypedBuilder {
             let search = StartSearch { store: &store, dir: &dir, reader: &reader, cached, has_leader };
             let first = match &reader.first_values {
                 Some(first_values) => search.run_with_first_values(&own_record, first_values).await?,
-                None => search.run(&own_record).await.map_err(|error| with_sources(error, &search))?,
+                None => search.run(&own_record).await?,
             };
 
             // A process that starts while the settings are invalid falls back to earlier ones, but normally
@@ -201,17 +201,6 @@ impl UntypedBuilder {
                 .collect())
         })
     }
-}
-
-/// Adds the layers to an `error` that blames the settings as a whole, as that of a check does.
-fn with_sources(mut error: Error, search: &StartSearch<'_>) -> Error {
-    if let Error::Unreadable { key, reason } = &mut error
-        && key == search.dir
-        && let Some(sources) = search.reader.merge(&search.current_content().0).sources(key)
-    {
-        *reason += &format!("; its values come from {sources}");
-    }
-    error
 }
 
 /// Brings the local store up to date with a linearizable read. Returns `false` if no leader answers, in which

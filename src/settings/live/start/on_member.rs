@@ -62,8 +62,9 @@ pub(super) fn is_single_process(store: &Store, dir: &Key) -> bool {
     if store.engine().is_mirror() || !Summary::read_all(store, dir).is_empty() {
         return false;
     }
-    mark::read(&store.view(), dir)
-        <= record::read_all(store, dir).iter().map(|stored| stored.record.index).max()
+    let applied_by_anyone = mark::read(&store.view(), dir);
+    let applied_here = record::read_all(store, dir).iter().map(|stored| stored.record.index).max();
+    applied_by_anyone <= applied_here
 }
 
 /// Whether a replica has reported that it reads a first value of `dir` from memory.

@@ -14,12 +14,12 @@ use crate::base::model::settings_fallback::{
 use crate::base::node::Node;
 use crate::engine::Clock;
 use crate::error::Error;
-use crate::settings::Problem;
 use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::shared::StartingValue;
 use crate::settings::live::value::CheckedValue;
 use crate::settings::reports::fleet::timeline::{file_at, files};
+use crate::settings::{Origin, Problem};
 use crate::state::tree::is_permanent;
 use crate::store::Store;
 
@@ -103,7 +103,16 @@ impl StartSearch<'_> {
                 "; a replica has already used the settings of index {floor}, so this one must not start with older values"
             );
         }
-        reason += &format!("; correct {key} and start again");
+        let merged = self.reader.merge(&self.current_content().0);
+        match (merged.origin(&key), merged.sources(&key)) {
+            // A check judges the whole value, so it does not tell which layer is wrong.
+            (_, Some(sources)) if key == *self.dir => {
+                reason += &format!("; the values come from {sources}; correct them")
+            }
+            (Origin::Store(_), _) | (_, None) => reason += &format!("; correct {key}"),
+            _ => reason += "; correct the value at its source",
+        }
+        reason += " and start again";
         Error::Unreadable { key, reason }
     }
 

@@ -1,5 +1,6 @@
 //! Variants of an enum in different layers. The variants share the field `token`, which must not pass between them.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use serde::de::DeserializeOwned;
@@ -17,7 +18,7 @@ macro_rules! backend {
         #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
         #[serde($($attribute)*)]
         enum $name {
-            Disk { size: u32, token: Option<String> },
+            Disk { #[serde(alias = "bytes")] size: u32, token: Option<String> },
             Remote { url: String, token: Option<String> },
         }
 
@@ -171,12 +172,16 @@ fn the_same_variant_is_merged() {
     check::<Adjacent>(ALL);
     check::<Internal>(&[TwoFiles, FileAndStore]);
     check::<Untagged>(&[FileAndStore]);
+
+    let larger = Internal::Disk { size: 2, token: Some("t".into()) };
+    assert_merged(&[TwoFiles, FileAndStore], Internal::disk(Some("t")), json!({"bytes": 2}), larger);
 }
 
 #[test]
 fn the_default_of_an_enum_is_dropped_if_a_part_may_be_meant_for_another_variant() {
     let error = start(DefaultsAndFile, &Internal::disk(None), json!({"url": "far"})).err().unwrap();
-    assert_contains(error, "/app/kind: the key is missing");
+    assert_contains(&error, "/app/kind: the key is missing");
+    assert_contains(&error, "0.json replaces the value from the defaults as a whole");
     assert!(start(DefaultsAndFile, &Untagged::disk(None), json!({"token": "t"})).is_err());
 }
 
@@ -202,6 +207,23 @@ fn a_flattened_tag_fails_clearly_if_its_variant_would_inherit_a_value() {
         assert_contains(&error, "changes `kind`");
     }
     assert_merged(ALL, old, Internal::remote(Some("u")), flat(Internal::remote(Some("u"))));
+}
+
+#[test]
+fn each_entry_of_a_map_has_its_own_variant() {
+    let map = |a: Strict, b: Strict| pair(BTreeMap::from([("a".to_owned(), a), ("b".to_owned(), b)]));
+    let lower = map(Strict::disk(Some("t")), Strict::disk(Some("t")));
+    let upper = map(Strict::disk(None), Strict::remote(None));
+    let expected = map(Strict::disk(Some("t")), Strict::remote(None));
+    assert_merged(&[TwoFiles, FileAndStore], lower.clone(), &upper, expected.clone());
+    assert_merged(&[TwoFiles, FileAndStore], flat(lower), &upper, flat(expected));
+}
+
+#[test]
+fn a_placeholder_is_no_other_variant() {
+    let files = Files::new(&[json!({"kind": "", "size": 1}), json!({"kind": "Disk"})]);
+    let backend = files.add_to(any_store().settings::<Internal>("/app")).start().wait().unwrap();
+    assert_eq!(*backend.load(), Internal::disk(None));
 }
 
 #[test]

@@ -98,6 +98,24 @@ fn an_empty_or_missing_file_holds_nothing_back() {
 }
 
 #[test]
+fn a_toml_error_has_its_cause_but_no_value() {
+    let files = Files::new(&[]);
+    let error = |text: &str| {
+        files.write(0, text);
+        with_defaults(&any_store())
+            .file(files.path(0), str::parse::<toml::Table>)
+            .start()
+            .wait()
+            .unwrap_err()
+            .to_string()
+    };
+    assert_contains(error("a = 1\na = 2"), "line 2, column 1: duplicate key");
+    for secret in ["sesame", "123456789012345678901234567890"] {
+        assert!(!error(&format!("password = {secret}")).contains(secret));
+    }
+}
+
+#[test]
 fn null_removes_only_an_option() {
     #[derive(Deserialize)]
     struct Outer {

@@ -30,6 +30,14 @@ fn an_override_replaces_a_whole_value_and_cannot_be_updated() {
 }
 
 #[test]
+fn the_guard_checks_a_value_that_an_override_hides() {
+    let store = any_store();
+    let _app = with_defaults(&store).override_value("net/port", Some(1)).guard().start().wait().unwrap();
+    assert_contains(store.set("/app/net/port", "x").unwrap_err(), "not a whole number");
+    store.set("/app/net/port", 2).unwrap();
+}
+
+#[test]
 fn a_wrong_path_stops_the_start_even_without_a_value() {
     let store = any_store();
     for (path, advice) in [

@@ -46,4 +46,8 @@ fn a_second_prefix_is_merged() {
     assert_eq!((app.load().workers, app.load().banner.as_deref()), (5, Some("b")));
     assert_eq!(app.origin("banner"), Origin::Environment("SHOP_TEST_BANNER".into()));
     assert!(app.unknown().is_empty());
+
+    let app =
+        with_defaults(&store).environment("SHOP_").environment_defaults("SHOP_TEST_").start().wait().unwrap();
+    assert_eq!((app.load().banner.as_deref(), app.unknown()), (Some("a"), Vec::new()));
 }

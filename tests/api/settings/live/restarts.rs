@@ -190,6 +190,6 @@ fn a_single_process_with_a_bad_file_reads_nothing_about_replicas() {
     let reason = r#"cannot read /app/pool: "4O" is not a whole number from 0 to 4294967295"#;
     assert_eq!(
         start_with(r#"{"pool": "4O"}"#).unwrap_err().to_string(),
-        format!("{reason} (file {}); correct /app/pool and start again", path.display())
+        format!("{reason} (file {}); correct the value at its source and start again", path.display())
     );
 }

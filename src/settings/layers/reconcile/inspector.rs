@@ -1,0 +1,230 @@
+//! [`Inspector`]: reads and edits the layers, and tries out how the settings type would read them.
+
+use std::collections::BTreeSet;
+
+use crate::base::model::key::Key;
+use crate::settings::convert::content::Content;
+use crate::settings::convert::read_error::{ErrorClue, ReadError};
+use crate::settings::convert::refusal::Needed;
+use crate::settings::convert::shape::ShapeKind;
+use crate::settings::convert::source::{Layer, Layers, is_variable_for};
+use crate::settings::convert::trial::{Marker, Trial};
+use crate::settings::layers::settings_type::SettingsType;
+use crate::settings::layers::stack::{LayerValues, Stack, StackNodes, edits_single_items};
+
+/// Why the lookup of a layer cannot fail.
+const LAYERS_STAY: &str = "layers are edited, but never dropped";
+
+/// Names in one directory.
+pub(super) type NameSet = BTreeSet<String>;
+
+/// The layers that are being reconciled, with their type.
+///
+/// A *trial* deserializes an edited copy of the layers. Usually the copy has a [`Marker`] in one place, and the type's
+/// rejection of the marker shows that the type reads that place, and what it expects there.
+pub(super) struct Inspector<'a> {
+    settings_type: SettingsType,
+    dir: &'a Key,
+    stack: &'a mut Stack,
+    /// How the type read the layers at the beginning of this round.
+    baseline: Outcome,
+    /// Whether a layer was edited since the beginning of this round.
+    has_edited: bool,
+    /// The paths of the map entries that are being visited.
+    entries: Vec<String>,
+}
+
+impl<'a> Inspector<'a> {
+    pub(super) fn new(settings_type: SettingsType, dir: &'a Key, stack: &'a mut Stack) -> Self {
+        Self {
+            settings_type,
+            dir,
+            stack,
+            baseline: Outcome::default(),
+            has_edited: false,
+            entries: Vec::new(),
+        }
+    }
+
+    pub(super) fn settings_type(&self) -> SettingsType {
+        self.settings_type
+    }
+
+    pub(super) fn dir(&self) -> &Key {
+        self.dir
+    }
+
+    /// Reads the layers as they are now. Returns false if that proves that no rule applies: an alias would have been
+    /// an error, and an enum would have needed serde's buffer.
+    pub(super) fn begin_round(&mut self) -> bool {
+        self.has_edited = false;
+        self.baseline = self.trial(&|_| {});
+        self.was_unreadable() || self.baseline.trial.may_have_buffered()
+    }
+
+    /// Whether the type has failed to read the layers at the beginning of this round.
+    pub(super) fn was_unreadable(&self) -> bool {
+        self.baseline.error.is_some()
+    }
+
+    pub(super) fn has_edited(&self) -> bool {
+        self.has_edited
+    }
+
+    /// Runs `visit` for the map entry at `path`. Trials leave out the other entries meanwhile, because the time for a
+    /// map would otherwise grow with the square of its size.
+    pub(super) fn within_entry<R>(&mut self, path: &str, visit: impl FnOnce(&mut Self) -> R) -> R {
+        self.entries.push(path.to_owned());
+        let result = visit(self);
+        self.entries.pop();
+        result
+    }
+
+    /// Returns what the type expects at the buffered `path`, once for each time that it reads that place.
+    pub(super) fn expected_at(&self, path: &str) -> Vec<Needed> {
+        self.with_marker(path).trial.rejections()
+    }
+
+    pub(super) fn with_marker(&self, path: &str) -> Outcome {
+        self.quick_trial(&|stack| stack.mark(path, Marker::Invalid))
+    }
+
+    /// Reads a copy of the layers after `edit`.
+    pub(super) fn trial(&self, edit: &dyn Fn(&mut Stack)) -> Outcome {
+        self.run(Trial::default(), edit)
+    }
+
+    /// Like [`Self::trial`], for an edit that leaves the types of all other values as they are.
+    pub(super) fn quick_trial(&self, edit: &dyn Fn(&mut Stack)) -> Outcome {
+        self.run(self.baseline.trial.with_same_choices(), edit)
+    }
+
+    fn run(&self, trial: Trial, edit: &dyn Fn(&mut Stack)) -> Outcome {
+        let mut stack = self.stack.clone();
+        for entry in &self.entries {
+            stack.iter_mut().for_each(|values| values.remove_siblings(entry));
+        }
+        edit(&mut stack);
+        let nodes = StackNodes::new(&stack, self.dir);
+        let error = self.settings_type.read(Layers { trial: Some(&trial), ..nodes.layers() }).err();
+        Outcome { trial, error }
+    }
+
+    /// Lists all layers, lowest first.
+    pub(super) fn layers(&self) -> Vec<Layer> {
+        self.stack.iter().map(LayerValues::layer).collect()
+    }
+
+    pub(super) fn values(&self, layer: Layer) -> &LayerValues {
+        self.stack.get(layer).expect(LAYERS_STAY)
+    }
+
+    pub(super) fn at(&self, layer: Layer, path: &str) -> Option<&Content> {
+        self.values(layer).at(path)
+    }
+
+    /// Returns those of `layers` whose directories at `path` are merged. A value or a list hides all layers below it.
+    pub(super) fn overlapping(&self, path: &str, layers: &[Layer]) -> Vec<Layer> {
+        let mut found = Vec::new();
+        let mut above = None;
+        for &layer in layers.iter().rev() {
+            match self.values(layer).at(path) {
+                None => {}
+                Some(Content::Directory(children)) => {
+                    found.push(layer);
+                    above = Some((layer, children));
+                }
+                Some(Content::List(items)) => {
+                    if above.is_some_and(|(upper, children)| edits_single_items(upper, children, items)) {
+                        found.push(layer);
+                    }
+                    break;
+                }
+                Some(_) => break,
+            }
+        }
+        found.reverse();
+        found
+    }
+
+    /// Returns the names that `layers` set in the directory at `path`. The name of a variable is spelt as in the type
+    /// or in another layer, if possible.
+    pub(super) fn names(&self, path: &str, layers: &[Layer]) -> NameSet {
+        let mut names = NameSet::new();
+        for layer in layers {
+            let own = self.values(*layer).names(path);
+            if !layer.is_variables() {
+                names.extend(own);
+                continue;
+            }
+
+            let mut known = Vec::new();
+            if let ShapeKind::Struct(fields) | ShapeKind::Enum(fields) = self.settings_type.shape(path).kind {
+                known.extend(fields.iter().map(|field| (*field).to_owned()));
+            }
+            let others = self.stack.iter().filter(|values| !values.layer().is_variables());
+            known.extend(others.flat_map(|values| values.names(path)));
+            for name in own {
+                names.insert(
+                    known.iter().find(|known| is_variable_for(&name, known)).cloned().unwrap_or(name),
+                );
+            }
+        }
+        names
+    }
+
+    /// Like [`Self::names`], but without the fields that a struct at `path` is known to read itself.
+    pub(super) fn buffered_names(&self, path: &str, layers: &[Layer]) -> NameSet {
+        let mut names = self.names(path, layers);
+        names.retain(|name| self.settings_type.field_id(path, name).is_none());
+        names
+    }
+
+    pub(super) fn remove(&mut self, layers: &[Layer], path: &str) {
+        for &layer in layers {
+            if self.at(layer, path).is_some() {
+                self.edit(layer).remove(path);
+            }
+        }
+    }
+
+    /// Renames a child of the directory at `path`, unless `layer` has both names.
+    pub(super) fn rename(&mut self, layer: Layer, path: &str, name: &str, new_name: &str) {
+        let child = format!("{path}/{name}");
+        if self.at(layer, &child).is_some() && self.at(layer, &format!("{path}/{new_name}")).is_none() {
+            let values = self.edit(layer);
+            values.copy(path, name, new_name);
+            values.remove(&child);
+        }
+    }
+
+    fn edit(&mut self, layer: Layer) -> &mut LayerValues {
+        self.has_edited = true;
+        self.stack.iter_mut().find(|values| values.layer() == layer).expect(LAYERS_STAY)
+    }
+}
+
+/// The result of a trial.
+#[derive(Default)]
+pub(super) struct Outcome {
+    trial: Trial,
+    error: Option<ReadError>,
+}
+
+impl Outcome {
+    pub(super) fn has_read_marker(&self) -> bool {
+        self.trial.has_read_marker()
+    }
+
+    pub(super) fn error(&self) -> Option<&ReadError> {
+        self.error.as_ref()
+    }
+
+    pub(super) fn clue(&self) -> Option<&ErrorClue> {
+        self.error()?.clue.as_ref()
+    }
+
+    pub(super) fn is_duplicate_field(&self) -> bool {
+        matches!(self.clue(), Some(ErrorClue::DuplicateField(_)))
+    }
+}

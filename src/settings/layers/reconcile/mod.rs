@@ -1,0 +1,150 @@
+//! Edits the layers so that merging them key by key gives the right value for the settings type.
+//!
+//! | a higher layer has | so a lower layer | see |
+//! | --- | --- | --- |
+//! | an override, or `null` for an `Option` | loses that value | this file |
+//! | another name of the same field | takes that name | [`aliases`] |
+//! | another tag of an enum | loses its variant | [`tags`] |
+//! | a part of an enum that may be meant for any variant | loses that enum | [`untagged`] |
+//!
+//! An externally tagged enum needs no rule, because each of its variants has a directory of its own.
+//!
+//! serde provides no schema, and *buffers* what lies under `flatten`, `tag` and `untagged`, so a trace of the type
+//! ends there. The [`Inspector`] finds the rest by *trials*. `docs/design/layers.md` has the reasons.
+
+mod aliases;
+mod inspector;
+mod tags;
+mod untagged;
+
+use super::settings_type::SettingsType;
+use super::stack::Stack;
+use crate::base::model::key::{self, Key};
+use crate::engine::Refusal;
+use crate::settings::convert::content::Content;
+use crate::settings::convert::de::DEPTH_MAX;
+use crate::settings::convert::refusal::Needed;
+use crate::settings::convert::shape::ShapeKind;
+use crate::settings::convert::source::Layer;
+use crate::settings::convert::trial::Marker;
+use inspector::Inspector;
+
+/// Applies the rules of this module to `stack`. Fails if a value may belong to a variant that was replaced.
+pub(super) fn reconcile(settings_type: SettingsType, dir: &Key, stack: &mut Stack) -> Result<(), Refusal> {
+    let inspector = &mut Inspector::new(settings_type, dir, stack);
+    apply_overrides(inspector);
+    let buffered_nulls = apply_nulls(inspector);
+    let result = visit_in_rounds(inspector);
+
+    // A trial reaches a buffered `null` only once the variants around it are settled.
+    for (layer, path) in &buffered_nulls {
+        let hides_value =
+            inspector.layers().iter().any(|lower| lower < layer && inspector.at(*lower, path).is_some());
+        if hides_value && inspector.quick_trial(&|stack| stack.mark(path, Marker::Null)).error().is_none() {
+            remove_below(inspector, *layer, path);
+        }
+    }
+    if inspector.has_edited() { visit_in_rounds(inspector) } else { result }
+}
+
+fn apply_overrides(inspector: &mut Inspector<'_>) {
+    for layer in inspector.layers() {
+        // A single value hides the lower values anyway. They stay, because they may be tags that have to be compared.
+        if let Some(path) = inspector.values(layer).overridden_path().map(str::to_owned)
+            && !matches!(inspector.at(layer, &path), Some(Content::Value(_)))
+        {
+            remove_below(inspector, layer, &path);
+        }
+    }
+}
+
+/// Removes each `Option` for which a higher file has `null`. Returns the `null`s in buffered places.
+///
+/// Other values stay, because in YAML a section whose lines are all comments is `null`, too.
+fn apply_nulls(inspector: &mut Inspector<'_>) -> Vec<(Layer, String)> {
+    let mut buffered = Vec::new();
+    for layer in inspector.layers().into_iter().skip(1).filter(|layer| layer.is_file()) {
+        let file = inspector.values(layer).clone();
+        for (path, _) in file.content().parts().filter(|(_, part)| matches!(part, Content::Null)) {
+            let shape = inspector.settings_type().shape(&path);
+            if shape.is_optional {
+                remove_below(inspector, layer, &path);
+            } else if shape.kind == ShapeKind::Opaque {
+                buffered.push((layer, path));
+            }
+        }
+    }
+    buffered
+}
+
+fn remove_below(inspector: &mut Inspector<'_>, layer: Layer, path: &str) {
+    for lower in inspector.layers().into_iter().filter(|lower| *lower < layer) {
+        let path = aliases::path_in(inspector, lower, path);
+        inspector.remove(&[lower], &path);
+    }
+}
+
+/// Visits each directory that several layers share. That takes rounds, because serde stops at its first error, so one
+/// mixed enum can keep all trials from reaching the next. Each round but the last removes or renames a key for good.
+fn visit_in_rounds(inspector: &mut Inspector<'_>) -> Result<(), Refusal> {
+    let layers = inspector.layers();
+    while inspector.overlapping("", &layers).len() > 1 && inspector.begin_round() {
+        let result = visit(inspector, "", &layers);
+        if !inspector.has_edited() {
+            return result;
+        }
+    }
+    Ok(())
+}
+
+fn visit(inspector: &mut Inspector<'_>, path: &str, layers: &[Layer]) -> Result<(), Refusal> {
+    let layers = &inspector.overlapping(path, layers);
+    if layers.len() < 2 || key::parts(path).count() > DEPTH_MAX {
+        return Ok(());
+    }
+
+    let shape = inspector.settings_type().shape(path);
+    let mut result = Ok(());
+    let mut is_map = shape.kind == ShapeKind::Map;
+    match shape.kind {
+        ShapeKind::Value | ShapeKind::Ignored => return Ok(()),
+        ShapeKind::Map | ShapeKind::List | ShapeKind::Enum(_) => {}
+        ShapeKind::Struct(_) if !shape.may_be_tagged => aliases::follow(inspector, path, layers),
+        ShapeKind::Struct(_) | ShapeKind::Flattened | ShapeKind::Opaque | ShapeKind::Secret => {
+            let expected = inspector.expected_at(path);
+            is_map = expected == [Needed::Map];
+            if !is_map {
+                result = visit_buffered(inspector, path, layers, &expected);
+            }
+        }
+    }
+
+    for name in inspector.names(path, layers) {
+        let child = format!("{path}/{name}");
+        let visit_child = |inspector: &mut Inspector<'_>| visit(inspector, &child, layers);
+        result = result.and(if is_map {
+            inspector.within_entry(&child, visit_child)
+        } else {
+            visit_child(inspector)
+        });
+    }
+    result
+}
+
+/// Applies the rules for a directory whose keys serde buffers. `expected` is what the type expects of the directory.
+fn visit_buffered(
+    inspector: &mut Inspector<'_>,
+    path: &str,
+    layers: &[Layer],
+    expected: &[Needed],
+) -> Result<(), Refusal> {
+    let is_struct = expected == [Needed::Struct];
+    aliases::follow(inspector, path, layers);
+    untagged::replace(inspector, path, layers, expected);
+    let result = tags::compare(inspector, path, layers, is_struct);
+    aliases::follow_buffered(inspector, path, layers);
+    if is_struct {
+        untagged::replace_flattened(inspector, path, layers);
+    }
+    result
+}

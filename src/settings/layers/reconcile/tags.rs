@@ -1,0 +1,183 @@
+//! Keeps the variant of a tagged enum from inheriting the fields of another variant.
+//!
+//! ```text
+//!   #[serde(tag = "kind")]      system file: kind = "S3", token = "t"   ─►   nothing
+//!                               user file:   kind = "Http"
+//! ```
+//! The *old* layers are those up to the last change of the tag, and the *new* layers are the rest.
+
+use super::inspector::{Inspector, NameSet};
+use crate::engine::Refusal;
+use crate::settings::convert::content::{self, Content};
+use crate::settings::convert::names;
+use crate::settings::convert::read_error::ErrorClue;
+use crate::settings::convert::refusal::Needed;
+use crate::settings::convert::source::{Layer, is_variable_for};
+use crate::settings::convert::trial::Marker;
+use crate::settings::layers::stack::{Stack, path_of};
+
+/// Finds the tags in the directory at `path` on which the layers disagree, and removes the old variants. If the
+/// directory `is_struct`, any enum in it is flattened.
+pub(super) fn compare(
+    inspector: &mut Inspector<'_>,
+    path: &str,
+    layers: &[Layer],
+    is_struct: bool,
+) -> Result<(), Refusal> {
+    for tag in inspector.names(path, layers) {
+        let tag_path = format!("{path}/{tag}");
+        let values = values_at(inspector, &tag_path, layers);
+        if values.windows(2).all(|pair| pair[0].1 == pair[1].1) {
+            continue;
+        }
+        let [needed @ (Needed::Tag | Needed::Variant)] = inspector.expected_at(&tag_path)[..] else {
+            continue;
+        };
+        let Some((old, new)) = split(inspector, &tag_path, layers) else { continue };
+
+        if needed == Needed::Variant {
+            // This is an ordinary enum, unless it is the tag of some adjacent content.
+            let mut names = inspector.names(path, old).into_iter();
+            if let Some(name) = names.find(|name| is_adjacent_content(inspector, path, &tag, name)) {
+                inspector.remove(old, &format!("{path}/{name}"));
+            }
+        } else if is_struct {
+            check_flattened(inspector, path, &tag, old, new)?;
+        } else {
+            inspector.remove(old, path);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the text that each of the `layers` has at `path`, with the layer's position. A number or a bool in a file or
+/// in the defaults is no tag, which saves a trial.
+fn values_at<'a>(inspector: &'a Inspector<'_>, path: &str, layers: &[Layer]) -> Vec<(usize, &'a [u8])> {
+    let text = |(position, layer): (usize, &Layer)| match inspector.at(*layer, path)? {
+        Content::Value(leaf) if leaf.may_be_text() => Some((position, leaf.bytes.trim_ascii())),
+        _ => None,
+    };
+    layers.iter().enumerate().filter_map(text).collect()
+}
+
+/// Splits `layers` into the old and the new ones. Returns `None` if they name only one variant.
+///
+/// A layer without a tag stays with the layer below it, for whose variant it was written. Overrides stay together.
+fn split<'a>(
+    inspector: &Inspector<'_>,
+    tag_path: &str,
+    layers: &'a [Layer],
+) -> Option<(&'a [Layer], &'a [Layer])> {
+    let values = values_at(inspector, tag_path, layers);
+    let (_, chosen) = values.last()?;
+    let (last_old, _) =
+        values.iter().rfind(|(_, value)| value != chosen && is_variant(inspector, tag_path, value))?;
+    let is_new =
+        |layer: Layer| inspector.at(layer, tag_path).is_some() || matches!(layer, Layer::Override(_));
+    let first_new = (last_old + 1..layers.len()).find(|position| is_new(layers[*position]))?;
+    Some(layers.split_at(first_new))
+}
+
+/// Whether the tag accepts `value`. A file may contain a placeholder instead, and leave the choice to a variable.
+fn is_variant(inspector: &Inspector<'_>, tag_path: &str, value: &[u8]) -> bool {
+    let outcome = inspector.quick_trial(&|stack| stack.replace(tag_path, &Content::untyped(value)));
+    let bad_key = outcome.error().and_then(|error| error.key.as_ref());
+    bad_key.is_none_or(|key| !is_variable_for(&path_of(key, inspector.dir()), tag_path))
+}
+
+/// Whether `tag` and `name` are the two keys of an adjacently tagged enum.
+///
+/// While the tag is missing, serde notes such content but cannot read it. So a marker in `name` goes unrejected, unlike
+/// in a field of the same struct. And a second `name` is a duplicate, unlike a field of a later flattened struct.
+fn is_adjacent_content(inspector: &Inspector<'_>, path: &str, tag: &str, name: &str) -> bool {
+    let once = |stack: &mut Stack| {
+        stack.remove_children(path, [tag]);
+        stack.mark(&format!("{path}/{name}"), Marker::Invalid);
+    };
+    let twice = |stack: &mut Stack| {
+        once(stack);
+        stack.iter_mut().for_each(|values| values.copy(path, name, &names::encode_all(name)));
+    };
+    let lacks_tag =
+        |clue: &ErrorClue| matches!(clue, ErrorClue::MissingField(field) if is_variable_for(tag, field));
+    name != tag
+        && inspector.quick_trial(&once).clue().is_some_and(lacks_tag)
+        && inspector.quick_trial(&twice).is_duplicate_field()
+}
+
+/// Fails if the new variant of a flattened enum would inherit a value that the old variant reads, too.
+///
+/// Removing that value would not be safe. If neither variant has a required field, the trials cannot tell their fields
+/// from those of a struct that is flattened after the enum.
+fn check_flattened(
+    inspector: &Inspector<'_>,
+    path: &str,
+    tag: &str,
+    old: &[Layer],
+    new: &[Layer],
+) -> Result<(), Refusal> {
+    // serde reads flattened fields in order. So a key that it reads without the tag belongs to an earlier struct.
+    let mut suspects = inspector.buffered_names(path, &[old, new].concat());
+    suspects.retain(|name| {
+        let outcome = inspector.quick_trial(&|stack| {
+            stack.remove_children(path, [tag]);
+            stack.mark(&format!("{path}/{name}"), Marker::Invalid);
+        });
+        name != tag && !outcome.has_read_marker()
+    });
+
+    for name in &suspects {
+        let child = format!("{path}/{name}");
+        let inherited =
+            old.iter().rev().find_map(|layer| Some((*layer, inherited(inspector, *layer, &child, new)?)));
+        if let Some((layer, inherited)) = inherited
+            && [old, new].iter().all(|layers| variant_reads(inspector, path, tag, layers, name, &suspects))
+            && let Ok(key) = content::below(inspector.dir(), &inherited)
+        {
+            let lower = inspector.values(layer).name();
+            let upper = inspector.values(new[0]).name();
+            let reason = format!(
+                "{upper} changes `{tag}`, but this value from {lower} may be meant for the other variant; set it \
+                 beside the new `{tag}`"
+            );
+            return Err(Refusal { key, reason });
+        }
+    }
+    Ok(())
+}
+
+/// Whether the variant that `layers` choose reads the key `name`. The trial removes the other `suspects`, so that the
+/// variant lacks its required fields, and serde never gets to a later struct.
+fn variant_reads(
+    inspector: &Inspector<'_>,
+    path: &str,
+    tag: &str,
+    layers: &[Layer],
+    name: &str,
+    suspects: &NameSet,
+) -> bool {
+    let tag_path = format!("{path}/{tag}");
+    let Some(variant) = layers.iter().rev().find_map(|layer| inspector.at(*layer, &tag_path)) else {
+        return false;
+    };
+    let outcome = inspector.quick_trial(&|stack| {
+        stack.replace(&tag_path, variant);
+        stack.remove_children(path, suspects.iter().filter(|other| *other != name));
+        stack.mark(&format!("{path}/{name}"), Marker::Invalid);
+    });
+    outcome.has_read_marker()
+}
+
+/// Returns the path of a value that `lower` sets at or below `path`, and that none of the `upper` layers hides.
+fn inherited(inspector: &Inspector<'_>, lower: Layer, path: &str, upper: &[Layer]) -> Option<String> {
+    let is_directory = inspector.at(lower, path)?.as_directory().is_some();
+    let names = inspector.values(lower).names(path);
+    let above = Vec::from_iter(upper.iter().filter_map(|layer| inspector.at(*layer, path)));
+    if !is_directory || names.is_empty() {
+        return above.is_empty().then(|| path.to_owned());
+    }
+    if above.iter().any(|content| content.as_directory().is_none()) {
+        return None;
+    }
+    names.iter().find_map(|name| inherited(inspector, lower, &format!("{path}/{name}"), upper))
+}
