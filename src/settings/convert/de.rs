@@ -199,10 +199,11 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
 
     /// Returns a deserializer for this node's value, or fails if it has no UTF-8 value. Also marks the value
     /// as safe to publish in status reports, unless it is part of a secret or comes from an environment
-    /// variable.
+    /// variable or an override.
     fn scalar(self) -> Result<Scalar<'de>> {
         let scalar = self.file()?;
-        if !self.source.is_variable && !secret::locate() {
+        let is_local = self.source.is_variable || self.source.layer() > Layer::Store;
+        if !is_local && !secret::locate() {
             self.hints.plain.borrow_mut().push(self.node().key().clone());
         }
         Ok(scalar)

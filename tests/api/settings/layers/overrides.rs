@@ -38,6 +38,17 @@ fn the_guard_checks_a_value_that_an_override_hides() {
 }
 
 #[test]
+fn a_stored_value_that_an_override_hides_stays_out_of_the_record() {
+    // The type has not read that value, so it may be the secret of another variant.
+    let store = Store::in_memory();
+    store.txn().set("/app/banner", "sesame").set("/app/net/host", "public").commit().unwrap();
+    let _app = with_defaults(&store).override_value("banner", Some("hi")).start().wait().unwrap();
+    let internal = store.get("/_spinney").unwrap();
+    let has = |text| internal.descendants().any(|node| String::from_utf8_lossy(node.value()).contains(text));
+    assert!(has("public") && !has("sesame"));
+}
+
+#[test]
 fn a_wrong_path_stops_the_start_even_without_a_value() {
     let store = any_store();
     for (path, advice) in [
