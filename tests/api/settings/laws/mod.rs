@@ -2,7 +2,7 @@
 //!
 //! 1. A value that is written is read back, or refused.
 //! 2. The meaning of a key depends neither on its siblings nor on its layer.
-//! 3. An edit changes only the keys that it names.
+//! 3. An edit changes only the keys that it names. A new variant names all its fields.
 //! 4. No secret leaves its layer.
 //! 5. Each key that is read is reported with its layer, and no other one.
 //! 6. Exactly the keys that the type ignores are reported as unknown.
@@ -164,7 +164,14 @@ fn check_edit<T: Settings>(store: &Store, live: &Live<T>, layers: &Layers, rando
     for path in stored.keys().chain(now.keys()).filter(|path| stored.get(*path) != now.get(*path)) {
         // A default is written if the key above it is new, because the default of that key does not apply then.
         let is_default = !stored.contains_key(path) && !elsewhere.contains(path);
-        assert!(is_named(path) || is_default, "law 3: {path} has changed: {}", context());
+        // A new variant inherits nothing from the old one, so a field that both have is stored even if it is equal.
+        let mut switched = named.iter().filter_map(|name| name.strip_suffix("/Kind"));
+        let is_in_new_variant = !stored.contains_key(path) && switched.any(|name| are_nested(name, path));
+        assert!(
+            is_named(path) || is_default || is_in_new_variant,
+            "law 3: {path} has changed: {}",
+            context()
+        );
     }
     if is_single {
         let (had, has) = (ids_with_newer_keys(&stored), ids_with_newer_keys(&now));
