@@ -38,6 +38,10 @@ pub(super) use prober::Prober;
 /// cluster and history their data belongs to.
 const PAUSE_TICKS: u32 = 50;
 
+/// A restored member listens for this long before its first term. It may know no address of its former cluster, but
+/// those members dial it twice per second, and then refuse the restore.
+const RESTORE_LISTEN_TICKS: u32 = 200;
+
 /// A member without a leader asks at most this many non-voting members (standbys) where the cluster's current
 /// members are. If every member probed all the others, a large cluster would flood itself with connections.
 const STANDBYS_ASKED_MAX: usize = 3;
@@ -57,6 +61,7 @@ pub(super) struct Discovery {
     /// its replies arrive, and the replies received so far.
     round: Option<(Receiver<Reply>, Vec<Reply>)>,
     ticks_until_round: u32,
+    restore_listen_ticks: u32,
     bootstrap_pause_ticks: u32,
     ticks_without_leader: u32,
     election_ticks: u32,
@@ -72,6 +77,7 @@ impl Discovery {
             founders,
             round: None,
             ticks_until_round: 0,
+            restore_listen_ticks: RESTORE_LISTEN_TICKS,
             bootstrap_pause_ticks: BOOTSTRAP_PAUSE_TICKS_MIN,
             ticks_without_leader: 0,
             election_ticks: cluster.raft().election_ticks_max,
@@ -102,6 +108,10 @@ impl Discovery {
         if local.has_stopped() || local.close_deadline.is_some() {
             self.round = None;
             return local.finish_starting();
+        }
+        if local.standing.may_be_refused() && self.restore_listen_ticks > 0 {
+            self.restore_listen_ticks -= 1;
+            return;
         }
 
         self.follow_leader(local);
