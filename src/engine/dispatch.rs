@@ -530,6 +530,10 @@ impl Engine {
     pub(crate) fn log_status(&self) -> (Option<LogStats>, Vec<HealthProblem>) {
         let (stats, mut problems) = dispatch!(self, engine => engine.log_status());
         self.shared.posted_problems.add_to(&mut problems);
+        // A mirror leaves this warning to its servers, where it can be acted on.
+        if !self.is_mirror() {
+            problems.extend(self.shared.log_time_warning(self.now(), self.shared.clock.read().wall));
+        }
         (stats, problems)
     }
 

@@ -13,10 +13,14 @@ use super::clock::Clock;
 use super::config::StoreConfig;
 use super::result::alarms::Alarms;
 use super::result::callbacks::Callbacks;
+use crate::base::model::ids::Timestamp;
 use crate::base::options::{TREE_BYTES, hint};
 use crate::base::problem::{HealthProblem, PostedProblems, ProblemKind};
 use crate::consensus::wal::Identity;
 use crate::state::replica::StateMachine;
+
+/// A smaller difference between log time and the wall clock is not reported. `spinney lock --once` tolerates 30 s.
+const LOG_TIME_DIFFERENCE_MIN: Duration = Duration::from_secs(20);
 
 /// The instant of [`Clock::monotonic`] at which a request times out. It is `None` in a standalone store,
 /// where a write waits only for the disk.
@@ -87,6 +91,29 @@ impl Shared {
     /// Time until `deadline`; zero if it has passed.
     pub(super) fn until(&self, deadline: Instant) -> Duration {
         deadline.saturating_duration_since(self.clock.monotonic())
+    }
+
+    /// Returns a warning if `log_time` is far from the `wall` clock, and any key has a TTL, as the record of a job does.
+    pub(super) fn log_time_warning(&self, log_time: Timestamp, wall: Timestamp) -> Option<HealthProblem> {
+        let difference = wall.since(log_time).max(log_time.since(wall));
+        if difference < LOG_TIME_DIFFERENCE_MIN || self.state.tree().next_wake().is_none() {
+            return None;
+        }
+
+        let seconds = difference.as_secs();
+        let text = if log_time < wall {
+            format!(
+                "the store's time is {seconds} s behind this machine's clock, so jobs run late; if the clock is right, \
+                 stop all members at once, delete the file `clock-lag` in each data directory, and start them again; \
+                 keys then expire that much earlier"
+            )
+        } else {
+            format!(
+                "the store's time is {seconds} s ahead of this machine's clock, so jobs run early; if the clock is \
+                 right, only stopping all members for that long corrects it"
+            )
+        };
+        Some(HealthProblem::new(ProblemKind::LogTimeDiffers, text))
     }
 
     /// Returns a problem if the tree has reached `tree_bytes`.

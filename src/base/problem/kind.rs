@@ -83,6 +83,8 @@ pub(crate) enum ProblemKind {
     CacheFailed,
 
     // Warnings.
+    /// Log time differs from this machine's clock, while keys have TTLs or jobs have run.
+    LogTimeDiffers,
     /// Opening the store has revealed something, such as a data directory that other users can read.
     FoundAtOpening,
     /// Authentication is enabled, but guests may still write all keys.
@@ -113,7 +115,8 @@ impl ProblemKind {
     pub(crate) fn is_warning(self) -> bool {
         matches!(
             self,
-            Self::FoundAtOpening
+            Self::LogTimeDiffers
+                | Self::FoundAtOpening
                 | Self::OpenToGuests
                 | Self::NotRegistered
                 | Self::SettingsRefused
@@ -141,6 +144,8 @@ impl ProblemKind {
             | Self::VotersDiffer => RESTART_TIME,
             // The files may have been renewed, and are being read again.
             Self::CertificateExpires | Self::CertificateExpired | Self::CertificateRefused => FAILOVER_TIME,
+            // A starting member has yet to learn log time, and a short lock should not begin and end this warning.
+            Self::LogTimeDiffers => FAILOVER_TIME,
             _ => Duration::ZERO,
         }
     }
@@ -179,8 +184,10 @@ impl ProblemKind {
             TooManySettings => "Follow fewer directories, or spread the mirrors over more members.",
             #[cfg(feature = "connect")]
             CacheFailed => "Give the process a writable directory.",
-            FoundAtOpening | OpenToGuests | NotRegistered | SettingsRefused | SettingsHidden | JobFailed
-            | JobBlocked | JobOverrun => "Correct the cause that the message names.",
+            LogTimeDiffers | FoundAtOpening | OpenToGuests | NotRegistered | SettingsRefused
+            | SettingsHidden | JobFailed | JobBlocked | JobOverrun => {
+                "Correct the cause that the message names."
+            }
         }
     }
 }

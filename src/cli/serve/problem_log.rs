@@ -54,7 +54,7 @@ pub(super) async fn until_log_fails(store: &Store) -> String {
         was_open = open.is_some();
 
         // The other warnings of a server are known when it opens, and were logged then.
-        problems.retain(|problem| !problem.kind.is_warning());
+        problems.retain(|problem| !problem.kind.is_warning() || problem.kind == ProblemKind::LogTimeDiffers);
         let now = read_clocks();
         if store.cluster().is_some() && now.running < START_TIME {
             problems.retain(|problem| is_urgent(problem.kind));
@@ -93,7 +93,8 @@ fn delay(kind: ProblemKind) -> Duration {
 fn describe(event: &ProblemEvent, now: Clocks) -> String {
     match event {
         ProblemEvent::Begun { problem, age } => {
-            format!("{} problem: {}", timestamp(now.wall.saturating_sub(*age)), problem.text)
+            let label = if problem.kind.is_warning() { "warning" } else { "problem" };
+            format!("{} {label}: {}", timestamp(now.wall.saturating_sub(*age)), problem.text)
         }
         ProblemEvent::Ended { problem, age } => {
             format!("{} resolved after {} s: {}", timestamp(now.wall), age.as_secs(), problem.text)

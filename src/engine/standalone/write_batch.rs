@@ -319,7 +319,9 @@ impl StandaloneEngine {
 
     #[cfg(feature = "tracing")]
     fn trace_problems(&self, writer: &mut Writer) {
-        let (_, problems) = self.log_status_of(writer);
+        let (_, mut problems) = self.log_status_of(writer);
+        let log_time = self.shared.clock.base().after(writer.now.running);
+        problems.extend(self.shared.log_time_warning(log_time, writer.now.wall));
         writer.traced.trace(problems, writer.now.running);
     }
 

@@ -339,11 +339,16 @@ impl Recovered {
 
     /// Returns how far log time has to stay behind the wall clock.
     ///
-    /// If no key has a deadline, a jump of log time harms nothing. So it then catches up, and the times that users
-    /// see are right again.
+    /// If no deadline is near, a jump of log time harms nothing. So log time then catches up, and jobs and the times
+    /// that users see are right again.
     pub(crate) fn lag(&self) -> Duration {
+        /// Later deadlines may become early by the lag. Each job's record has a TTL of ten years, so a store with a job
+        /// could otherwise never catch up.
+        const HORIZON: Duration = Duration::from_secs(365 * 24 * 3600);
+
         let is_all_applied = self.raft_state.applied == self.raft_state.last();
-        if is_all_applied && self.tree.next_wake().is_none() { Duration::ZERO } else { self.lag }
+        let horizon = self.raft_state.time().after(self.lag.saturating_add(HORIZON));
+        if is_all_applied && !self.tree.has_timer_by(horizon) { Duration::ZERO } else { self.lag }
     }
 
     /// Makes `member` the only member, so that the data can be opened for reading without the rest of the

@@ -386,6 +386,11 @@ impl Tree {
         if self.due.is_empty() { self.timers.next_wake() } else { Some(self.time) }
     }
 
+    /// Whether any node has a timer at or before `time`. Unlike [`Tree::next_wake`], this is exact, and takes linear time.
+    pub(crate) fn has_timer_by(&self, time: Timestamp) -> bool {
+        !self.due.is_empty() || self.timers.any_fires_by(time)
+    }
+
     /// Makes [`Tree::next_wake`] more precise by advancing the timer wheel towards `now`. Moves at most
     /// `budget` timers, and returns true if more remain to be moved. No node expires here: only
     /// [`Tree::apply`] and [`Tree::expire_due`] remove nodes.

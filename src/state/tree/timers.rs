@@ -12,7 +12,7 @@ use crate::state::wheel::{TimerId, Wheel};
 /// is loaded.
 pub(super) struct Timers {
     wheel: Wheel<Key>,
-    /// The timer of each key. The map is never iterated, because its order differs between members.
+    /// The timer of each key. Nothing may depend on the order of the map, which differs between members.
     ids: HashMap<Key, TimerId, RandomState>,
 }
 
@@ -72,6 +72,11 @@ impl Timers {
     /// than the first deadline.
     pub(super) fn next_wake(&self) -> Option<Timestamp> {
         self.wheel.next_wake()
+    }
+
+    /// Whether any timer fires at or before `time`. This is exact, but may have to look at every timer.
+    pub(super) fn any_fires_by(&self, time: Timestamp) -> bool {
+        self.ids.values().any(|&id| self.wheel.deadline(id) <= time)
     }
 
     pub(super) fn len(&self) -> usize {

@@ -129,6 +129,7 @@ impl Publisher {
         #[cfg(feature = "tracing")]
         {
             let problems = local.status.get().problems(shared).into_iter();
+            let problems = problems.chain(shared.log_time_warning(local.replica.log_time(now), now.wall));
             #[cfg(feature = "tls")]
             let problems = problems
                 .chain(local.endpoint.tls().and_then(|tls| tls.certificate_problem_without_waiting()));
