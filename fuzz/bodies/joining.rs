@@ -51,7 +51,8 @@ pub(crate) fn run(bytes: &[u8]) {
             JoinResponse::Refused(_)
             | JoinResponse::Welcome { .. }
             | JoinResponse::Members(_)
-            | JoinResponse::HasToken(_) => InitialMemberReply::NoPosition,
+            | JoinResponse::HasToken(_)
+            | JoinResponse::CommitIndex(_) => InitialMemberReply::NoPosition,
             JoinResponse::WrongMember => InitialMemberReply::Unreachable,
             JoinResponse::AlreadyMember => InitialMemberReply::MustRejoin,
             JoinResponse::Profile(profile) => {

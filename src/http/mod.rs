@@ -45,6 +45,7 @@ mod route;
 mod router;
 mod routes;
 mod server;
+mod shedding;
 #[cfg(feature = "cli")]
 mod startup;
 mod transport;

@@ -14,7 +14,7 @@ use super::route::Route;
 use super::routes::{probes, settings, snapshot, status, store_metrics, transaction, verdict};
 use super::v2::error::ApiError;
 use super::v2::{keys, members};
-use super::{auth, mirror};
+use super::{auth, mirror, shedding};
 use crate::base::options::{CORS, HOST_WHITELIST};
 use crate::compat::url;
 use crate::http::transport::busy_poll::Load;
@@ -24,6 +24,7 @@ use crate::http::transport::hosts::HostWhitelist;
 #[cfg(feature = "v3")]
 use crate::http::transport::memory::RequestMemory;
 use crate::http::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
+use crate::http::transport::open_sockets::OpenSockets;
 use crate::http::transport::request_body;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::transport::waiting::WaitsForEvents;
@@ -46,6 +47,10 @@ pub(crate) struct ApiRouter {
 impl ApiRouter {
     pub(crate) fn new(context: ApiContext, cors: Cors, hosts: HostWhitelist) -> Self {
         Self { context: Arc::new(context), cors, hosts }
+    }
+
+    pub(super) fn is_left_behind(&self) -> bool {
+        self.context.store().is_left_behind()
     }
 
     pub(super) async fn handle_request(&self, request: Request<Body>, load: Load) -> ApiResponse {
@@ -119,6 +124,15 @@ impl Handler for ApiRouter {
         Some(refusal)
     }
 
+    #[cfg(feature = "v3")]
+    fn accepts_http2(&self) -> HandlerFuture<'_, bool> {
+        Box::pin(async { !self.is_left_behind() })
+    }
+
+    fn shed_clients<'a>(&'a self, sockets: &'a OpenSockets) -> HandlerFuture<'a, ()> {
+        Box::pin(shedding::reset_connections(self.context.store(), sockets))
+    }
+
     fn threads_ended(&self) -> HandlerFuture<'_, ()> {
         Box::pin(self.context.threads().ended())
     }
@@ -132,6 +146,11 @@ async fn dispatch(
     body: &mut Body,
     load: Load,
 ) -> ApiResponse {
+    if context.store().is_left_behind()
+        && let Some(refusal) = shedding::refusal(&route, parts)
+    {
+        return refusal;
+    }
     if route.shows_indexes() {
         context.ensure_store_initialized().await;
     }

@@ -22,6 +22,7 @@ use super::transport::hosts::HostWhitelist;
 use super::transport::limits::Limits;
 use super::transport::listener::{self, BoundListener, Listener, Protocol};
 use super::transport::memory::Pool;
+use super::transport::open_sockets::OpenSockets;
 use super::transport::workers::{Worker, WorkerPool};
 use crate::base::os::threads::spawn;
 use crate::store::{Store, Waiter};
@@ -267,6 +268,9 @@ impl Server {
     /// store has to stay open, serve the API by [`start`](Self::start) or [`run`](Self::run), which abort watches,
     /// or give the shutdown a time limit.
     ///
+    /// A member that has fallen behind because of its disk refuses new requests. But it cannot close the connections of
+    /// your server, so watches that are already open stay silent until the member has recovered.
+    ///
     /// ```
     /// use spinney::{Store, http::Server};
     ///
@@ -331,8 +335,9 @@ impl Server {
         };
 
         let checked = store.clone();
-        #[cfg_attr(not(feature = "tls"), allow(unused_mut))]
         let mut finders = vec![store.engine().problem_finder(move || super::auth::guest_warning(&checked))];
+        let checked = store.clone();
+        finders.push(store.engine().problem_finder(move || super::shedding::problem(&checked)));
         #[cfg(feature = "tls")]
         for tls in info.tls.clone() {
             finders.push(store.engine().problem_finder(move || tls.certificate_problem()));
@@ -402,6 +407,7 @@ impl BoundServer {
         let context = ServerContext {
             handler,
             heads: Pool::for_heads(&limits),
+            sockets: OpenSockets::default(),
             #[cfg(feature = "v3")]
             streams: super::transport::http2::stream_permits(&limits),
             limits: Arc::new(limits),

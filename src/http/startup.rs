@@ -27,12 +27,14 @@ use super::router::ApiRouter;
 use super::routes::probes::{self, ProbedMember};
 use super::routes::status;
 use super::server::{Running, Server, start_threads, threads};
+use super::shedding;
 use super::transport::busy_poll::Load;
 use super::transport::connection::{Handler, HandlerFuture};
 use super::transport::hosts::HostWhitelist;
 use super::transport::limits::Limits;
 use super::transport::listener::{Listener, Protocol};
 use super::transport::memory::SMALL_BYTES_MAX;
+use super::transport::open_sockets::OpenSockets;
 use super::transport::response::{self, ApiResponse};
 use super::v2::error::ApiError;
 use super::v2::members::asks_for_roles;
@@ -206,6 +208,8 @@ impl StartupGate {
             Route::Members(_) if method == Method::GET && asks_for_roles(uri.query()) => {
                 self.opened_router().await
             }
+            // A member that has restarted on a full disk may never become ready.
+            _ if self.router.get().is_some_and(ApiRouter::is_left_behind) => Err(shedding::unavailable()),
             _ => {
                 let _permit = self.waiting.try_acquire().map_err(|_| self.unavailable())?;
                 self.reached(StartupPhase::Ready).await;
@@ -279,7 +283,16 @@ impl Handler for ClientHandler {
     /// A gRPC client spreads its calls over all endpoints that have answered its handshake, and does not retry
     /// a write. So a member that is not ready must not answer: the client then uses the other members.
     fn accepts_http2(&self) -> HandlerFuture<'_, bool> {
-        Box::pin(async { self.0.router_if_soon_ready().await.is_some() })
+        Box::pin(async { self.0.router_if_soon_ready().await.is_some_and(|router| !router.is_left_behind()) })
+    }
+
+    fn shed_clients<'a>(&'a self, sockets: &'a OpenSockets) -> HandlerFuture<'a, ()> {
+        Box::pin(async {
+            self.0.reached(StartupPhase::CatchingUp).await;
+            if let Some(router) = self.0.router.get() {
+                router.shed_clients(sockets).await;
+            }
+        })
     }
 
     fn threads_ended(&self) -> HandlerFuture<'_, ()> {

@@ -179,6 +179,24 @@ impl Store {
         (true, VERSION_WITH_SIGNATURES)
     }
 
+    /// Whether this member's disk keeps it from following a healthy cluster, so that its clients should move.
+    pub(crate) fn is_left_behind(&self) -> bool {
+        #[cfg(feature = "cluster")]
+        if let Some(engine) = self.engine().cluster() {
+            return engine.status().is_left_behind();
+        }
+        false
+    }
+
+    /// Returns how often this member has been [left behind](Self::is_left_behind), or `None` if it has no cluster.
+    pub(crate) fn times_left_behind(&self) -> Option<u64> {
+        #[cfg(feature = "cluster")]
+        if let Some(engine) = self.engine().cluster() {
+            return Some(engine.status().times_left_behind());
+        }
+        None
+    }
+
     /// Returns the lineage of this member's data: the random id that tells its history apart from that of
     /// another or a restored cluster. `None` before the first change.
     pub(crate) fn served_lineage(&self) -> Option<Lineage> {

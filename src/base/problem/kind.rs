@@ -37,6 +37,9 @@ pub(crate) enum ProblemKind {
     Stalled,
     /// Writes through this member time out, because its disk stalls or the leader cannot commit.
     WritesStall,
+    /// The cluster commits without this member because of its disk, so its HTTP server sheds the clients.
+    #[cfg(feature = "http")]
+    LeftBehind,
 
     // The state of this member within its cluster.
     Stopped,
@@ -162,6 +165,7 @@ impl ProblemKind {
             LogFull | DiskFull | SnapshotFailed => "Free some space on the disk, and check that it works.",
             OnlyDeletes | TreeFull => "Delete keys, free some space, or raise the limit.",
             SlowDisk | StalledSync | Stalled => "Give the data directory a disk of its own.",
+            LeftBehind => "Repair the disk or free some space, or replace the member.",
             WritesStall => "Check the disks and the network of the members that the message names.",
             NoLeader | Bootstrapping | Waiting => {
                 "Start the other members. If they are lost, see `spinney help recover`."

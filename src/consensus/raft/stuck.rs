@@ -72,10 +72,18 @@ impl Raft {
     }
 
     /// Whether `member` is fit, as far as this member knows. For a peer that leads, this also means that it can commit.
-    pub(super) fn is_fit(&self, member: MemberId) -> bool {
+    pub(crate) fn is_fit(&self, member: MemberId) -> bool {
         let is_stalled =
             if member == self.id { self.is_disk_unfit() } else { self.is_reported_stuck(member) };
         !is_stalled && self.space_of(member) != LogSpace::Full
+    }
+
+    /// Whether this member is sure of a leader that can commit. An unfit member is not, because it does not campaign, and
+    /// so does not notice that its leader is gone.
+    pub(crate) fn has_fit_leader(&self) -> bool {
+        self.is_fit(self.id)
+            && self.leader.is_some_and(|leader| self.is_fit(leader))
+            && !self.is_commit_overdue()
     }
 
     /// Whether this member is a fit voter that follows a stuck leader.

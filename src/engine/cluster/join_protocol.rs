@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::collections::SmallMap;
 use crate::base::model::entry::{LogPosition, MemberAddresses};
-use crate::base::model::ids::{ClusterId, Index, MemberId};
+use crate::base::model::ids::{ClusterId, Index, LogIndex, MemberId};
 use crate::lineage::Profile;
 
 /// Version of this protocol.
@@ -74,6 +74,9 @@ pub enum JoinQuestion {
     /// Does the recipient have this cluster token? A member with an empty directory asks if the cluster ids differ,
     /// because that may also be due to a newer list of peers. Versions before 0.5 refuse the question.
     CheckToken(String),
+    /// How far has the cluster committed? A member asks while its disk blocks it from reading Raft's messages. Versions
+    /// before 0.7 refuse the question.
+    CommitIndex,
 }
 
 /// Response to a [`JoinMessage`].
@@ -106,6 +109,8 @@ pub enum JoinResponse {
     Profile(Box<Profile>),
     /// The answer to [`JoinQuestion::CheckToken`].
     HasToken(bool),
+    /// The answer to [`JoinQuestion::CommitIndex`]. `None` unless the responder and its leader are both fit.
+    CommitIndex(Option<LogIndex>),
 }
 
 impl JoinResponse {
@@ -128,7 +133,7 @@ mod tests {
     use super::*;
     use crate::base::model::codec;
     use crate::base::model::entry::EntryId;
-    use crate::base::model::ids::{LogIndex, Term};
+    use crate::base::model::ids::Term;
 
     #[test]
     fn golden_bytes() {
@@ -157,6 +162,8 @@ mod tests {
         assert_eq!(response(JoinResponse::WrongMember), "04");
         assert_eq!(message(JoinQuestion::CheckToken("t".to_owned())), "04040174");
         assert_eq!(response(JoinResponse::HasToken(true)), "0701");
+        assert_eq!(message(JoinQuestion::CommitIndex), "0405");
+        assert_eq!(response(JoinResponse::CommitIndex(Some(last.index))), "080109");
         assert_eq!(message(JoinQuestion::FindMembers { cluster }), "040207");
         assert_eq!(
             response(JoinResponse::Members([(member, vec!["h:7".to_owned()])].into())),

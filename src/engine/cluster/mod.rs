@@ -42,9 +42,9 @@
 //! | --- | --- |
 //! | `spinney-core` | ticks, and the events that other threads leave behind ([`driver::threads`]) |
 //! | `spinney-disk` | syncs of the log, one at a time |
-//! | `spinney-pulse` | keepalives, while the driver is busy ([`driver::pulse`]) |
+//! | `spinney-pulse` | keepalives and the watchdog, while the driver is busy ([`driver::pulse`]) |
 //! | `spinney-jobs` | two threads that create log segments and snapshots |
-//! | `spinney-ask` | the questions to one address, for [`discovery`] or [`join::request`] |
+//! | `spinney-ask` | the questions to one address, for [`discovery`], [`join::request`] or [`driver::watchdog`] |
 //! | `spinney-watch` | delivery of events to slow watchers, and the callbacks of subscriptions |
 //! | `spinney-callback` | callbacks of submitted writes |
 //!

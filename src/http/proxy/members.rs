@@ -21,6 +21,8 @@ use super::ProxyConfig;
 use super::headers::Via;
 use super::upstream::{Upstream, UpstreamError};
 use crate::base::model::url::{UrlParts, split_port};
+use crate::http::shedding;
+use crate::http::transport::response::X_SPINNEY_LEFT_BEHIND;
 use crate::tls::member_tls::ProxyTls;
 
 /// Until the member list has been fetched for the first time, the proxy retries at least this often.
@@ -135,8 +137,8 @@ impl Members {
         self.update_now.notify_one();
     }
 
-    /// Sends a request to `member`. A request that loops back to a proxy counts as an error. Logs a message
-    /// if the member has recovered from a failure.
+    /// Sends a request to `member`. It is an error if the request loops back to a proxy, or the member sheds its
+    /// clients. Logs a message if the member has recovered from a failure.
     async fn ask(
         &self,
         member: &Arc<Upstream>,
@@ -149,6 +151,9 @@ impl Members {
                 "the URL leads back to a proxy that has sent the request; check --advertise-client-urls of the members, \
                  and --endpoints",
             ));
+        }
+        if response.headers().contains_key(X_SPINNEY_LEFT_BEHIND) {
+            return Err(UpstreamError::before_sending(shedding::REASON));
         }
         if member.set_failing(false) {
             (self.log)(&format!("{} answers again", member.url()));

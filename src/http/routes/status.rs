@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::http::ETCD_VERSION;
 use crate::http::context::ApiContext;
 use crate::http::route::StatusRoute;
+use crate::http::shedding;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::v2::members::MembersAndLeader;
 use crate::http::v2::stats::ClusterStats;
@@ -119,6 +120,9 @@ pub(super) fn log_failure(store: &Store) -> Option<String> {
 
 /// Tries a linearizable read, and returns the reason if it does not succeed in time.
 pub(super) async fn why_no_linearizable_read(context: &ApiContext) -> Option<String> {
+    if context.store().is_left_behind() {
+        return Some(shedding::REASON.to_owned());
+    }
     // A store without a cluster has no leader to ask.
     let read = context.store().linearizable_read()?;
     // The read waits until this member has stored the committed entries, which can take two syncs.

@@ -16,15 +16,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
 #[cfg(feature = "v3")]
 use super::authority::AuthorityFilter;
 use super::limits::Limits;
 use super::memory::{FORM_EXPANSION, Pool, Reservation, SMALL_BYTES_MAX};
+use super::open_sockets::ClientSocket;
 use super::pieces::{PIECE_BYTES, wake_after_other_tasks};
 use super::request_line::RequestLine;
 use super::write_timeout::WriteTimeout;
@@ -40,34 +39,6 @@ const READ_AHEAD_BYTES: usize = 1024;
 
 /// Bytes that end a request head and make it invalid. They are fed to hyper to make it reject the request.
 const INVALID_HEAD_END: &[u8] = b"\0\r\n\r\n";
-
-/// A TCP stream, with or without TLS.
-pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
-    fn is_tls(&self) -> bool;
-
-    fn socket(&self) -> &TcpStream;
-}
-
-impl Transport for TcpStream {
-    fn is_tls(&self) -> bool {
-        false
-    }
-
-    fn socket(&self) -> &TcpStream {
-        self
-    }
-}
-
-#[cfg(feature = "tls")]
-impl Transport for tokio_rustls::server::TlsStream<TcpStream> {
-    fn is_tls(&self) -> bool {
-        true
-    }
-
-    fn socket(&self) -> &TcpStream {
-        self.get_ref().0
-    }
-}
 
 /// State of a connection, shared by its stream and its requests. One task polls both, so relaxed atomics
 /// suffice.
@@ -175,7 +146,7 @@ impl ConnectionState {
 
 /// Wraps a client's socket, and adjusts the bytes that hyper reads from it and writes to it.
 pub(crate) struct ClientStream {
-    stream: WriteTimeout<Box<dyn Transport>>,
+    stream: WriteTimeout<ClientSocket>,
     state: Arc<ConnectionState>,
     limits: Arc<Limits>,
     head: HeadMemory,
@@ -235,7 +206,7 @@ impl HeadMemory {
 
 impl ClientStream {
     pub(crate) fn new(
-        stream: Box<dyn Transport>,
+        stream: ClientSocket,
         state: Arc<ConnectionState>,
         limits: Arc<Limits>,
         heads: Pool,
@@ -311,7 +282,7 @@ impl ClientStream {
     }
 
     /// Returns the stream, with the write timeout of the current response.
-    fn writer(&mut self) -> Pin<&mut WriteTimeout<Box<dyn Transport>>> {
+    fn writer(&mut self) -> Pin<&mut WriteTimeout<ClientSocket>> {
         let is_urgent = self.state.is_urgent.load(Ordering::Relaxed);
         let urgent_response = if is_urgent { Some(self.state.requests()) } else { None };
         Pin::new(self.stream.share_deadline(urgent_response))
@@ -532,8 +503,7 @@ impl AsyncWrite for ClientStream {
 impl Drop for ClientStream {
     fn drop(&mut self) {
         if self.state.is_aborted.load(Ordering::Relaxed) {
-            // A linger time of 0 resets the connection.
-            let _ = SockRef::from(self.stream.get_ref().socket()).set_linger(Some(Duration::ZERO));
+            self.stream.get_ref().reset();
         }
     }
 }

@@ -26,12 +26,13 @@ use tokio::sync::watch;
 
 use super::busy_poll::{BusyPoll, Load};
 use super::certificate_user::CertificateUser;
-use super::client_stream::{ClientStream, ConnectionState, Transport};
+use super::client_stream::{ClientStream, ConnectionState};
 #[cfg(feature = "v3")]
 use super::http2;
 use super::limits::Limits;
 use super::listener::{AcceptedConnection, Protocol};
 use super::memory::{Pool, Urgent};
+use super::open_sockets::{OpenSockets, Transport};
 use super::pacing::PacedBody;
 use super::response::ApiResponse;
 #[cfg(feature = "tls")]
@@ -61,6 +62,12 @@ pub(crate) trait Handler: Send + Sync + 'static {
     #[cfg(feature = "v3")]
     fn accepts_http2(&self) -> HandlerFuture<'_, bool> {
         Box::pin(async { true })
+    }
+
+    /// Resets the `sockets` whenever their clients should move to another server. Runs until it is cancelled, and
+    /// returns only if that can never happen.
+    fn shed_clients<'a>(&'a self, _sockets: &'a OpenSockets) -> HandlerFuture<'a, ()> {
+        Box::pin(async {})
     }
 
     /// Waits until all threads that were started for requests have dropped their handles to the store.
@@ -101,6 +108,7 @@ pub(crate) struct ServerContext {
     pub(crate) limits: Arc<Limits>,
     /// The pool from which large request heads reserve their memory.
     pub(crate) heads: Pool,
+    pub(crate) sockets: OpenSockets,
     /// Limits the number of HTTP/2 requests in progress, across all connections.
     #[cfg(feature = "v3")]
     pub(crate) streams: Arc<tokio::sync::Semaphore>,
@@ -153,8 +161,9 @@ async fn serve_http(
 ) {
     let state = Arc::<ConnectionState>::default();
     let shutdown = Shutdown(context.stopped.clone());
+    let socket = context.sockets.register(stream);
     let stream =
-        ClientStream::new(stream, Arc::clone(&state), Arc::clone(&context.limits), context.heads.clone());
+        ClientStream::new(socket, Arc::clone(&state), Arc::clone(&context.limits), context.heads.clone());
     #[cfg(feature = "v3")]
     let mut stream = stream;
 

@@ -196,6 +196,13 @@ pub(crate) async fn accept_all(listeners: Vec<BoundListener>, context: ServerCon
     for listener in listeners {
         tasks.spawn(accept(listener, context.stopped.clone(), Arc::clone(&permits), Arc::clone(&workers)));
     }
+
+    // Clients are shed from this thread, because a stalled disk may block any worker.
+    let ServerContext { handler, sockets, mut stopped, .. } = context;
+    tokio::select! {
+        () = handler.shed_clients(&sockets) => {}
+        () = wait_for_stop(&mut stopped) => {}
+    }
     while tasks.join_next().await.is_some() {}
 }
 

@@ -6,7 +6,7 @@
 //! ```text
 //!   listener ─► workers ─► connection ─► tls ─► client_stream ─► hyper ─► Handler
 //!
-//!   sockets   TCP, or unix_socket
+//!   sockets   TCP, or unix_socket; open_sockets
 //!   protocols HTTP/1 in connection, http2, upgrade
 //!   input     request_line, authority, hosts, request_body, certificate_user
 //!   output    response, pieces, pacing, waiting, write_timeout
@@ -38,6 +38,7 @@ pub(super) mod http2;
 pub(super) mod limits;
 pub(super) mod listener;
 pub(super) mod memory;
+pub(super) mod open_sockets;
 pub(super) mod own_thread;
 mod pacing;
 pub(super) mod pieces;

@@ -124,6 +124,11 @@ pub(super) fn refuse(parts: &Parts, reason: &str) -> ApiResponse {
     Encoding::of(&parts.headers).refusal(&Status::new(Code::Unimplemented, reason))
 }
 
+/// Returns an `Unavailable` error with `reason`, after which clients try another member.
+pub(super) fn unavailable(parts: &Parts, reason: &str) -> ApiResponse {
+    Encoding::of(&parts.headers).refusal(&Status::new(Code::Unavailable, reason))
+}
+
 /// Handles a v3 request: looks up the method by its path, and runs the method's handler.
 pub(super) async fn handle(
     context: &Arc<ApiContext>,

@@ -302,9 +302,13 @@ impl Replica {
         if let Some(why) = self.why_refused() {
             return Some(why);
         }
-        let is_behind = self.missing.is_some() || self.why_snapshot_not_stored().is_some();
-        let why = self.space_watch.why_full.as_ref().filter(|_| is_behind)?;
+        let why = self.space_watch.why_full.as_ref().filter(|_| self.lacks_leaders_data())?;
         Some(format!("the log of member {} is full: {why}", self.name_of(self.identity.member)))
+    }
+
+    /// Whether this member has failed to store an entry or a snapshot of its leader.
+    pub(super) fn lacks_leaders_data(&self) -> bool {
+        self.missing.is_some() || self.why_snapshot_not_stored().is_some()
     }
 
     /// Describes a lack of log space, on the leader or on this member, that may explain why a write has timed

@@ -22,6 +22,12 @@ impl Replica {
         why_no_commit.or_else(|| self.why_late(leader))
     }
 
+    /// Whether this member cannot store the leader's entries in time, because its log is full, stalled or failed.
+    pub(crate) fn is_log_faulty(&self) -> bool {
+        let is_full = self.lacks_leaders_data() && self.lacks_space();
+        is_full || self.raft.is_disk_unfit() || self.failure.is_some()
+    }
+
     /// If writes have just timed out although they make progress, says who is too slow.
     fn why_late(&self, leader: MemberId) -> Option<String> {
         if !self.raft.are_writes_late() {

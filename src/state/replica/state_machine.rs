@@ -1,7 +1,7 @@
 //! Replicated state machine: the tree, the applied proposals, and the watchers of this member.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::{Mutex, MutexGuard};
@@ -38,6 +38,7 @@ pub struct StateMachine {
     tree_bytes: AtomicUsize,
     /// Number of nodes that have expired.
     pub(super) expired: AtomicU64,
+    is_applying: AtomicBool,
     /// The watchers that have fallen behind. `None` until [`StateMachine::serve_watchers`] is first called.
     slow_watchers: Mutex<Option<SlowWatchers>>,
 }
@@ -51,6 +52,7 @@ impl StateMachine {
             revisions: Arc::default(),
             edits: Mutex::new(edits),
             expired: AtomicU64::new(0),
+            is_applying: AtomicBool::new(false),
             slow_watchers: Mutex::new(None),
         }
     }
@@ -84,6 +86,11 @@ impl StateMachine {
     /// Approximate size of all nodes in bytes, after the last batch of commands.
     pub(crate) fn tree_bytes(&self) -> usize {
         self.tree_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether committed entries are being applied. That can take long, but never waits for the disk.
+    pub(crate) fn is_applying(&self) -> bool {
+        self.is_applying.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_tree_bytes(&self, bytes: usize) {
@@ -283,7 +290,9 @@ impl AppliedState {
                 member: self.proposer(entry),
             })
         });
+        state.is_applying.store(true, Ordering::Relaxed);
         let applied = applier.apply_all(state, commands, observer);
+        state.is_applying.store(false, Ordering::Relaxed);
         self.applier = Some(applier);
         applied
     }

@@ -73,7 +73,8 @@ pub(super) fn interpret(
         JoinResponse::Refused(_)
         | JoinResponse::Welcome { .. }
         | JoinResponse::Profile(_)
-        | JoinResponse::HasToken(_) => {
+        | JoinResponse::HasToken(_)
+        | JoinResponse::CommitIndex(_) => {
             return Response::Silent;
         }
     }

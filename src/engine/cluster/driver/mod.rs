@@ -15,10 +15,12 @@ pub(super) mod forwarded;
 pub(super) mod publish;
 pub(super) mod pulse;
 pub(super) mod sessions;
+mod shedding;
 #[cfg(feature = "testing")]
 pub(super) mod stepped;
 pub(super) mod sync_primitives;
 pub(super) mod threads;
+pub(super) mod watchdog;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -55,6 +57,7 @@ use events::{DriverEvent, HandleRequest, WakeSignal, Workers};
 use forwarded::ForwardedWrites;
 use publish::Publisher;
 use pulse::Pulse;
+use watchdog::Watchdog;
 
 /// Maximum number of events handled before the log is synced.
 const EVENTS_PER_TURN_MAX: usize = 1024;
@@ -98,6 +101,7 @@ pub(super) struct Driver {
     pub(super) discovery: Discovery,
     pub(super) publisher: Publisher,
     pub(super) pulse: Pulse,
+    pub(super) watchdog: Arc<Watchdog>,
     /// The latch on which the callers of the next batch of writes wait for their results.
     pub(super) next_latch: Arc<NextLatch>,
     /// Whether a sync of the log has ended since the queued writes were last considered.
@@ -215,7 +219,7 @@ impl Driver {
         if self.publisher.publish(&mut self.local, &self.shared, is_tick) {
             let mut keepalives = self.local.replica.raft().keepalives();
             keepalives.retain(|envelope| self.local.sessions.contains_key(&envelope.to));
-            self.pulse.set_keepalives(keepalives);
+            self.pulse.set_keepalives(self.local.replica.raft().role(), keepalives);
         }
         if self.has_ended() {
             self.tick_thread.wake();
@@ -292,6 +296,7 @@ impl Driver {
             self.local.requests.resume();
         }
         self.note_progress();
+        self.watchdog.tick(&self.local.replica);
         self.finish_catching_up();
 
         self.local.endpoint.require_version(self.local.required_version());
@@ -528,6 +533,7 @@ impl Driver {
                 self.handle_space_report(from, space);
             }
         }
+        self.watchdog.observe(&envelope, self.local.replica.raft());
 
         // If the message forwards writes, reserve their space in the tree before Raft appends them.
         let reservations = self.forwarded.admit(self.local.replica.raft(), &mut envelope.message);

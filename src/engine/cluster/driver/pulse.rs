@@ -4,6 +4,10 @@
 //! followers would then replace a healthy leader, or the leader would step down for lack of answers. So the driver
 //! leaves [keepalives](crate::consensus::raft::Raft::keepalives) here, and a thread sends them
 //! whenever the ticks stop.
+//!
+//! A driver that neither ticks nor applies entries is *blocked*, usually in a write to the disk. A blocked leader sends
+//! no keepalives, so that it is replaced as quickly as a dead one. A blocked follower does, because a healthy leader
+//! would otherwise step down whenever its followers' disks pause together.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -12,11 +16,13 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
 
-use crate::consensus::raft::Envelope;
+use super::watchdog::Watchdog;
+use crate::consensus::raft::{Envelope, Role};
 use crate::engine::clock::Clock;
 use crate::engine::cluster::config::TICK;
 use crate::engine::cluster::host::Network;
 use crate::engine::cluster::local::message_codec;
+use crate::state::replica::StateMachine;
 
 /// For how long keepalives are sent at most. A driver that hangs must not keep its leadership.
 const BUSY_TIME_MAX: Duration = Duration::from_secs(5);
@@ -32,10 +38,12 @@ pub(crate) struct PulseSender {
     latest: Arc<Mutex<Keepalives>>,
     closed: Receiver<Infallible>,
     interval: Duration,
+    watchdog: Arc<Watchdog>,
 }
 
 struct Keepalives {
     envelopes: Vec<Envelope>,
+    role: Role,
     last_tick: Instant,
     /// For how much longer they may be sent. Each tick gives back only its own length, so that a driver that is
     /// busy nearly all the time runs out.
@@ -43,16 +51,29 @@ struct Keepalives {
 }
 
 impl Pulse {
-    pub(crate) fn new(interval: Duration) -> (Self, PulseSender) {
-        let none = Keepalives { envelopes: Vec::new(), last_tick: Clock::instant(), budget: BUSY_TIME_MAX };
+    pub(in crate::engine::cluster) fn new(
+        interval: Duration,
+        watchdog: Arc<Watchdog>,
+    ) -> (Self, PulseSender) {
+        let none = Keepalives {
+            envelopes: Vec::new(),
+            role: Role::Follower,
+            last_tick: Clock::instant(),
+            budget: BUSY_TIME_MAX,
+        };
         let latest = Arc::new(Mutex::new(none));
         let (is_open, closed) = bounded(0);
-        (Self { latest: Arc::clone(&latest), _is_open: is_open }, PulseSender { latest, closed, interval })
+        (
+            Self { latest: Arc::clone(&latest), _is_open: is_open },
+            PulseSender { latest, closed, interval, watchdog },
+        )
     }
 
     /// Replaces the messages to send while the driver is busy.
-    pub(super) fn set_keepalives(&self, envelopes: Vec<Envelope>) {
-        self.latest.lock().envelopes = envelopes;
+    pub(super) fn set_keepalives(&self, role: Role, envelopes: Vec<Envelope>) {
+        let mut latest = self.latest.lock();
+        latest.role = role;
+        latest.envelopes = envelopes;
     }
 
     pub(super) fn tick(&self) {
@@ -63,20 +84,30 @@ impl Pulse {
 }
 
 impl PulseSender {
-    pub(super) fn run(&self, network: &dyn Network) {
+    pub(super) fn run(&self, network: &dyn Network, state: &StateMachine) {
         while self.closed.recv_timeout(self.interval) == Err(RecvTimeoutError::Timeout) {
-            self.send_if_busy(network);
+            self.step(network, state.is_applying());
         }
     }
 
-    pub(super) fn send_if_busy(&self, network: &dyn Network) {
+    /// Stands in for the driver if its ticks have stopped. Call this once per interval.
+    pub(super) fn step(&self, network: &dyn Network, is_applying: bool) {
         let mut latest = self.latest.lock();
-        if Clock::since(latest.last_tick) < self.interval || latest.budget < self.interval {
+        if Clock::since(latest.last_tick) < self.interval {
             return;
         }
-        latest.budget -= self.interval;
-        for envelope in &latest.envelopes {
-            message_codec::send(network, envelope, None);
+
+        let is_blocked_leader = !is_applying && latest.role == Role::Leader;
+        if !is_blocked_leader && latest.budget >= self.interval {
+            latest.budget -= self.interval;
+            for envelope in &latest.envelopes {
+                message_codec::send(network, envelope, None);
+            }
+        }
+        drop(latest);
+
+        if !is_applying {
+            self.watchdog.driver_blocked(self.interval);
         }
     }
 }

@@ -56,9 +56,21 @@ impl SteppedMember {
         run_job(job, &self.0.event_queue);
     }
 
-    /// Sends keepalives if the ticks have stopped. Call this once per heartbeat interval.
+    /// Runs the keepalive thread of a member that is busy applying entries. Call this once per heartbeat interval.
     pub fn pulse(&self) {
-        self.0.pulse.send_if_busy(&*self.0.network);
+        self.0.pulse.step(&*self.0.network, true);
+    }
+
+    /// Like [`Self::pulse`], for a member whose driver is blocked in a write. That member polls its peers in tasks of
+    /// its host.
+    pub fn pulse_while_blocked(&self) {
+        self.0.pulse.step(&*self.0.network, false);
+    }
+
+    /// Whether the member sheds its clients.
+    #[must_use]
+    pub fn is_left_behind(&self) -> bool {
+        self.driver(|driver| driver.local.status.is_left_behind())
     }
 
     /// Looks at the replica.

@@ -124,8 +124,9 @@ pub(crate) fn start_threads(member: StartedMember) -> io::Result<Vec<JoinHandle<
         let queue = Arc::clone(&event_queue);
         threads.push(spawn("spinney-jobs", move || jobs.iter().for_each(|job| run_job(job, &queue)))?);
     }
-    threads.push(spawn("spinney-watch", move || state.run_catch_up())?);
-    threads.push(spawn("spinney-pulse", move || pulse.run(&*network))?);
+    let watched = Arc::clone(&state);
+    threads.push(spawn("spinney-watch", move || watched.run_catch_up())?);
+    threads.push(spawn("spinney-pulse", move || pulse.run(&*network, &state))?);
     threads.push(spawn("spinney-core", move || run_ticks(&event_queue, &wake))?);
     Ok(threads)
 }

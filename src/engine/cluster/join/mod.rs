@@ -160,6 +160,11 @@ impl JoinState {
             JoinQuestion::CheckToken(token) => {
                 request.respond(codec::encode(&JoinResponse::HasToken(token == local.standing.token)));
             }
+            JoinQuestion::CommitIndex => {
+                let raft = local.replica.raft();
+                let committed = if raft.has_fit_leader() { Some(raft.committed()) } else { None };
+                request.respond(codec::encode(&JoinResponse::CommitIndex(committed)));
+            }
             JoinQuestion::CheckInitialMember { cluster, from, to } => {
                 request.respond(codec::encode(&discovery.answer_older_start(local, from, (cluster, to))));
             }

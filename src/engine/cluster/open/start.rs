@@ -19,7 +19,7 @@ use crate::consensus::wal::WalConfig;
 use crate::engine::clock::Clock;
 use crate::engine::cluster::ClusterEngine;
 use crate::engine::cluster::asker::Asker;
-use crate::engine::cluster::config::{ClusterConfig, without_scheme};
+use crate::engine::cluster::config::{ClusterConfig, TICK, without_scheme};
 use crate::engine::cluster::discovery::{Discovery, Prober};
 use crate::engine::cluster::driver::Driver;
 use crate::engine::cluster::driver::events::{WakeSignal, Workers};
@@ -27,6 +27,7 @@ use crate::engine::cluster::driver::forwarded::ForwardedWrites;
 use crate::engine::cluster::driver::publish::Publisher;
 use crate::engine::cluster::driver::pulse::Pulse;
 use crate::engine::cluster::driver::threads::{EventQueue, RunMember, StartedMember};
+use crate::engine::cluster::driver::watchdog::Watchdog;
 use crate::engine::cluster::host::{Host, Listener};
 use crate::engine::cluster::join::request::Applicant;
 use crate::engine::cluster::join::{Demotion, JoinState, Rejoin, is_demoted};
@@ -135,17 +136,20 @@ pub(super) fn start(
     let notified = Arc::clone(&event_queue);
     let address = listener.addresses()[0];
     let on_events = Box::new(move || notified.run_pending());
-    let (endpoint, peer_events) = listener.start(local, asker.secret, asker.config, on_events)?;
+    let (endpoint, peer_events) =
+        listener.start(local, asker.secret.clone(), asker.config.clone(), on_events)?;
 
     let (sync_sender, syncs) = unbounded();
     let (job_sender, jobs) = unbounded();
-    let (pulse, pulse_sender) = Pulse::new(cluster.heartbeat);
     let (is_running, ended) = bounded(0);
 
     let mut status = initial_status(&replica, cluster.stays_learner);
     status.is_checking_peers = standing.phases.is_starting();
     let status = Arc::new(SharedStatus::new(status));
     status.set_applied(replica.applied());
+    let stall_timeout = TICK * cluster.raft().stall_ticks;
+    let watchdog = Watchdog::new(stall_timeout, identity.cluster, asker, Arc::clone(&status));
+    let (pulse, pulse_sender) = Pulse::new(cluster.heartbeat, Arc::clone(&watchdog));
 
     // Assemble the state of the member's event loop (the driver).
     let peer_addresses = addresses.peer_addresses.clone();
@@ -172,6 +176,7 @@ pub(super) fn start(
         discovery,
         publisher: Publisher::default(),
         pulse,
+        watchdog,
         next_latch: Arc::clone(&next_latch),
         snapshot_waiters: Vec::new(),
         has_sync_ended: false,

@@ -428,6 +428,8 @@ pub(crate) struct SharedStatus {
     snapshot: AtomicU64,
     snapshot_term: AtomicU64,
     is_taking_snapshot: AtomicBool,
+    is_left_behind: AtomicBool,
+    times_left_behind: AtomicU64,
     /// The cluster-wide time with which leaders stamp entries, minus this member's clock, in milliseconds. A
     /// negative offset wraps around.
     log_time_offset: AtomicU64,
@@ -447,6 +449,8 @@ impl SharedStatus {
             snapshot: AtomicU64::new(0),
             snapshot_term: AtomicU64::new(0),
             is_taking_snapshot: AtomicBool::new(false),
+            is_left_behind: AtomicBool::new(false),
+            times_left_behind: AtomicU64::new(0),
             log_time_offset: AtomicU64::new(0),
         }
     }
@@ -503,6 +507,24 @@ impl SharedStatus {
     /// clients. The list is empty if there are no new ones.
     pub(super) fn take_offered_client_urls(&self) -> Vec<String> {
         std::mem::take(&mut self.cluster.lock().offered_client_urls)
+    }
+
+    pub(super) fn set_left_behind(&self, is_left_behind: bool) {
+        // The flag comes first: a client whose connection is reset must not be served when it reconnects.
+        let was_left_behind = self.is_left_behind.swap(is_left_behind, Ordering::SeqCst);
+        if is_left_behind && !was_left_behind {
+            self.times_left_behind.fetch_add(1, Ordering::SeqCst);
+        }
+    }
+
+    /// Whether this member's disk keeps it from following a healthy cluster, so that it sheds its clients.
+    pub(crate) fn is_left_behind(&self) -> bool {
+        self.is_left_behind.load(Ordering::SeqCst)
+    }
+
+    /// Returns how often this member has begun to shed its clients.
+    pub(crate) fn times_left_behind(&self) -> u64 {
+        self.times_left_behind.load(Ordering::SeqCst)
     }
 
     pub(super) fn note_progress(&self) {

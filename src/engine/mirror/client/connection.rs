@@ -281,7 +281,7 @@ fn refusal(status: u16, attempt: &Attempt, credentials: &Credentials) -> Connect
             "it cannot upgrade the connection: connect to a member, or to a proxy that passes upgrades and has no `--readonly`",
         ),
         (502 | 503, _) => ConnectError::Transient(format!(
-            "it answers with status {status}: it is overloaded, or a proxy that reaches no member"
+            "it answers with status {status}: it is overloaded, or a proxy that reaches no member, or its disk is failing"
         )),
         (408 | 429 | 500.., _) => ConnectError::Transient(format!("it answers with status {status}")),
         _ => ConnectError::Permanent(format!(

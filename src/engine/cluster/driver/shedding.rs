@@ -1,0 +1,194 @@
+//! Decides when a member sheds its clients, so that they move to other members.
+//!
+//! A member whose disk is full or stalls stops applying entries. Its watches go silent, and its writes and lease
+//! renewals time out. Clients do not leave a server that keeps their connections open, so the member has to send
+//! them away. It does so only if it is *left behind*, which means that a fit leader commits without it. Otherwise no
+//! other member would serve them better.
+//!
+//! This file reads no clock and does no I/O. [`watchdog`](super::watchdog) supplies the inputs.
+
+use std::time::Duration;
+
+use crate::base::model::ids::LogIndex;
+use crate::engine::cluster::config::TICK;
+
+/// A shorter lag does not count, because disks that have stalled together recover moments apart.
+const LAG_MIN: Duration = Duration::from_secs(1);
+
+/// A leader counts as gone after the stall timeout plus this margin, which leaves time for an election.
+const ELECTION_MARGIN: Duration = Duration::from_millis(1500);
+
+/// What a member has just learned about the leader.
+#[derive(Clone, Copy)]
+pub(super) struct LeaderReport {
+    pub(super) committed: LogIndex,
+    /// Whether the leader's disk works, and the leader can commit.
+    pub(super) is_fit: bool,
+}
+
+/// Whether a member is left behind, and the timers that decide it.
+#[derive(Default)]
+pub(super) struct SheddingRule {
+    stall_timeout: Duration,
+    is_left_behind: bool,
+
+    /// The highest commit index that a leader has reported.
+    committed: LogIndex,
+    is_leader_fit: bool,
+    /// Time since the last report. Raft cannot tell that a leader is gone: a voter with a stalled disk never
+    /// campaigns, and so never forgets its leader.
+    leader_silence: Duration,
+
+    applied: LogIndex,
+    /// An earlier value of `committed`. In a busy cluster, even a healthy follower may never reach the newest value.
+    target: LogIndex,
+    /// Time for which `applied` has been below `target`.
+    lag: Duration,
+
+    is_log_faulty: bool,
+    /// Time for which the driver has been blocked. Each tick takes off only its own length, so that a series of slow
+    /// writes adds up.
+    blocked: Duration,
+}
+
+impl SheddingRule {
+    pub(super) fn new(stall_timeout: Duration) -> Self {
+        Self { stall_timeout, ..Self::default() }
+    }
+
+    pub(super) fn is_left_behind(&self) -> bool {
+        self.is_left_behind
+    }
+
+    /// Whether the driver has been blocked for so long that reports about the leader must come from elsewhere.
+    pub(super) fn needs_polling(&self) -> bool {
+        self.blocked >= LAG_MIN
+    }
+
+    pub(super) fn hear_leader(&mut self, report: LeaderReport) {
+        self.committed = self.committed.max(report.committed);
+        self.is_leader_fit = report.is_fit;
+        self.leader_silence = Duration::ZERO;
+    }
+
+    /// Advances by one tick of a running driver. `is_log_faulty` says whether the log is full, stalled or failed.
+    pub(super) fn tick(&mut self, applied: LogIndex, is_log_faulty: bool) {
+        self.applied = applied;
+        self.is_log_faulty = is_log_faulty;
+        self.blocked = self.blocked.saturating_sub(TICK);
+        self.advance(TICK);
+    }
+
+    /// Advances by the time that has `elapsed` while the driver was blocked.
+    pub(super) fn driver_blocked(&mut self, elapsed: Duration) {
+        self.blocked = (self.blocked + elapsed).min(self.stall_timeout + LAG_MIN);
+        self.advance(elapsed);
+    }
+
+    fn advance(&mut self, elapsed: Duration) {
+        let is_disk_faulty = self.is_log_faulty || self.blocked >= self.stall_timeout;
+        let is_behind = self.applied < self.target;
+        self.lag = if is_behind { self.lag + elapsed } else { Duration::ZERO };
+        if is_disk_faulty || !is_behind {
+            self.target = self.committed;
+        }
+
+        let is_leader_healthier = is_disk_faulty && self.is_leader_fit;
+        self.is_left_behind = if self.is_left_behind {
+            let is_leader_gone = self.leader_silence > self.stall_timeout + ELECTION_MARGIN;
+            !is_leader_gone && (is_behind || is_leader_healthier)
+        } else {
+            is_leader_healthier && self.lag > LAG_MIN && self.leader_silence <= LAG_MIN
+        };
+        self.leader_silence += elapsed;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STALL_TIMEOUT: Duration = Duration::from_millis(3500);
+    const FAULTY: bool = true;
+    const WORKING: bool = false;
+
+    fn leader(committed: u64, is_fit: bool) -> Option<LeaderReport> {
+        Some(LeaderReport { committed: LogIndex::new(committed), is_fit })
+    }
+
+    /// Runs `ticks` equal ticks, and returns whether the member is left behind then.
+    fn run(
+        rule: &mut SheddingRule,
+        ticks: u32,
+        leader: Option<LeaderReport>,
+        applied: u64,
+        log: bool,
+    ) -> bool {
+        for _ in 0..ticks {
+            if let Some(report) = leader {
+                rule.hear_leader(report);
+            }
+            rule.tick(LogIndex::new(applied), log);
+        }
+        rule.is_left_behind()
+    }
+
+    /// Returns a member that has applied 5 of 9 entries.
+    fn left_behind() -> SheddingRule {
+        let mut rule = SheddingRule::new(STALL_TIMEOUT);
+        assert!(!run(&mut rule, 100, leader(9, true), 5, FAULTY), "its disk may recover a moment later");
+        assert!(run(&mut rule, 2, leader(9, true), 5, FAULTY));
+        rule
+    }
+
+    #[test]
+    fn shedding_needs_a_faulty_disk_a_lag_and_a_fit_leader() {
+        let sheds = |leader, log| run(&mut SheddingRule::new(STALL_TIMEOUT), 2000, leader, 5, log);
+        assert!(sheds(leader(9, true), FAULTY));
+        assert!(!sheds(leader(9, true), WORKING), "a slow link, or a snapshot transfer");
+        assert!(!sheds(leader(5, true), FAULTY), "its data is current");
+        assert!(!sheds(leader(9, false), FAULTY), "all disks stall");
+        assert!(!sheds(None, FAULTY));
+    }
+
+    #[test]
+    fn shedding_does_not_begin_after_the_leader_has_gone() {
+        let mut rule = SheddingRule::new(STALL_TIMEOUT);
+        run(&mut rule, 1, leader(9, true), 5, WORKING);
+        run(&mut rule, 200, None, 5, WORKING);
+        assert!(!run(&mut rule, 1, None, 5, FAULTY));
+    }
+
+    #[test]
+    fn shedding_lasts_until_the_entries_of_the_outage_are_applied() {
+        let mut rule = left_behind();
+        assert!(run(&mut rule, 1000, leader(50, true), 5, FAULTY));
+        assert!(run(&mut rule, 1000, leader(60, true), 49, WORKING));
+        assert!(!run(&mut rule, 1, leader(70, true), 50, WORKING));
+    }
+
+    #[test]
+    fn shedding_outlasts_an_election_but_not_the_majority() {
+        let mut rule = left_behind();
+        assert!(run(&mut rule, 490, None, 5, FAULTY));
+        assert!(!run(&mut rule, 20, None, 5, FAULTY));
+        assert!(run(&mut rule, 1, leader(10, true), 5, FAULTY));
+    }
+
+    #[test]
+    fn a_member_with_current_data_serves_once_the_leader_is_no_healthier() {
+        let mut rule = left_behind();
+        assert!(run(&mut rule, 1000, leader(9, true), 9, FAULTY));
+        assert!(!run(&mut rule, 1, leader(9, false), 9, FAULTY));
+    }
+
+    #[test]
+    fn slow_writes_add_up_to_a_stall() {
+        let mut rule = SheddingRule::new(STALL_TIMEOUT);
+        for write in 1..10 {
+            rule.driver_blocked(Duration::from_secs(1));
+            assert_eq!(run(&mut rule, 1, leader(9, true), 5, WORKING), write > 3, "{write}");
+        }
+        assert!(!run(&mut rule, 100, leader(9, true), 9, WORKING));
+    }
+}
