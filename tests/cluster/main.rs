@@ -14,6 +14,7 @@ mod health;
 mod joining;
 mod limits;
 mod locks;
+mod log_time;
 mod members;
 mod membership;
 mod net;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::members::Members;
-use crate::support::{directory, retry_while_locked, wait_until, with_small_sizes};
+use crate::support::{backup_of, directory, retry_while_locked, wait_until, with_small_sizes};
 use spinney::internals::entry::{EntryId, HardState, LogAppend, LogPosition};
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, WalConfig};
 use spinney::internals::{open_on, recover_cluster_on};
@@ -332,4 +332,25 @@ fn the_directory_of_any_member_can_be_read_up_to_its_commit_index() {
         assert!(store.set("/n/3", "3").is_err());
         assert_eq!(retry_while_locked(|| Store::verify(trio.path(n))).unwrap().index, index);
     }
+}
+
+/// The first member of a grown cluster knows no peer, so only the others can find its restore.
+#[test]
+#[ignore = "long"]
+fn a_restored_first_member_stays_out_of_its_running_cluster() {
+    let mut members = Members::prepare(3, |builder| builder);
+    members.start_all();
+    members.store(0).set("/n/old", "1").unwrap();
+    let backup = backup_of(members.store(0));
+    members.stores[0] = None;
+    wait_until("the others write", || members.store(1).set("/n/new", "2").is_ok());
+
+    // The others may happen to dial in the very first moment.
+    for _ in 0..3 {
+        let restored = directory();
+        Store::restore(&backup[..], restored.path()).unwrap();
+        let opened = retry_while_locked(|| without_peers(&members, 0).dir(restored.path()).open());
+        assert!(matches!(opened, Err(Error::Stopped { .. })), "{opened:?}");
+    }
+    wait_until("the others still write", || members.store(2).set("/n/last", "3").is_ok());
 }

@@ -3,13 +3,18 @@
 
 mod full_disks;
 mod logs;
+#[cfg(all(feature = "v3", feature = "connect"))]
+mod shedding;
 mod trio;
 
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use crate::start_cluster;
 use crate::support::slow_disk::Syncs;
-use crate::support::{make_leader, wait_until};
+use crate::support::{make_leader, now, wait_until};
 use spinney::{Error, Pending};
 use trio::{ELECTION, Trio, for_three_elections};
 
@@ -131,21 +136,63 @@ fn a_follower_with_a_stalled_disk_causes_no_election() {
     assert_eq!([trio.leader_at(leader), trio.leader_at(follower)], [before; 2]);
 }
 
-/// A blocked write to the log holds up the event loop, as a long entry does.
+/// Longer than an election timeout, and shorter than keepalives last.
+const BUSY_TIME: Duration = Duration::from_millis(2_500);
+
 #[test]
 #[ignore = "long"]
-fn busy_members_keep_their_leader() {
+fn followers_with_blocked_writes_keep_their_leader() {
     let trio = Trio::with(|builder| builder.request_timeout(Duration::from_secs(60)));
     let leader = trio.leader();
     let before = trio.leader_at(leader);
-    for busy in [vec![leader], vec![(leader + 1) % 3, (leader + 2) % 3]] {
-        busy.iter().for_each(|member| trio.disks[*member].set(Syncs::BlockedWithWrites));
-        std::thread::scope(|scope| {
-            scope.spawn(|| trio.stores[leader].set("/a", "1").unwrap());
-            std::thread::sleep(ELECTION.1 + ELECTION.0 / 2);
-            busy.iter().for_each(|member| trio.disks[*member].set(Syncs::Normal));
-        });
-        assert!(busy.iter().all(|member| trio.disks[*member].has_blocked_write()));
-        assert_eq!([0, 1, 2].map(|n| trio.leader_at(n)), [before; 3]);
+    let disks = [1, 2].map(|n| &trio.disks[(leader + n) % 3]);
+    disks.iter().for_each(|disk| disk.set(Syncs::BlockedWithWrites));
+    std::thread::scope(|scope| {
+        scope.spawn(|| trio.stores[leader].set("/a", "1").unwrap());
+        std::thread::sleep(BUSY_TIME);
+        disks.iter().for_each(|disk| disk.set(Syncs::Normal));
+    });
+    assert!(disks.iter().all(|disk| disk.has_blocked_write()));
+    assert_eq!([0, 1, 2].map(|n| trio.leader_at(n)), [before; 3]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_leader_stays_while_it_applies_a_long_entry() {
+    /// Watchers are woken while the entry is applied, so this makes it equally long on every machine.
+    struct SlowWaker;
+    impl Wake for SlowWaker {
+        fn wake(self: Arc<Self>) {
+            std::thread::sleep(BUSY_TIME);
+        }
     }
+
+    let trio = Trio::with(|builder| builder.request_timeout(Duration::from_secs(60)));
+    let leader = trio.leader();
+    let before = trio.leader_at(leader);
+    let watch = trio.stores[leader].watch("/a").start().unwrap();
+    let mut event = pin!(watch.recv_async());
+    let waker = Waker::from(Arc::new(SlowWaker));
+    assert!(event.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+
+    let began = now();
+    trio.stores[leader].set("/a", "1").unwrap();
+    assert!(began.elapsed() >= BUSY_TIME);
+    assert_eq!([0, 1, 2].map(|n| trio.leader_at(n)), [before; 3]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_leader_with_blocked_writes_sends_no_keepalives() {
+    let trio = Trio::new();
+    let leader = trio.leader();
+    let follower = (leader + 1) % 3;
+    let before = trio.leader_at(leader);
+    trio.disks[leader].set(Syncs::BlockedWithWrites);
+    let _write = trio.stores[follower].put("/a").value("1").submit();
+    wait_until("the leader is blocked", || trio.disks[leader].has_blocked_write());
+
+    let began = now();
+    wait_until("the leader is missed", || trio.leader_at(follower) != before);
+    assert!(began.elapsed() < Duration::from_secs(5) + ELECTION.0 / 2, "keepalives last for 5 s");
 }

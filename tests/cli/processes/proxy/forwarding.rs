@@ -101,6 +101,24 @@ fn headers_that_connection_names_end_at_the_proxy() {
     assert_eq!((head.header("X-Hop"), head.header("X-End")), (None, Some("2")));
 }
 
+#[test]
+fn a_write_moves_on_from_a_member_that_sheds_its_clients() {
+    let members = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let addresses = members.each_ref().map(|member| member.local_addr().unwrap());
+    let proxy = Proxy::start(&addresses, &["--proxy-refresh-interval", "0"]);
+    let mut client = Client::new(proxy.address).unwrap();
+    client.send("DELETE", "/v2/keys/a", &[], None).unwrap();
+
+    for (member, head) in
+        members.iter().zip(["503 Service Unavailable\r\nX-Spinney-Left-Behind: true", "200 OK"])
+    {
+        let (mut stream, lines) = accept(member);
+        assert_eq!(lines[0], "DELETE /v2/keys/a HTTP/1.1");
+        write!(stream, "HTTP/1.1 {head}\r\nContent-Length: 0\r\n\r\n").unwrap();
+    }
+    assert_eq!(client.head().unwrap().status, 200);
+}
+
 /// Otherwise, a flood of wrong passwords would suspend all members.
 #[test]
 #[ignore = "long"]
