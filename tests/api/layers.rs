@@ -19,7 +19,7 @@ const LAYERS: &[&[&str]] = &[
     &["state::revisions"],
     &["state::tree", "state::watch", "consensus::raft", "consensus::wal", "consensus::net"],
     &["tls", "state::wheel", "base::node"],
-    &["base::options", "base::problem"],
+    &["base::diagnostics", "base::options", "base::problem"],
     &["base::model", "base::os"],
     &["base::collections"],
 ];

@@ -23,7 +23,8 @@ impl Events {
 
 impl Subscriber for Events {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        ["spinney::health", "spinney::settings", "spinney::store"].contains(&metadata.target())
+        ["spinney::cluster", "spinney::health", "spinney::settings", "spinney::store"]
+            .contains(&metadata.target())
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
@@ -185,9 +186,13 @@ fn a_job_that_keeps_failing_is_reported_once() {
 
 #[cfg(all(feature = "testing", feature = "connect", feature = "http"))]
 mod cluster {
+    use std::time::Duration;
+
+    use spinney::Builder;
     use spinney::testing::Cluster;
 
     use super::*;
+    use crate::support::{becomes_true, make_leader, with_small_sizes};
 
     #[test]
     fn a_rolling_restart_gives_no_false_warning() {
@@ -208,6 +213,76 @@ mod cluster {
         let mut warnings = events.with("WARN");
         warnings.retain(|warning| !from_overload.iter().any(|text| warning.contains(text)));
         assert_eq!(warnings, [""; 0]);
+    }
+
+    /// Waits for a debug event of `member` that contains `text`.
+    fn wait_for_event(events: &Events, cluster: &Cluster, member: usize, text: &str) {
+        let field = format!("member={:?} term=", cluster.store(member).name());
+        let is_found = becomes_true(|| {
+            events.with(text).iter().any(|event| event.starts_with("DEBUG") && event.contains(&field))
+        });
+        assert!(is_found, "no {text:?} with {field}: {:#?}", events.with("DEBUG"));
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn the_events_explain_an_election_and_a_truncation() {
+        let Some(events) = subscribe_alone() else { return };
+        let steady =
+            |builder: Builder| builder.election_timeout(Duration::from_secs(2), Duration::from_secs(3));
+        let cluster = Cluster::start_with(3, steady).unwrap();
+        make_leader(&cluster.store(0));
+        cluster.store(0).set("/a", "1").unwrap();
+        for member in 1..3 {
+            cluster.store(member).get_latest("/a").unwrap();
+        }
+        events.0.lock().unwrap().clear();
+
+        cluster.isolate(&[0]);
+        let _lost = cluster.store(0).put("/hidden-key").value("hidden-value").submit();
+        wait_for_event(&events, &cluster, 0, "stepped down: no quorum responded");
+        wait_for_event(&events, &cluster, 0, "truncated the uncommitted entries");
+
+        wait_until("another member leads", || cluster.leader().is_some_and(|leader| leader != 0));
+        let leader = cluster.leader().unwrap();
+        let voter = 3 - leader;
+        assert!(!events.with("was silent for an election timeout").is_empty());
+        for text in ["granted its pre-vote", "requesting votes;", "granted its vote", "became the leader"] {
+            wait_for_event(&events, &cluster, leader, text);
+        }
+        for text in ["granted a pre-vote to", "granted a vote to", "following the leader"] {
+            wait_for_event(&events, &cluster, voter, text);
+        }
+
+        make_leader(&cluster.store(voter));
+        wait_for_event(&events, &cluster, leader, "transferring the leadership to");
+        wait_for_event(&events, &cluster, leader, "is in term");
+        assert_eq!(events.with("hidden"), [""; 0]);
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn snapshots_memberships_connections_and_slow_fsyncs_have_events_but_writes_have_none() {
+        let Some(events) = subscribe_alone() else { return };
+        let cluster = Cluster::start_with(1, with_small_sizes).unwrap();
+        for _ in 0..200 {
+            cluster.store(0).set("/a", [0; 2000]).unwrap();
+        }
+        wait_for_event(&events, &cluster, 0, "wrote a snapshot");
+        assert!(events.with("DEBUG").len() - events.with(" ms ").len() < 30);
+
+        let learner = cluster.add_learner().unwrap();
+        let name = cluster.store(learner).name().to_owned();
+        wait_for_event(&events, &cluster, 0, &format!("learners [{name}]"));
+        wait_for_event(&events, &cluster, 0, &format!("connected to {name}"));
+        wait_for_event(&events, &cluster, 0, "sending a snapshot");
+        wait_for_event(&events, &cluster, learner, "installed a snapshot");
+        cluster.kill(learner);
+        wait_for_event(&events, &cluster, 0, &format!("disconnected from {name}"));
+
+        cluster.slow_disk(0, Duration::from_millis(150));
+        cluster.store(0).set("/a", "slow").unwrap();
+        wait_for_event(&events, &cluster, 0, "an fsync of the log took");
     }
 
     #[test]

@@ -214,6 +214,15 @@ pub(crate) struct Serve {
     /// the data directory is discarded when the server stops
     #[arg(long, env = "ETCD_LEAVE_ON_STOP", value_parser = values::switch, help_heading = "Cluster")]
     pub(crate) leave_on_stop: bool,
+    /// info, or debug to also log elections, snapshots, membership changes, peer connections and slow fsyncs
+    #[arg(
+        long,
+        env = "ETCD_LOG_LEVEL",
+        value_name = "LEVEL",
+        default_value = "info",
+        help_heading = "Cluster"
+    )]
+    pub(crate) log_level: String,
     /// File with a secret of at least 16 bytes, the same on all members. Members without it are rejected
     #[arg(
         long,

@@ -8,7 +8,7 @@
 //! | bind the sockets for clients | `listen.rs`, `descriptors.rs` |
 //! | open the store | `force_new_cluster.rs`, `own_address.rs` |
 //! | wait until clients can be served | `ready.rs`, `wait_log.rs`, `v3.rs` |
-//! | serve, and report to the log and to systemd | `problem_log.rs`, `service_manager.rs` |
+//! | serve, and report to the log and to systemd | `problem_log.rs`, `log_level.rs`, `service_manager.rs` |
 //!
 //! A server uses two kinds of addresses: *client URLs* for the HTTP API, and *peer URLs* for the other
 //! members of its cluster. `etcd_flags.rs` and `config_file.rs` let the parser of the command line accept an
@@ -41,6 +41,7 @@ mod descriptors;
 pub(super) mod etcd_flags;
 mod force_new_cluster;
 mod listen;
+mod log_level;
 mod own_address;
 mod peers;
 mod problem_log;
@@ -101,6 +102,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
     for note in notes {
         log(&format!("note: {note}"));
     }
+    log_level::apply(&serve.log_level);
     let config = ServeConfig::from_flags(serve).map_err(CommandFailure::plain)?;
     for warning in &config.warnings {
         log(&format!("warning: {warning}"));

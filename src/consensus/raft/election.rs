@@ -13,6 +13,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::events::{Ballot, CampaignCause, RaftEvent, VoteRefusal};
 use super::quorum::{VoteResult, is_quorum, tally};
 use super::{Lease, LogSpace, Message, Output, Raft, RaftConfig, RoleState};
 use crate::base::collections::SmallMap;
@@ -218,9 +219,11 @@ impl Raft {
             // Ask again, in case a message was lost.
             return self.request_votes(outputs);
         }
-        if std::mem::take(&mut self.election.has_heard_stuck_leader) && self.leader.is_some() {
+        if std::mem::take(&mut self.election.has_heard_stuck_leader)
+            && let Some(leader) = self.leader
+        {
             if self.seeks_better_leader() && self.is_promotable() {
-                self.request_pre_votes(outputs);
+                self.request_pre_votes(CampaignCause::LeaderStuck(leader), outputs);
             }
             return;
         }
@@ -228,9 +231,14 @@ impl Raft {
         let campaigns = self.is_promotable() && !self.defers_campaign();
         self.probe_removal(campaigns, outputs);
         if campaigns {
+            let cause = match self.leader {
+                Some(leader) if self.election.is_disconnected => CampaignCause::LeaderDisconnected(leader),
+                Some(leader) => CampaignCause::LeaderSilent(leader),
+                None => CampaignCause::NoLeader,
+            };
             self.become_follower(self.hard_state.term, None);
             self.state = RoleState::PreCandidate;
-            self.request_pre_votes(outputs);
+            self.request_pre_votes(cause, outputs);
         } else if !self.counts_as_voter() {
             self.become_follower(self.hard_state.term, None);
         }
@@ -339,7 +347,8 @@ impl Raft {
     }
 
     /// Asks the other voters whether they would vote for this member in the next term.
-    fn request_pre_votes(&mut self, outputs: &mut Vec<Output>) {
+    fn request_pre_votes(&mut self, cause: CampaignCause, outputs: &mut Vec<Output>) {
+        self.record(RaftEvent::PreVoteStarted(cause));
         self.election.pre_votes = Votes::from([(self.id, true)]);
         let term = self.hard_state.term.next();
         let last = self.log.last();
@@ -377,10 +386,23 @@ impl Raft {
             return;
         }
 
-        let granted = term > self.hard_state.term
-            && self.accepts_log(last)
-            && !self.has_active_leader()
-            && !self.is_waiting_for_disk();
+        let decision = if term <= self.hard_state.term {
+            Err(VoteRefusal::StaleTerm)
+        } else if !self.accepts_log(last) {
+            Err(VoteRefusal::StaleLog)
+        } else if self.has_active_leader() {
+            Err(VoteRefusal::ActiveLeader)
+        } else if self.is_waiting_for_disk() {
+            Err(VoteRefusal::WaitingForDisk)
+        } else {
+            Ok(())
+        };
+        let is_removal_probe = term == Term::default();
+        if !is_removal_probe {
+            self.record(RaftEvent::VoteDecided { ballot: Ballot::PreVote, candidate: from, decision });
+        }
+
+        let granted = decision.is_ok();
         if granted {
             // Postpone this member's own campaign, because two simultaneous candidates would delay each
             // other.
@@ -401,6 +423,7 @@ impl Raft {
     ) {
         if !self.election.pre_votes.is_empty() && term == self.hard_state.term.next() {
             self.election.pre_votes.insert(from, granted);
+            self.record(RaftEvent::VoteReceived { ballot: Ballot::PreVote, voter: from, granted });
             self.decide_pre_vote(outputs);
         } else if let RoleState::Candidate(candidacy) = &mut self.state
             && term == self.hard_state.term
@@ -441,6 +464,7 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) {
         self.become_follower(self.hard_state.term.next(), None);
+        self.record(RaftEvent::ElectionStarted { last: self.log.last(), is_transfer });
         self.hard_state.vote = Some(self.id);
         let write = self.persist(Default::default(), outputs);
         self.state = RoleState::Candidate(Candidacy {
@@ -484,7 +508,17 @@ impl Raft {
         // newer membership.
         let is_free = vote == Some(from) || (vote.is_none() && self.leader.is_none());
         let is_bound = self.has_active_leader() && !is_transfer;
-        if !is_free || is_bound || !self.accepts_log(last) {
+        let decision = if !is_free {
+            Err(VoteRefusal::AlreadyDecided)
+        } else if is_bound {
+            Err(VoteRefusal::ActiveLeader)
+        } else if !self.accepts_log(last) {
+            Err(VoteRefusal::StaleLog)
+        } else {
+            Ok(())
+        };
+        self.record(RaftEvent::VoteDecided { ballot: Ballot::Vote, candidate: from, decision });
+        if decision.is_err() {
             return self.message_sender().send(from, Message::VoteAnswer { boot, granted: false }, outputs);
         }
 
@@ -516,6 +550,7 @@ impl Raft {
             && boot == self.hard_state.boot
         {
             votes.insert(from, granted);
+            self.record(RaftEvent::VoteReceived { ballot: Ballot::Vote, voter: from, granted });
             self.decide_vote(now, outputs);
         }
     }

@@ -123,8 +123,7 @@ impl Raft {
                 outputs.push(Output::Fault { member: leader, what });
                 return false;
             }
-            self.log.truncate(from);
-            self.memberships.truncate(from);
+            self.truncate(from);
         }
 
         for entry in &entries {

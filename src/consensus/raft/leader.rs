@@ -1,5 +1,6 @@
 //! The leader's state: becoming leader, appending entries, ticks, and stepping down.
 
+use super::events::StepDownReason;
 use super::log::size_in_bytes;
 use super::progress::Progress;
 use super::proposals::AcceptedProposals;
@@ -131,14 +132,17 @@ impl Raft {
         }
 
         self.tick_stuck();
-        if !self.has_active_quorum() || self.is_replacement_overdue() {
-            return self.step_down_and_truncate(outputs);
+        if !self.has_active_quorum() {
+            return self.step_down_and_truncate(StepDownReason::NoQuorum, outputs);
+        }
+        if self.is_replacement_overdue() {
+            return self.step_down_and_truncate(StepDownReason::Unfit, outputs);
         }
         if self.can_unblock_log() {
             if !self.has_committed_in_term() {
                 self.election.blocked_at = Some(self.committed);
             }
-            return self.step_down_and_truncate(outputs);
+            return self.step_down_and_truncate(StepDownReason::FollowersFull, outputs);
         }
 
         self.tick_transfer(outputs);
@@ -176,20 +180,20 @@ impl Raft {
     /// never leads in this term again. If a follower has the entries after all, the next leader commits or
     /// overwrites them. Entries of earlier terms stay, because an earlier leader may have committed them with
     /// the copy here.
-    fn step_down_and_truncate(&mut self, outputs: &mut Vec<Output>) {
+    fn step_down_and_truncate(&mut self, reason: StepDownReason, outputs: &mut Vec<Output>) {
         let RoleState::Leader(leader) = &self.state else { return };
         let known = leader.peers.values().map(|peer| peer.matched).max().unwrap_or_default();
         let from = known.max(self.committed).next().max(leader.first);
-        self.step_down();
+        self.step_down(reason);
         if from <= self.log.last().index {
-            self.log.truncate(from);
-            self.memberships.truncate(from);
+            self.truncate(from);
             self.persist(LogAppend { truncate_from: Some(from), ..LogAppend::default() }, outputs);
         }
     }
 
     /// Becomes a follower in the same term.
-    pub(super) fn step_down(&mut self) {
+    pub(super) fn step_down(&mut self, reason: StepDownReason) {
+        self.record_step_down(reason);
         self.become_follower(self.hard_state.term, None);
     }
 

@@ -56,6 +56,7 @@
 //! | How does another member take over the leadership? | `transfer` |
 //! | When is a leader with a full or stalled disk replaced? | `stuck` |
 //! | When is a snapshot sent? | `snapshots` |
+//! | What reaches the diagnostic log? | `events` |
 //! | Which messages are accepted, and which function handles each? | `receive` |
 //! | What are the messages, inputs, outputs and options? | `message`, `interface`, `config` |
 //!
@@ -82,6 +83,7 @@ mod bootstrap;
 mod commit;
 mod config;
 mod election;
+pub(crate) mod events;
 mod follower;
 mod interface;
 mod invariants;
@@ -114,6 +116,7 @@ pub use bootstrap::InitialMemberReply;
 pub use commit::is_initial_member;
 pub use config::{BadOption, Lease, RaftConfig};
 use election::ElectionTimer;
+use events::{RaftEvent, StepDownReason};
 pub use interface::{
     DeadlineClock, InitialState, Input, LogSpace, Output, Proposal, ProposalError, Role, StopReason,
 };
@@ -182,6 +185,8 @@ pub struct Raft {
     /// True once this member has stopped taking part in Raft, for example after its removal or a disk
     /// failure.
     is_stopped: bool,
+    /// The events that the owner has yet to log. `None` unless the owner has enabled them.
+    events: Option<Vec<(Term, RaftEvent)>>,
 }
 
 /// The current role of a member, together with the data that only this role needs.
@@ -274,6 +279,7 @@ impl Raft {
             stuck: BTreeSet::new(),
             bootstrap_check,
             is_stopped: false,
+            events: None,
         }
     }
 
@@ -324,6 +330,7 @@ impl Raft {
     /// leader of that term is not known.
     fn become_follower(&mut self, term: Term, leader: Option<MemberId>) {
         debug_assert!(term >= self.hard_state.term);
+        let is_news = (term, leader) != (self.hard_state.term, self.leader);
         if term > self.hard_state.term {
             self.hard_state = HardState { term, vote: None, ..self.hard_state };
             self.is_hard_state_dirty = true;
@@ -341,6 +348,16 @@ impl Raft {
         }
         self.election.pre_votes.clear();
         self.election.restart(&self.config, &mut self.random);
+        if is_news && let Some(leader) = leader {
+            self.record(RaftEvent::LeaderChanged(leader));
+        }
+    }
+
+    /// Removes the entries from `first` on, and undoes their membership changes. The caller must persist the truncation.
+    fn truncate(&mut self, first: LogIndex) {
+        self.record(RaftEvent::Truncated { first, last: self.log.last().index });
+        self.log.truncate(first);
+        self.memberships.truncate(first);
     }
 
     /// Handles the report that all log appends up to `sequence` are durable, and resumes whatever waited for
@@ -407,6 +424,7 @@ impl Raft {
             return;
         }
 
+        self.record_step_down(StepDownReason::Stopped);
         self.is_stopped = true;
         self.stop_leading();
         self.state = RoleState::Follower;

@@ -1,6 +1,7 @@
 //! The entry point for messages from other members. It validates each message, compares its term with the
 //! current term, and dispatches it to its handler.
 
+use super::events::{Ballot, RaftEvent, StepDownReason, VoteRefusal};
 use super::message::{Envelope, Message};
 use super::{COUNTER_MAX, Output, Raft, follower};
 use crate::base::model::entry::EntryId;
@@ -127,19 +128,25 @@ impl Raft {
     /// Handles a message from a newer term, which normally makes this member a follower in that term. Returns
     /// `false` if the message must be ignored.
     fn follow_newer_term(&mut self, from: MemberId, term: Term, message: &Message) -> bool {
-        match message {
+        let leader = match message {
             // A pre-vote is only a question, so it never changes the receiver's term.
             Message::PreVote { .. } => return true,
             // This member hears from a leader, or may have granted a lease before a restart. A candidate must
             // not disturb that leader.
-            Message::Vote { is_transfer: false, .. } if self.has_active_leader() => return false,
+            Message::Vote { is_transfer: false, .. } if self.has_active_leader() => {
+                let decision = Err(VoteRefusal::ActiveLeader);
+                self.record(RaftEvent::VoteDecided { ballot: Ballot::Vote, candidate: from, decision });
+                return false;
+            }
             Message::Append { .. }
             | Message::Committed { .. }
             | Message::SnapshotOffer { .. }
             | Message::SnapshotChunk { .. }
-            | Message::TimeoutNow { .. } => self.become_follower(term, Some(from)),
-            _ => self.become_follower(term, None),
-        }
+            | Message::TimeoutNow { .. } => Some(from),
+            _ => None,
+        };
+        self.record_step_down(StepDownReason::NewerTerm { member: from, term });
+        self.become_follower(term, leader);
         true
     }
 

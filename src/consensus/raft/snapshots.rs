@@ -15,6 +15,7 @@
 
 use std::sync::Arc;
 
+use super::events::RaftEvent;
 use super::follower::HeartbeatReply;
 use super::progress::SendMode;
 use super::{Message, Output, Raft, RoleState};
@@ -51,6 +52,7 @@ impl Raft {
         if is_newer && self.log.contains(snapshot) && !self.is_stopped {
             self.last_snapshot = snapshot;
             self.persist(LogAppend { snapshot: Some(snapshot), ..LogAppend::default() }, outputs);
+            self.record(RaftEvent::SnapshotWritten(snapshot.index));
         }
     }
 
@@ -108,6 +110,9 @@ impl Raft {
             let snapshot = *snapshot;
             let bytes = self.config.chunk_bytes;
             outputs.push(Output::SendChunk { member: from, term, snapshot, offset, bytes });
+            if offset == 0 {
+                self.record(RaftEvent::SendingSnapshot { to: from, index: snapshot.index });
+            }
         }
     }
 
@@ -227,6 +232,7 @@ impl Raft {
         }
 
         outputs.push(Output::Install { snapshot });
+        self.record(RaftEvent::SnapshotInstalled(snapshot.index));
         let truncate_from = self.install_snapshot(snapshot, membership, time);
         self.committed = snapshot.index;
         self.applied = snapshot;

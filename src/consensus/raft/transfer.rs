@@ -4,6 +4,7 @@
 //! log, and tells it to campaign at once. If the successor does not win within an election timeout, the
 //! leader resumes its work.
 
+use super::events::{RaftEvent, StepDownReason};
 use super::leader::Leader;
 use super::progress::Progress;
 use super::{LeaderError, Message, Output, Raft, RoleState};
@@ -42,6 +43,7 @@ impl Raft {
         }
 
         leader.transfer = Some(Transfer { to, elapsed: 0 });
+        self.record(RaftEvent::TransferStarted { to });
         self.continue_transfer(to, outputs);
         Ok(to)
     }
@@ -101,7 +103,7 @@ impl Raft {
         {
             self.message_sender().send(successor, Message::TimeoutNow { last }, outputs);
         }
-        self.step_down();
+        self.step_down(StepDownReason::NoLongerVoter);
     }
 
     /// Campaigns on request of the leader.

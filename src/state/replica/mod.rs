@@ -108,7 +108,8 @@ use crate::base::collections::SmallMap;
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::{Entry, EntryId, LogAppend};
 use crate::base::model::event::Change;
-use crate::base::model::ids::{BootId, MemberId, Timestamp};
+use crate::base::model::ids::{BootId, MemberId, Term, Timestamp};
+use crate::consensus::raft::events::RaftEvent;
 use crate::consensus::raft::{
     self, Envelope, LeaderError, LeaderResponse, ProposalError, Raft, Request, StopReason,
 };
@@ -364,6 +365,16 @@ impl Replica {
     #[must_use]
     pub fn raft(&self) -> &Raft {
         &self.raft
+    }
+
+    /// See [`Raft::enable_events`]. Call this again after [`Replica::rejoin`].
+    pub(crate) fn enable_raft_events(&mut self) {
+        self.raft.enable_events();
+    }
+
+    /// See [`Raft::take_events`].
+    pub(crate) fn take_raft_events(&mut self) -> Option<Vec<(Term, RaftEvent)>> {
+        self.raft.take_events()
     }
 
     /// Returns the tree and the watchers, for other threads.

@@ -1,4 +1,4 @@
-//! `spinney member transfer`, and what a server without a cluster says to changes of its members.
+//! `spinney member transfer`, the log of an election, and what a server without a cluster says to changes of its members.
 
 use super::cluster::{Cluster, STEADY_LEADER, json, outcome, spinney, url};
 use crate::servers::Server;
@@ -37,6 +37,23 @@ fn leadership_moves_to_the_member_that_is_named() {
 
     let (code, _, err) = run(&endpoint(0), &["member", "transfer", "n9"]);
     assert_eq!((code, err.as_str()), (Some(1), "No such member: n9\n"));
+}
+
+#[test]
+fn only_the_debug_level_logs_elections() {
+    let mut cluster = Cluster::prepared(3, &[]);
+    for (member, level) in ["debug", "info", "warn"].into_iter().enumerate() {
+        cluster.start_with(member, "new", &["--log-level", level]);
+    }
+    cluster.wait_until_well();
+    wait_until("the first member leads", || {
+        run(&url(cluster.members[0].clients), &["member", "transfer", "n1"]).0 == Some(0)
+    });
+
+    let is_victory = |line: &str| line.contains("Z debug: term ") && line.ends_with(": became the leader");
+    wait_until("the election is logged", || cluster.said(0).lines().any(is_victory));
+    assert!(!cluster.said(1).contains("debug"));
+    assert!(!cluster.said(2).contains("debug:") && cluster.said(2).contains("--log-level is ignored"));
 }
 
 #[test]

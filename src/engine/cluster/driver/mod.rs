@@ -81,6 +81,9 @@ const CATCH_UP: u64 = u64::MAX;
 /// limit lets a member serve reads in a cluster that cannot write.
 const OVERDUE_KEYS_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// An fsync or a gap between two ticks is logged if it takes this long, which is a third of the default election timeout.
+const LOGGED_DELAY_MIN: Duration = Duration::from_millis(100);
+
 /// The state of a member's event loop. Whichever thread holds the lock of the [`combiner`] runs it. It feeds
 /// requests, messages and ticks to Raft, and carries out the resulting actions.
 pub(super) struct Driver {
@@ -148,6 +151,7 @@ impl Driver {
     /// Connects to the peers, and starts a linearizable read. When that read completes, this member has
     /// caught up with what the cluster committed while it was down.
     pub(super) fn start(&mut self) {
+        self.local.replica.enable_raft_events();
         self.local.set_peers();
         self.demotion.check(&mut self.local);
         self.lead_if_alone();
@@ -287,7 +291,9 @@ impl Driver {
     }
 
     fn tick(&mut self) {
-        self.pulse.tick();
+        let gap = self.pulse.tick();
+        self.log_if_slow("the event loop was busy, blocked or paused for", gap);
+
         let may_be_refused = self.local.standing.may_be_refused();
         if !may_be_refused {
             self.local.step(ReplicaInput::Tick);
@@ -328,6 +334,12 @@ impl Driver {
             self.local.votes.tick(&*self.local.endpoint, self.local.replica.raft(), &self.local.clock)
         {
             self.local.step(ReplicaInput::Ask { token: NO_TOKEN, request });
+        }
+    }
+
+    fn log_if_slow(&self, what: &str, duration: Duration) {
+        if duration >= LOGGED_DELAY_MIN {
+            self.local.event_log().emit(format_args!("{what} {} ms", duration.as_millis()));
         }
     }
 
@@ -395,7 +407,9 @@ impl Driver {
     fn handle_event(&mut self, event: DriverEvent) {
         match event {
             DriverEvent::Synced(result) => {
-                self.local.health.sync_ended(self.local.clock.read().running);
+                let now = self.local.clock.read().running;
+                self.local.health.sync_ended(now);
+                self.log_if_slow("an fsync of the log took", self.local.health.sync_time(now));
                 self.has_sync_ended = true;
                 self.local.step(ReplicaInput::Synced(result));
             }

@@ -77,6 +77,9 @@ impl Publisher {
         if has_new_membership || before.is_some_and(|before| !before.is_membership_applied) {
             local.set_peers();
         }
+        if has_new_membership {
+            local.event_log().membership(new.membership);
+        }
         let has_leader_changed = before.is_none_or(|before| before.leader != new.leader);
         if has_leader_changed {
             local.health.forget_clocks();

@@ -76,10 +76,14 @@ impl Pulse {
         latest.envelopes = envelopes;
     }
 
-    pub(super) fn tick(&self) {
+    /// Returns the time since the previous tick.
+    pub(super) fn tick(&self) -> Duration {
+        let now = Clock::instant();
         let mut latest = self.latest.lock();
-        latest.last_tick = Clock::instant();
+        let elapsed = now.saturating_duration_since(latest.last_tick);
+        latest.last_tick = now;
         latest.budget = BUSY_TIME_MAX.min(latest.budget + TICK);
+        elapsed
     }
 }
 

@@ -15,6 +15,9 @@ use crate::state::tree::VERSION_WITH_LINEAGE;
 
 impl LocalMember {
     pub(crate) fn connection_opened(&mut self, member: MemberId, session: SessionId, version: u16) {
+        let log = self.event_log();
+        log.emit(format_args!("connected to {} with protocol version {version}", log.name(member)));
+
         // A new connection replaces the old one, whose last messages may be lost. So report a disconnect
         // first.
         if self.sessions.remove(&member).is_some() {
@@ -29,6 +32,8 @@ impl LocalMember {
 
     pub(crate) fn connection_closed(&mut self, member: MemberId, session: SessionId) {
         if self.connections.get(&member).is_some_and(|(current, _)| *current == session) {
+            let log = self.event_log();
+            log.emit(format_args!("disconnected from {}", log.name(member)));
             self.connections.remove(&member);
             self.gate.disconnected(member);
             self.update_admission(member);

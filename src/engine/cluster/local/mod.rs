@@ -1,6 +1,7 @@
 //! [`LocalMember`]: the replica of this member, with its requests and its connections. The driver owns
 //! it, and lends it to the code that handles joins and publishes the status.
 
+mod event_log;
 pub(super) mod message_codec;
 pub(super) mod pending_requests;
 mod votes;
@@ -28,6 +29,7 @@ use crate::state::replica::wire::{
     Extras, StallReport, VERSION_WITH_EXTRAS, VERSION_WITH_SPACE_REPORT, VERSION_WITH_STALL_REPORT,
 };
 use crate::state::replica::{ClockReading, Replica, ReplicaInput, ReplicaOutput};
+use event_log::EventLog;
 use pending_requests::{PendingRequest, PendingRequests};
 use votes::Votes;
 
@@ -112,6 +114,17 @@ impl LocalMember {
     pub(crate) fn step_at(&mut self, now: ClockReading, input: ReplicaInput) {
         self.replica.step(now, input, &mut self.outputs);
         self.votes.note_membership(&*self.endpoint, self.replica.raft());
+        if let Some(events) = self.replica.take_raft_events() {
+            for (term, event) in events {
+                EventLog::new(&self.standing.config.name, self.replica.raft(), term).raft_event(event);
+            }
+        }
+    }
+
+    /// Returns the diagnostic log, for an event in the current term.
+    pub(crate) fn event_log(&self) -> EventLog<'_> {
+        let raft = self.replica.raft();
+        EventLog::new(&self.standing.config.name, raft, raft.hard_state().term)
     }
 
     /// Returns what this member tells others about itself.
