@@ -199,6 +199,11 @@ impl Replica {
         self.space_watch.why_full.is_some()
     }
 
+    /// Whether the log waits for a new segment or a snapshot, and no longer than a slow but working disk needs for that.
+    pub(super) fn expects_space_soon(&self) -> bool {
+        (1..=self.config.raft.store_ticks()).contains(&self.space_watch.blocked_ticks)
+    }
+
     /// Whether writes have waited for space for so long that they are refused now.
     pub(super) fn has_waited_for_long(&self) -> bool {
         let election = self.config.raft.election_ticks_max;

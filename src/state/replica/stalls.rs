@@ -24,7 +24,7 @@ impl Replica {
 
     /// Whether this member cannot store the leader's entries in time, because its log is full, stalled or failed.
     pub(crate) fn is_log_faulty(&self) -> bool {
-        let is_full = self.lacks_leaders_data() && self.lacks_space();
+        let is_full = self.lacks_leaders_data() && self.lacks_space() && !self.expects_space_soon();
         is_full || self.raft.is_disk_unfit() || self.failure.is_some()
     }
 
