@@ -2,20 +2,23 @@
 //! without TLS.
 //!
 //! ```text
-//!   ClientStream ─► hyper ─► a task for each stream ─► handler ─► StreamBody
+//!   ClientStream ─► hyper ─► a task for each stream ─► handler ─► TimedBody or EventBody
 //! ```
 //! HTTP/2 lets a client open many streams, and stop reading any one of them. Three rules ensure that
 //! [`Limits`] still bound the server's memory:
 //!
 //! - Each stream holds a permit from a server-wide semaphore, until its response has been sent or begins to
 //!   wait for events.
-//! - A connection is closed if a piece of a response stays unsent for [`Limits::write_timeout`]. A response that waits
-//!   for events first loses only its stream, because its client may be renewing leases on the same connection.
+//! - A connection is closed if a piece of an ordinary response stays unsent for [`Limits::write_timeout`].
 //! - A connection without streams is closed after [`Limits::head_timeout`].
 //!
 //! Both timeouts are checked periodically, so they can take up to twice as long to fire.
+//!
+//! A response that waits for events may stay unread indefinitely, as in etcd. etcd's Go client does not resume a
+//! watch whose stream was canceled, and closing the connection would interrupt the renewals of its leases.
+//! [`Limits::waits`] bounds the number of these responses, and each produces data only as fast as its client reads.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -32,7 +35,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::{self, AbortHandle, JoinSet};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::authority::FILLER;
@@ -60,9 +63,6 @@ const RESETS_MAX: usize = 1024;
 const WINDOW_BYTES: u32 = 128 << 10;
 
 /// Maximum size of the pieces into which a response body is cut.
-///
-/// If a response waits for events, its frames of up to this size are exempt from the write timeout, because they hold
-/// little memory.
 pub(crate) const PIECE_BYTES: usize = 128 << 10;
 
 /// Creates the semaphore that limits HTTP/2 streams across all connections. It has more permits than
@@ -134,7 +134,7 @@ pub(super) async fn serve(
                 busy_poll.on_response();
             }
             let response = response.map(|body| if is_head { Body::empty() } else { body });
-            Ok::<_, Infallible>(StreamBody::wrap(response, activity, Arc::new(permit), shutdown))
+            Ok::<_, Infallible>(wrap_body(response, &activity, permit, shutdown))
         }
     });
 
@@ -151,7 +151,7 @@ pub(super) async fn serve(
     // A stalled connection is simply dropped. If it is idle or the server stops, it is shut down cleanly.
     let is_open = tokio::select! {
         _ = connection.as_mut() => false,
-        () = activity.stalled(&limits, &tasks) => false,
+        () = activity.stalled(&limits) => false,
         () = activity.idle(&limits, &tasks) => true,
         () = wait_for_stop(&mut stopped) => true,
     };
@@ -160,8 +160,8 @@ pub(super) async fn serve(
         let _ = timeout(limits.stop_timeout, connection).await;
     }
 
-    let mut all = std::mem::take(&mut tasks.set.lock().all);
-    all.shutdown().await;
+    let mut set = std::mem::take(&mut *tasks.set.lock());
+    set.shutdown().await;
 }
 
 /// Adds the `Host` header and the extensions to an HTTP/2 request, so that handlers can treat it like an
@@ -187,35 +187,25 @@ fn adapt(
 /// The executor on which hyper spawns a task for each stream of one connection.
 #[derive(Clone)]
 struct StreamTasks {
-    set: Arc<Mutex<TaskSet>>,
+    set: Arc<Mutex<JoinSet<()>>>,
     wake_batch: Option<Arc<WakeBatch>>,
-}
-
-#[derive(Default)]
-struct TaskSet {
-    all: JoinSet<()>,
-    by_id: HashMap<task::Id, AbortHandle>,
 }
 
 impl StreamTasks {
     /// Locks the set of tasks, and removes the finished ones from it.
-    fn running(&self) -> parking_lot::MutexGuard<'_, TaskSet> {
+    fn running(&self) -> parking_lot::MutexGuard<'_, JoinSet<()>> {
         let mut set = self.set.lock();
-        while let Some(ended) = set.all.try_join_next_with_id() {
-            set.by_id.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
-        }
+        while set.try_join_next().is_some() {}
         set
     }
 }
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamTasks {
     fn execute(&self, task: F) {
-        let mut set = self.running();
-        let handle = match &self.wake_batch {
-            Some(wake_batch) => set.all.spawn(Arc::clone(wake_batch).wrap(task)),
-            None => set.all.spawn(task),
+        match &self.wake_batch {
+            Some(wake_batch) => self.running().spawn(Arc::clone(wake_batch).wrap(task)),
+            None => self.running().spawn(task),
         };
-        set.by_id.insert(handle.id(), handle);
     }
 }
 
@@ -227,23 +217,18 @@ struct ConnectionActivity {
     /// The sequence number that the next [`SendTicket`] gets.
     tickets: AtomicU64,
     /// The sequence numbers of all live [`SendTicket`]s. Each stands for a piece of a response that has not
-    /// been sent yet. If that response waits for events, the value is the task of its stream.
-    unsent: Mutex<BTreeMap<u64, Option<task::Id>>>,
+    /// been sent yet.
+    unsent: Mutex<BTreeSet<u64>>,
 }
 
 impl ConnectionActivity {
-    /// Completes once a piece of a response has stayed unsent for a whole `write_timeout`, unless ending its stream has
-    /// freed it.
-    async fn stalled(&self, limits: &Limits, tasks: &StreamTasks) {
+    /// Completes once a piece of a response has stayed unsent for a whole `write_timeout`.
+    async fn stalled(&self, limits: &Limits) {
         loop {
             let next = self.tickets.load(Ordering::Relaxed);
             sleep(limits.write_timeout).await;
-            let overdue: Vec<_> = self.unsent.lock().range_mut(..next).map(|(_, task)| task.take()).collect();
-            for task in overdue {
-                let Some(task) = task else { return };
-                if let Some(handle) = tasks.running().by_id.get(&task) {
-                    handle.abort();
-                }
+            if self.unsent.lock().first().is_some_and(|oldest| *oldest < next) {
+                return;
             }
         }
     }
@@ -253,7 +238,7 @@ impl ConnectionActivity {
         loop {
             let requests = self.requests.load(Ordering::Relaxed);
             sleep(limits.head_timeout).await;
-            if self.requests.load(Ordering::Relaxed) == requests && tasks.running().all.is_empty() {
+            if self.requests.load(Ordering::Relaxed) == requests && tasks.running().is_empty() {
                 return;
             }
         }
@@ -265,17 +250,19 @@ impl ConnectionActivity {
 struct SendTicket {
     number: u64,
     activity: Arc<ConnectionActivity>,
-    permit: Option<StreamPermit>,
+    permit: Arc<OwnedSemaphorePermit>,
 }
 
-type StreamPermit = Arc<OwnedSemaphorePermit>;
-
 impl SendTicket {
-    /// Call this in the task of the stream. A response has no `permit` if it waits for events.
-    fn new(activity: &Arc<ConnectionActivity>, permit: Option<StreamPermit>) -> Self {
+    fn new(activity: &Arc<ConnectionActivity>, permit: Arc<OwnedSemaphorePermit>) -> Self {
         let number = activity.tickets.fetch_add(1, Ordering::Relaxed);
-        activity.unsent.lock().insert(number, if permit.is_none() { task::try_id() } else { None });
+        activity.unsent.lock().insert(number);
         Self { number, activity: Arc::clone(activity), permit }
+    }
+
+    /// Creates the ticket for the following piece of the same response.
+    fn successor(&self) -> Self {
+        Self::new(&self.activity, Arc::clone(&self.permit))
     }
 }
 
@@ -285,46 +272,38 @@ impl Drop for SendTicket {
     }
 }
 
-/// The body of an HTTP/2 response. It cuts the data into pieces and attaches a [`SendTicket`] to each, so
+/// Prepares a handler's response for HTTP/2. A response that waits for events releases its `permit` here.
+fn wrap_body(
+    mut response: ApiResponse,
+    activity: &Arc<ConnectionActivity>,
+    permit: OwnedSemaphorePermit,
+    shutdown: Shutdown,
+) -> ApiResponse {
+    response.headers_mut().remove(CONNECTION);
+    if response.extensions().get::<WaitsForEvents>().is_some() {
+        return response.map(|body| Body::new(EventBody { body, stop: Box::pin(shutdown.begun()) }));
+    }
+
+    // An urgent response is not cut into pieces, so that the write timeout applies to each frame as a whole.
+    let is_urgent = response.extensions().get::<Urgent>().is_some();
+    let piece_bytes = if is_urgent { usize::MAX } else { PIECE_BYTES };
+    let next = SendTicket::new(activity, Arc::new(permit));
+    response.map(|body| Body::new(TimedBody { body, rest: Bytes::new(), piece_bytes, next }))
+}
+
+/// The body of an ordinary response. It cuts the data into pieces and attaches a [`SendTicket`] to each, so
 /// that the connection notices a client that stops reading.
-struct StreamBody {
+struct TimedBody {
     body: Body,
-    activity: Arc<ConnectionActivity>,
     /// The part of the inner body's latest frame that has not been passed to hyper yet.
     rest: Bytes,
     piece_bytes: usize,
     /// The ticket that marks the next piece as unsent. It is created in advance, because hyper does not poll
     /// a body whose client reads nothing, and that stall must be detected too.
-    next: Option<SendTicket>,
-    /// Completes when the server stops, upon which the stream is reset. `None` unless the response waits for
-    /// events.
-    stop: Option<Stop>,
+    next: SendTicket,
 }
 
-impl StreamBody {
-    fn wrap(
-        mut response: ApiResponse,
-        activity: Arc<ConnectionActivity>,
-        permit: StreamPermit,
-        shutdown: Shutdown,
-    ) -> ApiResponse {
-        response.headers_mut().remove(CONNECTION);
-
-        // An urgent response is not cut into pieces, so that the write timeout applies to each frame as a
-        // whole.
-        let is_urgent = response.extensions().get::<Urgent>().is_some();
-        let piece_bytes = if is_urgent { usize::MAX } else { PIECE_BYTES };
-
-        // A response that waits for events may be idle indefinitely, so it releases its permit and starts
-        // without a ticket.
-        let waits = response.extensions().get::<WaitsForEvents>().is_some();
-        let stop = if waits { Some(Box::pin(shutdown.begun()) as Stop) } else { None };
-        let next = if waits { None } else { Some(SendTicket::new(&activity, Some(permit))) };
-        response.map(|body| Body::new(Self { body, activity, rest: Bytes::new(), piece_bytes, next, stop }))
-    }
-}
-
-impl HttpBody for StreamBody {
+impl HttpBody for TimedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -332,31 +311,48 @@ impl HttpBody for StreamBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let Self { body, activity, rest, piece_bytes, next, stop } = &mut *self;
+        let Self { body, rest, piece_bytes, next } = &mut *self;
         if rest.is_empty() {
-            let Poll::Ready(frame) = Pin::new(body).poll_frame(context)? else {
-                // While the body waits for an event, a shutdown aborts it.
-                let Some(stop) = stop else { return Poll::Pending };
-                ready!(stop.as_mut().poll(context));
-                return Poll::Ready(Some(Err(axum::Error::new(connection_aborted()))));
-            };
-
-            // Trailers and small events pass through without a ticket.
-            match frame.as_ref().and_then(Frame::data_ref) {
-                Some(data) if stop.is_none() || data.len() > PIECE_BYTES => *rest = data.clone(),
-                _ => return Poll::Ready(frame.map(Ok)),
+            let Some(frame) = ready!(Pin::new(body).poll_frame(context)?) else { return Poll::Ready(None) };
+            match frame.into_data() {
+                Ok(data) => *rest = data,
+                Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
             }
         }
 
         let data = rest.split_to(rest.len().min(*piece_bytes));
-        let ticket = next.take().unwrap_or_else(|| SendTicket::new(activity, None));
-        if stop.is_none() || !rest.is_empty() {
-            *next = Some(SendTicket::new(activity, ticket.permit.clone()));
-        }
+        let ticket = std::mem::replace(next, next.successor());
         Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(Holding { data, _held: ticket })))))
     }
 
     fn is_end_stream(&self) -> bool {
         self.rest.is_empty() && self.body.is_end_stream()
+    }
+}
+
+/// The body of a response that waits for events.
+struct EventBody {
+    body: Body,
+    /// Completes when the server stops, upon which the stream is reset.
+    stop: Stop,
+}
+
+impl HttpBody for EventBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
+            return Poll::Ready(frame);
+        }
+        ready!(self.stop.as_mut().poll(context));
+        Poll::Ready(Some(Err(axum::Error::new(connection_aborted()))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
     }
 }

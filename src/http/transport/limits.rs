@@ -43,8 +43,8 @@ pub struct Limits {
     /// Maximum time to receive the body of a request. Default: 30 seconds.
     pub body_timeout: Duration,
     /// Maximum time for which sending a response may be blocked because the client is not reading. A watch
-    /// without events sends nothing, so it does not time out. With HTTP/2, a watch that does time out loses only its
-    /// stream. Default: 30 seconds.
+    /// without events sends nothing, so it does not time out. Nor does a watch that its client pauses with the
+    /// flow control of HTTP/2. Default: 30 seconds.
     ///
     /// The rule is stricter when memory is scarce. `buffer_bytes` is divided into pools. While more than half
     /// of a pool is in use, a response that holds on to a large request body or contains a large error must

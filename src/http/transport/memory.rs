@@ -20,6 +20,7 @@
 //!   necessary.
 //! - Two kinds of v3 output can be huge and slow to read, so each has a *quota* within `responses`: 5/8 for bulk
 //!   responses, and 2/8 for the messages of streams. Ordinary responses therefore never wait for them.
+//! - Paused streams can hold their quota indefinitely, so no response asks for more than the rest of `responses`.
 //! - A pool is *tight* while more than half of it is reserved. A client then cannot keep a large reservation
 //!   by idling or by reading slowly: a connection with a large head closes after its response, and a large
 //!   response is marked [`Urgent`].
@@ -66,6 +67,9 @@ pub(crate) const JSON_EXPANSION: usize = 32;
 /// Number of bytes that one semaphore permit stands for. A permit per byte would not do, because at most
 /// `u32::MAX` permits can be acquired at a time.
 const PERMIT_BYTES: usize = 1 << 10;
+
+/// The quota of the messages of streams, in eighths of the pool for responses.
+const STREAM_EIGHTHS: u32 = 2;
 
 /// Error for a request that cannot reserve memory, because other requests have used up the pool.
 #[derive(Clone, Copy, Debug)]
@@ -123,7 +127,6 @@ impl Pool {
         Self { free: Arc::new(Semaphore::new(permits as usize)), permits }
     }
 
-    #[cfg(feature = "v3")]
     fn capacity_bytes(&self) -> usize {
         (self.permits as usize).saturating_mul(PERMIT_BYTES)
     }
@@ -206,7 +209,7 @@ impl MemoryBudget {
             #[cfg(feature = "v3")]
             bulk_quota: responses.quota(5),
             #[cfg(feature = "v3")]
-            stream_quota: responses.quota(2),
+            stream_quota: responses.quota(STREAM_EIGHTHS),
             responses,
             wait: limits.body_timeout / 10,
         }
@@ -254,15 +257,16 @@ impl MemoryBudget {
         }
 
         let bytes = length.map_or(STREAM_BYTES, |length| usize::try_from(length).unwrap_or(usize::MAX));
+        let capped = self.cap_response(bytes);
         let is_read = method == Method::GET || method == Method::HEAD;
         let prepaid = response.extensions().get().and_then(|Prepaid(prepaid)| prepaid.lock().take());
-        let reservation = match prepaid.map_or_else(|| self.responses.try_reserve(bytes), Ok) {
+        let reservation = match prepaid.map_or_else(|| self.responses.try_reserve(capped), Ok) {
             Ok(reservation) => reservation,
             // The write may have been applied, so the client must learn its result.
             Err(_) if !is_read && !response.status().is_client_error() => Reservation::default(),
             // A response of known length is already in memory, and would occupy that memory while it waits.
             Err(full) if length.is_some() => return Err(full),
-            Err(_) => Box::pin(self.responses.clone().reserve(bytes, self.wait)).await?,
+            Err(_) => Box::pin(self.responses.clone().reserve(capped, self.wait)).await?,
         };
 
         let request = request.unwrap_or_default();
@@ -317,7 +321,15 @@ impl MemoryBudget {
     /// Reserves `bytes` from the pool for responses, without waiting. This is for output that does not pass
     /// through [`Self::admit`]. Small output gets an empty reservation.
     pub(crate) fn reserve_response(&self, bytes: usize) -> Result<Reservation, BuffersFull> {
-        if bytes <= SMALL_BYTES_MAX { Ok(Reservation::default()) } else { self.responses.try_reserve(bytes) }
+        if bytes <= SMALL_BYTES_MAX {
+            return Ok(Reservation::default());
+        }
+        self.responses.try_reserve(self.cap_response(bytes))
+    }
+
+    /// Limits the reservation for a response of `bytes` to the part of the pool that streams cannot hold.
+    fn cap_response(&self, bytes: usize) -> usize {
+        bytes.min(self.responses.capacity_bytes() / 8 * (8 - STREAM_EIGHTHS as usize))
     }
 
     /// Returns the bytes that are reserved for bodies and responses.
@@ -497,6 +509,14 @@ mod tests {
             _ = budget.prepay(&queued, usize::MAX) => panic!("the ordinary response must come first"),
             result = budget.prepay(&ordinary, 6 << 20) => result.unwrap(),
         }
+    }
+
+    #[cfg(feature = "v3")]
+    #[test]
+    fn paused_streams_leave_memory_for_a_response_of_any_size() {
+        let budget = MemoryBudget::new(&Limits::default());
+        let _paused = budget.reserve_for_stream(budget.stream_quota.capacity_bytes()).unwrap();
+        assert!(budget.reserve_response(usize::MAX).is_ok());
     }
 
     #[test]

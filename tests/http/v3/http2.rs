@@ -5,12 +5,14 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _};
-use serde_json::json;
+use serde_json::{Value, json};
 use spinney::Store;
 use spinney::http::{Limits, Server};
 
-use super::client::b64;
+use super::client::{Client, b64, text};
+use super::requests::items;
 use super::serve_with;
+use crate::buffers::reserved_bytes;
 use crate::harness;
 use crate::support::http_client::HANG_TIMEOUT;
 use crate::support::wait_until;
@@ -29,7 +31,7 @@ const END_HEADERS: u8 = 4;
 
 const NO_ERROR: [u8; 4] = [0; 4];
 
-/// A client that never enlarges its window of 64 KiB.
+/// A client that does not enlarge its window of 64 KiB by itself.
 struct Connection(TcpStream);
 
 struct Frame {
@@ -98,6 +100,41 @@ impl Connection {
 
     fn until(&mut self, kind: u8) -> Option<Frame> {
         std::iter::from_fn(|| self.receive()).find(|frame| frame.kind == kind)
+    }
+
+    /// Opens a connection whose first stream watches `key`.
+    fn watch(address: SocketAddr, key: &str) -> Self {
+        let mut connection = Self::open(address);
+        connection.send_head(1, 0, "POST", "test", "/v3/watch");
+        connection.send(DATA, END, 1, json!({"create_request": {"key": b64(key)}}).to_string().as_bytes());
+        connection.until(DATA).unwrap();
+        connection
+    }
+
+    /// Enlarges the windows of the connection and of its first stream by 1 GiB.
+    fn open_windows(&mut self) {
+        for stream in [0, 1] {
+            self.send(WINDOW_UPDATE, 0, stream, &[0x40, 0, 0, 0]);
+        }
+    }
+
+    /// Returns the values of the watch's next `count` events.
+    fn watched_values(&mut self, count: usize) -> Vec<String> {
+        let mut values = Vec::new();
+        let mut line = Vec::new();
+        while values.len() < count {
+            let frame = self.receive().unwrap();
+            assert_ne!(frame.kind, RESET);
+            if frame.kind == DATA {
+                line.extend(frame.payload);
+            }
+            if line.ends_with(b"\n") {
+                let response: Value = serde_json::from_slice(&std::mem::take(&mut line)).unwrap();
+                let events = items(&response["result"]["events"]);
+                values.extend(events.iter().map(|event| text(&event["kv"]["value"])));
+            }
+        }
+        values
     }
 
     /// Returns the body of the next response.
@@ -219,21 +256,49 @@ fn a_client_that_stops_reading_a_response_loses_its_connection() {
     assert!(frames.map(|frame| frame.payload.len()).sum::<usize>() <= 65_535);
 }
 
-/// The client may be renewing leases on the same connection.
+/// etcd's Go client would not resume the watch after a reset, and may be renewing leases on the same connection.
 #[test]
-fn a_watcher_that_stops_reading_loses_only_its_stream() {
+fn a_paused_watcher_keeps_its_stream_and_its_connection() {
     let (store, _running, address) = serve_with(|limits| limits.write_timeout = Duration::from_secs(1));
-    let mut connection = Connection::open(address);
-    connection.send_head(1, 0, "POST", "test", "/v3/watch");
-    connection.send(DATA, END, 1, json!({"create_request": {"key": b64("/large")}}).to_string().as_bytes());
-    connection.until(DATA).unwrap();
-    store.set("/large", "x".repeat(500_000)).unwrap();
-    assert!(connection.until(RESET).is_some());
-
-    connection.send(WINDOW_UPDATE, 0, 0, &[0, 0, 0xff, 0xff]);
+    let mut connection = Connection::watch(address, "/large");
+    let large = "x".repeat(500_000);
+    store.set("/large", &*large).unwrap();
     std::thread::sleep(Duration::from_millis(2_500));
+    store.set("/large", "after the pause").unwrap();
+
+    connection.open_windows();
+    assert!(connection.watched_values(2) == [&large, "after the pause"]);
     connection.request(3, "GET", "test", "/version");
     assert!(connection.body().contains("etcdserver"));
+}
+
+#[test]
+fn frozen_watchers_starve_no_other_client() {
+    const BUFFER_BYTES: usize = 8 << 20;
+    const QUOTA_BYTES: usize = BUFFER_BYTES * 3 / 32;
+    let (store, _running, address) = serve_with(|limits| limits.buffer_bytes = BUFFER_BYTES);
+    let large = "x".repeat(200_000);
+
+    // Each watcher has its own event, and together these exceed the whole pool for responses.
+    let mut frozen = Vec::new();
+    for number in 0..13 {
+        let key = format!("/frozen/{number}");
+        let mut connection = Connection::watch(address, &key);
+        store.set(&key, &*large).unwrap();
+        connection.until(DATA).unwrap();
+        frozen.push(connection);
+    }
+    assert!((QUOTA_BYTES / 2..=QUOTA_BYTES).contains(&reserved_bytes(address)));
+
+    let client = Client::grpc(address);
+    let mut reader = Connection::watch(address, "/read");
+    reader.open_windows();
+    client.put_key("/read", &large);
+    assert!(reader.watched_values(1) == [&*large]);
+    assert_eq!(client.all_keys().len(), frozen.len() + 1);
+
+    drop(frozen);
+    wait_until("the buffers are released", || reserved_bytes(address) == 0);
 }
 
 #[test]

@@ -6,7 +6,8 @@
 //!   large                       once, for all equal watches      a share of one reserved buffer
 //!   too large for the buffers   by each stream, as it is read    one piece
 //! ```
-//! No stream ever waits for memory or for another stream, so a slow client delays only itself.
+//! No stream ever waits for memory or for another stream, so a slow client delays only itself. Its stream also
+//! keeps one batch of events alive, even after the history has dropped that batch.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -114,7 +115,7 @@ impl SharedEvents {
     }
 
     /// Periodically removes the unused entries. Otherwise the last ones would keep their reservations until
-    /// the next large event, and a response that needs the whole pool would be refused until then.
+    /// the next large event.
     async fn sweep_until_empty(self) {
         loop {
             tokio::time::sleep(UNUSED_TIME_MAX).await;

@@ -103,10 +103,7 @@ impl<'a> PieceEncoder<'a> {
         Self { segments: Segments::default(), push_item: Box::new(push_item) }
     }
 
-    /// Appends the next piece to `out`. Returns whether more may follow.
-    ///
-    /// Each piece but the last is slightly larger than [`PIECE_BYTES`], so that the write timeout of HTTP/2
-    /// applies to it. Otherwise a client that stops reading could keep the message's values alive forever.
+    /// Appends the next piece, of about [`PIECE_BYTES`], to `out`. Returns whether more may follow.
     pub(crate) fn write_piece(&mut self, out: &mut Vec<u8>) -> bool {
         let end = out.len() + PIECE_BYTES;
         while out.len() <= end {
