@@ -340,6 +340,7 @@ impl Server {
         finders.push(store.engine().problem_finder(move || super::shedding::problem(&checked)));
         #[cfg(feature = "tls")]
         for tls in info.tls.clone() {
+            tls.set_advertised_urls(&info.client_urls);
             finders.push(store.engine().problem_finder(move || tls.certificate_problem()));
         }
         ApiRouter::new(ApiContext::new(store, info, limits, finders), cors, hosts)

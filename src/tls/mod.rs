@@ -13,6 +13,7 @@
 //! They share these parts:
 //!
 //! - `pem.rs` reads the files, and `reloading.rs` reloads them after they have been replaced.
+//! - `renewal.rs` checks a renewed certificate before it is used.
 //! - `verifier.rs` checks a certificate against the trusted certificate authorities (CAs).
 //! - `certificate.rs` and `subject.rs` parse a certificate's dates and names. `validity.rs` uses them to warn
 //!   before a certificate expires.
@@ -35,6 +36,8 @@ pub(crate) mod peers;
 pub(crate) mod pem;
 #[cfg(feature = "tls")]
 pub(crate) mod reloading;
+#[cfg(feature = "tls")]
+mod renewal;
 #[cfg(any(all(feature = "cluster", feature = "tls"), feature = "connect-tls"))]
 pub(crate) mod session;
 #[cfg(feature = "tls")]
@@ -55,7 +58,6 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 
 /// Converts `host` to the name against which the server's certificate is verified. Brackets around an IPv6
 /// address are removed.
-#[cfg(any(feature = "client", feature = "cluster", feature = "connect-tls"))]
 fn server_name(host: &str) -> std::io::Result<rustls::pki_types::ServerName<'static>> {
     host.trim_start_matches('[').trim_end_matches(']').to_owned().try_into().map_err(std::io::Error::other)
 }

@@ -11,7 +11,7 @@ use rustls::{
 };
 
 use super::certificate::Certificate;
-use super::verifier::forward_signature_checks;
+use super::verifier::{forward_signature_checks, verify_for_any_host};
 
 /// Verifies the certificate of an incoming connection, which must belong to another member.
 ///
@@ -25,16 +25,6 @@ use super::verifier::forward_signature_checks;
 pub(super) struct MemberVerifier {
     pub(super) as_client: Arc<dyn ClientCertVerifier>,
     pub(super) as_server: Arc<dyn ServerCertVerifier>,
-}
-
-impl MemberVerifier {
-    /// Checks this member's own certificate chain in the way that other members will. Returns the reason if
-    /// they would reject it for its extended key usage or for naming no host. Other errors yield `None`.
-    pub(super) fn why_rejected(&self, chain: &[CertificateDer<'_>]) -> Option<&'static str> {
-        let (own, intermediates) = chain.split_first()?;
-        let error = self.verify_client_cert(own, intermediates, UnixTime::now()).err()?;
-        why_unsuitable_for_member(&error)
-    }
 }
 
 /// Returns an explanation if `error` means that a certificate is unsuitable for a member, because it lacks an
@@ -65,17 +55,7 @@ impl ClientCertVerifier for MemberVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.as_client.verify_client_cert(end_entity, intermediates, now)?;
-
-        // Check that the certificate is also valid for a server, using a dummy host. A name mismatch can be
-        // ignored, because rustls compares the name last, after checking the key usages of the whole chain.
-        let any_host = ServerName::from(std::net::Ipv4Addr::UNSPECIFIED);
-        match self.as_server.verify_server_cert(end_entity, intermediates, &any_host, &[], now) {
-            Ok(_)
-            | Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => {}
-            Err(error) => return Err(error),
-        }
+        verify_for_any_host(&*self.as_server, end_entity, intermediates, now)?;
 
         if !Certificate::parse(end_entity).is_some_and(|certificate| certificate.names_host) {
             return Err(CertificateError::NotValidForName.into());

@@ -6,21 +6,23 @@ use std::io;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rustls::client::Resumption;
 use rustls::crypto::ring::sign::any_eddsa_type;
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime};
 use rustls::server::AlwaysResolvesServerRawPublicKeys;
+use rustls::server::danger::ClientCertVerifier as _;
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{
-    AlertDescription, ClientConfig, ClientConnection, Error, PeerIncompatible, ServerConfig, ServerConnection,
+    AlertDescription, CertificateError, ClientConfig, ClientConnection, Error, PeerIncompatible,
+    ServerConfig, ServerConnection,
 };
 
+use super::peer_certificate::host_of;
 use super::peer_verifier::{AnyKey, MemberVerifier, why_unsuitable_for_member};
 use super::pem::{certificates, mismatched, private_key, shown, unusable};
-use super::reloading::{CONNECTION_INTERVAL, LoadedTls, REPORT_INTERVAL, Reloading, UsedFor};
+use super::reloading::{CONNECTION_INTERVAL, LoadedTls, Reloading, UsedFor};
 use super::session::TlsSession;
 use super::{provider, server_name, system_cas, verifier};
 use crate::base::model::ids::Timestamp;
@@ -37,7 +39,8 @@ const ONE_CERTIFICATE: &str = "only one of the members has a certificate";
 /// TLS options for the connections between members, for [`Builder::peer_tls`](crate::Builder::peer_tls).
 ///
 /// Either all members use TLS, or none does. If the certificate files are replaced, new connections use the
-/// new certificates.
+/// new certificates. If other members would refuse a renewed certificate, the previous files stay in use until their
+/// certificate expires, and [`Status::problems`](crate::Status::problems) says why.
 #[derive(Clone)]
 pub struct PeerTls(Arc<PeerTlsInner>);
 
@@ -155,45 +158,52 @@ impl PeerTls {
         self.0.authenticates
     }
 
+    /// Sets the addresses at which peers dial this member. A renewed certificate must keep naming their hosts.
+    pub(crate) fn set_advertised_addresses(&self, addresses: &[String]) {
+        self.0.configs.set_hosts(addresses.iter().map(|address| host_of(address).to_owned()).collect());
+    }
+
     /// Creates the state of a connection that this member opens to `host`.
     pub(crate) fn dial(&self, host: &str) -> io::Result<TlsSession> {
-        let config = Arc::clone(&self.reloaded(CONNECTION_INTERVAL).config.client);
+        let config = Arc::clone(&self.reloaded().config.client);
         let connection = ClientConnection::new(config, server_name(host)?).map_err(io::Error::other)?;
         Ok(TlsSession::new(connection.into()))
     }
 
     /// Creates the state of a connection that this member has accepted.
     pub(crate) fn accept(&self) -> io::Result<TlsSession> {
-        let config = Arc::clone(&self.reloaded(CONNECTION_INTERVAL).config.server);
+        let config = Arc::clone(&self.reloaded().config.server);
         let connection = ServerConnection::new(config).map_err(io::Error::other)?;
         Ok(TlsSession::new(connection.into()))
     }
 
-    /// Describes the problem if other members refuse this member's certificate, or if a certificate in use expires soon.
+    /// Returns a problem if other members refuse this member's certificate or its renewal, or if a certificate in
+    /// use expires soon.
     pub(crate) fn certificate_problem(&self) -> Option<HealthProblem> {
         // Members rarely open new connections, so check here too whether the files have been replaced.
-        self.problem_of(&self.reloaded(REPORT_INTERVAL))
+        self.0.configs.reload_for_status();
+        self.current_problem()
     }
 
     /// Like [`PeerTls::certificate_problem`], but never waits for the files. If there is a problem, another thread
     /// checks whether they have been replaced, so that a later call finds it solved.
     #[cfg(feature = "tracing")]
     pub(crate) fn certificate_problem_without_waiting(&self) -> Option<HealthProblem> {
-        let problem = self.problem_of(&self.0.configs.current())?;
-        if self.0.configs.claim_check(REPORT_INTERVAL) {
+        let problem = self.current_problem()?;
+        if self.0.configs.claim_check(super::reloading::REPORT_INTERVAL) {
             let tls = self.clone();
             let _ = crate::base::os::threads::spawn("spinney-tls", move || tls.0.configs.reload_or_report());
         }
         Some(problem)
     }
 
-    fn problem_of(&self, loaded: &LoadedTls<PeerConfigs>) -> Option<HealthProblem> {
+    fn current_problem(&self) -> Option<HealthProblem> {
         let file = shown(self.0.configs.file()?);
-        if let Some(why) = loaded.config.why_rejected {
+        if let Some(why) = self.0.configs.current().config.why_rejected {
             let text = format!("other members refuse the certificate in {file}: {why}");
             return Some(HealthProblem::new(ProblemKind::CertificateRefused, text).about(file));
         }
-        loaded.validity.problem()
+        self.0.configs.problem()
     }
 
     /// Returns the paths of this member's certificate file and CA file, each with its earliest expiry time.
@@ -201,11 +211,10 @@ impl PeerTls {
         self.0.configs.current().validity.expiries()
     }
 
-    /// Returns the current configurations. Reloads the certificate files first if they were last checked at
-    /// least `interval` ago.
-    fn reloaded(&self, interval: Duration) -> Arc<LoadedTls<PeerConfigs>> {
+    /// Returns the current configurations. Reloads the certificate files first, unless they were checked recently.
+    fn reloaded(&self) -> Arc<LoadedTls<PeerConfigs>> {
         let configs = &self.0.configs;
-        if configs.claim_check(interval) {
+        if configs.claim_check(CONNECTION_INTERVAL) {
             configs.reload_or_report();
         }
         configs.current()
@@ -254,7 +263,15 @@ fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<Lo
 
     let chain = certificates(certificate)?;
     let private = private_key(key)?;
-    let why_rejected = members.as_ref().and_then(|members| members.why_rejected(&chain));
+
+    // Verify this member's certificate in the way that its peers will.
+    let (own, intermediates) = chain.split_first().expect("a file without certificates is an error");
+    let error = match &members {
+        Some(members) => members.verify_client_cert(own, intermediates, UnixTime::now()).err(),
+        None => verifier::verify_for_any_host(&*servers, own, intermediates, UnixTime::now()).err(),
+    };
+    let why_rejected = error.as_ref().and_then(why_unsuitable_for_member);
+    let why_unverified = error.map(|error| explain_own_certificate(&error, ca_file));
 
     let server = match members {
         Some(members) => server_builder()?.with_client_cert_verifier(members),
@@ -267,7 +284,18 @@ fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<Lo
 
     let configs = PeerConfigs { why_rejected, ..PeerConfigs::new(client, server) };
     let trusted = ca_file.map(|path| (path, &trusted[..]));
-    Ok(LoadedTls::new(configs, Some((certificate, &chain)), Some(&private), trusted))
+    let loaded = LoadedTls::new(configs, Some((certificate, &chain)), Some(&private), trusted);
+    Ok(loaded.with_verification(why_unverified))
+}
+
+/// Explains why this member's own certificate has failed the verification against `ca_file`.
+fn explain_own_certificate(error: &Error, ca_file: Option<&Path>) -> String {
+    if let Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) = error
+    {
+        let place = ca_file.map_or_else(|| "the system".to_owned(), shown);
+        return format!("no CA in {place} has signed it, or an intermediate certificate is missing");
+    }
+    why_unsuitable_for_member(error).map_or_else(|| verifier::explain(error), str::to_owned)
 }
 
 fn client_builder() -> io::Result<ConfigBuilder<ClientConfig>> {

@@ -17,8 +17,10 @@ use parking_lot::Mutex;
 use rustls::pki_types::PrivateKeyDer;
 use tokio::time::Instant;
 
-use super::pem::shown;
+use super::pem::{shown, unusable};
+use super::renewal::OwnCertificate;
 use super::validity::{CertificateFile, Validity};
+use crate::base::problem::{HealthProblem, ProblemKind};
 
 /// A new connection causes the certificate files to be reread, unless they were checked within this interval.
 pub(crate) const CONNECTION_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,6 +32,7 @@ pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) struct LoadedTls<C> {
     pub(crate) config: C,
     pub(crate) validity: Validity,
+    certificate: Option<OwnCertificate>,
     /// A hash of the certificates and the key, which is used to detect changes.
     digest: blake3::Hash,
 }
@@ -53,7 +56,28 @@ impl<C> LoadedTls<C> {
             digest.update(key.secret_der());
         }
 
-        Self { config, validity: Validity::new(chain, trusted), digest: digest.finalize() }
+        let own = chain.and_then(|(_, certificates)| certificates.first());
+        let certificate = own.map(|der| OwnCertificate { der: der.clone(), why_unverified: None });
+        Self { config, validity: Validity::new(chain, trusted), certificate, digest: digest.finalize() }
+    }
+
+    /// Records why the other end is expected to refuse this process's certificate, if there is a reason.
+    pub(crate) fn with_verification(mut self, why_unverified: Option<String>) -> Self {
+        if let Some(certificate) = &mut self.certificate {
+            certificate.why_unverified = why_unverified;
+        }
+        self
+    }
+
+    fn why_unfit_to_replace(&self, previous: &Self, hosts: &[String]) -> Option<String> {
+        if self.digest == previous.digest {
+            return None;
+        }
+        self.certificate.as_ref()?.why_unfit_to_replace(previous.certificate.as_ref()?, hosts)
+    }
+
+    fn is_out_of_date(&self) -> bool {
+        self.certificate.as_ref().and_then(OwnCertificate::why_out_of_date).is_some()
     }
 }
 
@@ -64,6 +88,16 @@ pub(crate) enum UsedFor {
     Clients,
     #[cfg(feature = "cluster")]
     Members,
+}
+
+impl UsedFor {
+    fn in_use(self) -> &'static str {
+        match self {
+            Self::Clients => "in use",
+            #[cfg(feature = "cluster")]
+            Self::Members => "in use for members",
+        }
+    }
 }
 
 type ReadFiles<C> = Box<dyn Fn() -> io::Result<LoadedTls<C>> + Send + Sync>;
@@ -81,9 +115,16 @@ pub(crate) struct Reloading<C> {
 
 struct ReloadState<C> {
     current: Arc<LoadedTls<C>>,
+    /// The configuration with which renewed files are compared. It differs from `current` only while an unfit
+    /// certificate stands in for an expired one.
+    last_fit: Arc<LoadedTls<C>>,
+    /// The hosts at which the other end dials this process.
+    hosts: Vec<String>,
     checked: Instant,
-    /// Whether [`Reloading::mark_failed`] was called since the files were last read successfully.
-    has_failed: bool,
+    /// What is wrong with the content of the renewed files.
+    renewal_problem: Option<String>,
+    /// The latest error passed to [`Reloading::mark_failed`] since the last successful reload.
+    last_failure: Option<String>,
 }
 
 impl<C> Reloading<C> {
@@ -96,7 +137,15 @@ impl<C> Reloading<C> {
         file: Option<PathBuf>,
         read: impl Fn() -> io::Result<LoadedTls<C>> + Send + Sync + 'static,
     ) -> io::Result<Self> {
-        let state = ReloadState { current: Arc::new(read()?), checked: Instant::now(), has_failed: false };
+        let current = Arc::new(read()?);
+        let state = ReloadState {
+            last_fit: Arc::clone(&current),
+            current,
+            hosts: Vec::new(),
+            checked: Instant::now(),
+            renewal_problem: None,
+            last_failure: None,
+        };
         Ok(Self {
             used_for,
             file,
@@ -116,6 +165,33 @@ impl<C> Reloading<C> {
         Arc::clone(&self.state.lock().current)
     }
 
+    /// Sets the hosts that a renewed certificate must keep naming.
+    pub(crate) fn set_hosts(&self, hosts: Vec<String>) {
+        self.state.lock().hosts = hosts;
+    }
+
+    /// Returns the most urgent problem: an expired certificate, a bad renewal, or an approaching expiry.
+    pub(crate) fn problem(&self) -> Option<HealthProblem> {
+        let state = self.state.lock();
+        let expiry = state.current.validity.problem();
+        let has_expired =
+            expiry.as_ref().is_some_and(|expiry| expiry.kind == ProblemKind::CertificateExpired);
+        if !has_expired && let Some(text) = &state.renewal_problem {
+            return Some(HealthProblem::new(ProblemKind::CertificateRefused, text).about(text));
+        }
+        expiry
+    }
+
+    /// Reloads the files before a status report, unless they were checked recently.
+    pub(crate) fn reload_for_status(&self) {
+        // Files that are replaced one by one do not fit together for a moment. That problem should end promptly.
+        let has_problem = self.state.lock().renewal_problem.is_some();
+        let interval = if has_problem { CONNECTION_INTERVAL } else { REPORT_INTERVAL };
+        if self.claim_check(interval) {
+            self.reload_or_report();
+        }
+    }
+
     /// Returns true if the files were last checked at least `interval` ago. The caller should then reload
     /// them. Returning true restarts the interval, so that only one caller does so.
     pub(crate) fn claim_check(&self, interval: Duration) -> bool {
@@ -128,54 +204,74 @@ impl<C> Reloading<C> {
     }
 
     /// Rereads the certificate files. If they have changed, switches to the new configuration and reports
-    /// that. After an error, the previous configuration stays in use.
+    /// that. After an error, the whole previous configuration stays in use, including its CAs.
     pub(crate) fn reload(&self) -> io::Result<()> {
         let Some(file) = self.file() else { return Ok(()) };
-        let loaded = (self.read)()?;
+        let result = (self.read)().and_then(|loaded| self.switch_to(Arc::new(loaded), file));
+
+        // Files that cannot be opened are no lasting problem, because a program may delete its key or drop its
+        // privileges after the start.
+        if let Err(error) = &result
+            && matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput)
+        {
+            self.state.lock().renewal_problem = Some(self.describe_failure(error));
+        }
+        result
+    }
+
+    /// Puts `loaded` to use. Fails if its certificate is unfit, and the previous one is still valid.
+    fn switch_to(&self, loaded: Arc<LoadedTls<C>>, file: &Path) -> io::Result<()> {
+        let is_in_use = format!("the renewed certificate in {} is {}", shown(file), self.used_for.in_use());
 
         let mut state = self.state.lock();
-        state.has_failed = false;
-        if state.current.digest == loaded.digest {
-            return Ok(());
+        match loaded.why_unfit_to_replace(&state.last_fit, &state.hosts) {
+            // The other end certainly refuses the previous certificate, but might accept the renewed one.
+            Some(why) if state.last_fit.is_out_of_date() => {
+                state.renewal_problem = Some(format!("{is_in_use}, although {why}"));
+            }
+            Some(why) => return Err(unusable(file, why)),
+            None => {
+                state.renewal_problem = None;
+                // Unchanged files keep their first verification, because a later one fails once they have expired.
+                if state.last_fit.digest != loaded.digest {
+                    state.last_fit = Arc::clone(&loaded);
+                }
+            }
         }
-        state.current = Arc::new(loaded);
-        drop(state);
 
-        let outcome = match self.used_for {
-            UsedFor::Clients => "is in use",
-            #[cfg(feature = "cluster")]
-            UsedFor::Members => "is in use for members",
-        };
-        self.report(&format!("the renewed certificate in {} {outcome}", shown(file)));
+        state.last_failure = None;
+        if state.current.digest != loaded.digest {
+            state.current = loaded;
+            drop(state);
+            self.report(&is_in_use);
+        }
         Ok(())
     }
 
-    /// Like [`reload`](Self::reload), but reports an error instead of returning it. Files that stay invalid
-    /// are reported only once.
-    #[cfg(feature = "cluster")]
+    /// Like [`reload`](Self::reload), but reports an error instead of returning it. An error that persists is
+    /// reported only once.
     pub(crate) fn reload_or_report(&self) {
         if let Err(error) = self.reload()
-            && self.mark_failed()
+            && self.mark_failed(&error)
         {
             self.report_failure(&error);
         }
     }
 
-    /// Records that a reload has failed. Returns true for the first failure since the files were last valid,
-    /// which the caller should report.
-    pub(crate) fn mark_failed(&self) -> bool {
-        let had_failed = std::mem::replace(&mut self.state.lock().has_failed, true);
-        !had_failed
+    /// Records that a reload has failed. Returns true if `error` is new, so that the caller should report it.
+    pub(crate) fn mark_failed(&self, error: &io::Error) -> bool {
+        let mut state = self.state.lock();
+        let previous = state.last_failure.replace(error.to_string());
+        previous != state.last_failure
     }
 
     /// Tells the operator that a reload has failed with `error`.
     pub(crate) fn report_failure(&self, error: &io::Error) {
-        let outcome = match self.used_for {
-            UsedFor::Clients => "the previous certificate stays in use",
-            #[cfg(feature = "cluster")]
-            UsedFor::Members => "the previous certificate stays in use for members",
-        };
-        self.report(&format!("{error}; {outcome}"));
+        self.report(&self.describe_failure(error));
+    }
+
+    fn describe_failure(&self, error: &io::Error) -> String {
+        format!("{error}; the previous certificate stays {}", self.used_for.in_use())
     }
 
     /// Sets the callback that receives the messages for the operator.

@@ -22,7 +22,6 @@ use super::provider;
 use crate::base::model::ids::Timestamp;
 
 /// Creates a verifier of server certificates, for a client.
-#[cfg(any(feature = "client", feature = "cluster", feature = "connect-tls"))]
 pub(crate) fn of_servers(
     trusted: Vec<CertificateDer<'static>>,
 ) -> Result<Arc<dyn ServerCertVerifier>, VerifierBuilderError> {
@@ -37,6 +36,37 @@ pub(crate) fn of_clients(
 ) -> Result<Arc<dyn ClientCertVerifier>, VerifierBuilderError> {
     let verifier = WebPkiClientVerifier::builder_with_provider(roots(&trusted), provider()).build()?;
     Ok(Arc::new(DirectTrust { verifier, trusted }))
+}
+
+/// Verifies a server's certificate, except for the hosts that it names.
+#[cfg(feature = "tls")]
+pub(super) fn verify_for_any_host(
+    verifier: &dyn ServerCertVerifier,
+    end_entity: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    now: UnixTime,
+) -> Result<(), Error> {
+    // rustls compares the name last, so a mismatch means that all other checks have passed.
+    let any_host = ServerName::from(std::net::Ipv4Addr::UNSPECIFIED);
+    match verifier.verify_server_cert(end_entity, intermediates, &any_host, &[], now) {
+        Ok(_)
+        | Err(Error::InvalidCertificate(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+        )) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns an explanation if the extended key usage of `certificate` excludes servers, whoever has issued it.
+#[cfg(feature = "tls")]
+pub(crate) fn why_unsuitable_for_server(certificate: &CertificateDer<'static>) -> Option<String> {
+    let verifier = of_servers(vec![certificate.clone()]).ok()?;
+    match verify_for_any_host(&*verifier, certificate, &[], UnixTime::now()) {
+        Err(Error::InvalidCertificate(
+            CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
+        )) => Some("its extendedKeyUsage lacks serverAuth".to_owned()),
+        _ => None,
+    }
 }
 
 fn roots(trusted: &[CertificateDer<'static>]) -> Arc<RootCertStore> {

@@ -1,6 +1,8 @@
 //! TLS between members.
 
-use std::net::{SocketAddr, TcpListener};
+use std::fs;
+use std::io::Write as _;
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -122,12 +124,155 @@ fn renewed_certificates_are_used_for_new_connections() {
     after.sign_for("first", &first.host());
     after.sign_for("second", &second.host());
     for name in ["first.crt", "first.key", "ca.crt"] {
-        std::fs::copy(after.path(name), before.path(name)).unwrap();
+        fs::copy(after.path(name), before.path(name)).unwrap();
     }
     thread::sleep(CHECK_INTERVAL);
     let joined = second.builder("n2").peer_tls(tls(&after, "second")).open().unwrap();
     joined.set("/a", "1").unwrap();
     assert_eq!(store.get_latest("/a").unwrap().text(), Some("1"));
+}
+
+/// A running member whose files are `first.crt`, `first.key` and `ca.crt` in the directory of `authority`.
+struct Renewing {
+    store: Store,
+    place: Place,
+    authority: Authority,
+}
+
+impl Renewing {
+    fn start() -> Self {
+        Self::start_with(|authority, host| authority.sign_for("first", host))
+    }
+
+    fn start_with(sign: impl FnOnce(&Authority, &str)) -> Self {
+        let authority = Authority::new("members");
+        let place = Place::new();
+        sign(&authority, &place.host());
+        let store = place.builder("n1").peer_tls(tls(&authority, "first")).open().unwrap();
+        Self { store, place, authority }
+    }
+
+    fn copy_from(&self, source: &Authority, names: &[&str]) {
+        for name in names {
+            fs::copy(source.path(name), self.authority.path(name)).unwrap();
+        }
+    }
+
+    fn renew_from(&self, issuer: &Authority) {
+        issuer.sign_for("first", &self.place.host());
+        self.copy_from(issuer, &["first.crt", "first.key"]);
+    }
+
+    /// Begins a TLS handshake, so that the member reads its files. Returns whether a problem contains `text`.
+    fn reports(&self, text: &str) -> bool {
+        TcpStream::connect(self.place.address).unwrap().write_all(&[0x16, 3, 1]).unwrap();
+        thread::sleep(CHECK_INTERVAL / 10);
+        self.store.status().problems.iter().any(|problem| problem.contains(text))
+    }
+
+    /// Asserts that a server can join if it has a certificate from `issuer`, and trusts only that CA.
+    fn assert_admits(&self, issuer: &Authority) {
+        let place = Place::new();
+        issuer.sign_for("second", &place.host());
+        let joining = place.joining(&format!("n{}", place.address.port()), &self.place);
+        joining.learner().peer_tls(tls(issuer, "second")).open().unwrap().set("/a", "1").unwrap();
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_bad_renewal_is_a_problem_and_the_previous_certificate_stays_in_use() {
+    let member = Renewing::start();
+    let authority = &member.authority;
+    let assert_refused = |why: &str| {
+        wait_until(why, || member.reports(why));
+        member.assert_admits(authority);
+    };
+    let renew = |change: fn(&mut CertificateParams)| {
+        let mut params = CertificateParams::new([member.place.host()]).unwrap();
+        change(&mut params);
+        authority.sign_as("first", params);
+    };
+
+    member.renew_from(&Authority::new("others"));
+    assert_refused("ca.crt has signed it");
+    authority.sign_for("first", "db.test");
+    assert_refused("lacks the advertised host");
+    // This CA has the trusted one's name, but another key.
+    member.renew_from(&Authority::new("members"));
+    assert_refused("ca.crt has signed it");
+    renew(|params| params.extended_key_usages = vec![ServerAuth]);
+    assert_refused("extendedKeyUsage=serverAuth,clientAuth");
+    renew(|params| params.not_after = rcgen::date_time_ymd(2020, 2, 1));
+    assert_refused("it has expired at 2020-02-01");
+    renew(|params| params.not_before = rcgen::date_time_ymd(3000, 1, 1));
+    assert_refused("it is not valid before 3000-01-01");
+    fs::copy(authority.path("second.key"), authority.path("first.key")).unwrap();
+    assert_refused("it is not the key of the certificate");
+
+    renew(|_| {});
+    wait_until("the problem ends", || !member.reports("certificate"));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_ca_is_rotated_whichever_file_is_replaced_first() {
+    let certificate = &["first.crt", "first.key"][..];
+    let ca = &["ca.crt"][..];
+    for (earlier, later) in [(certificate, ca), (ca, certificate)] {
+        let member = Renewing::start();
+        let next = Authority::new("next");
+        next.sign_for("first", &member.place.host());
+
+        member.copy_from(&next, earlier);
+        wait_until("the files do not fit together", || member.reports("ca.crt has signed it"));
+        member.copy_from(&next, later);
+        wait_until("the problem ends", || !member.reports("certificate"));
+        member.assert_admits(&next);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_rotation_that_trusts_both_cas_meanwhile_raises_no_problem() {
+    let member = Renewing::start();
+    let next = Authority::new("next");
+    let assert_works_with = |issuer| {
+        thread::sleep(CHECK_INTERVAL);
+        member.assert_admits(issuer);
+        assert!(!member.reports("certificate"));
+    };
+
+    let both = [&member.authority, &next].map(|ca| fs::read_to_string(ca.path("ca.crt")).unwrap());
+    member.authority.write("ca.crt", both.concat());
+    assert_works_with(&member.authority);
+    member.renew_from(&next);
+    assert_works_with(&next);
+    member.copy_from(&next, &["ca.crt"]);
+    assert_works_with(&next);
+}
+
+#[test]
+fn a_bad_renewal_replaces_an_expired_certificate_and_stays_a_problem() {
+    let member = Renewing::start_with(|authority, host| authority.sign_expired("first", host));
+    member.authority.sign_for("first", "db.test");
+    let problem = "first.crt is in use for members, although its subjectAltName lacks";
+    wait_until("the renewal is in use", || member.reports(problem));
+    thread::sleep(CHECK_INTERVAL);
+    assert!(member.reports(problem));
+}
+
+/// Each member may have its own CA, and list only those of its peers.
+#[test]
+fn a_member_that_does_not_trust_its_own_ca_can_renew_its_certificate() {
+    let member = Renewing::start_with(|authority, host| {
+        authority.sign_for("first", host);
+        fs::copy(Authority::new("peers").path("ca.crt"), authority.path("ca.crt")).unwrap();
+    });
+    member.authority.write("first.crt", String::new());
+    wait_until("the member reads its files", || member.reports("holds no certificate"));
+    member.authority.sign_for("first", &member.place.host());
+    wait_until("the renewal is in use", || !member.reports("certificate"));
 }
 
 #[test]
@@ -158,7 +303,7 @@ fn members_with_invalid_certificates_are_refused() {
     let why = refusal(&joining(tls(&theirs, "second")));
     assert!(why.contains("certificate is not valid here") && why.contains("UnknownIssuer"), "{why}");
     // The first one does not trust the new member.
-    std::fs::copy(ours.path("ca.crt"), theirs.path("ca.crt")).unwrap();
+    fs::copy(ours.path("ca.crt"), theirs.path("ca.crt")).unwrap();
     let why = refusal(&joining(tls(&theirs, "second")));
     assert!(why.contains("does not accept this member's certificate: the member does not trust"), "{why}");
     let why = rejected(&store, Refusal::Tls);

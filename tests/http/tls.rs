@@ -177,6 +177,61 @@ fn new_connections_use_renewed_files_once_these_are_valid() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_renewal_that_clients_would_refuse_is_a_problem_and_is_not_used() {
+    let authority = Authority::new();
+    let renew = |hosts: &[&str], change: fn(&mut CertificateParams)| {
+        let hosts: Vec<_> = hosts.iter().map(ToString::to_string).collect();
+        let mut params = CertificateParams::new(hosts).unwrap();
+        change(&mut params);
+        let key = KeyPair::generate().unwrap();
+        let certificate = params.signed_by(&key, &authority.issuer).unwrap();
+        authority.file("server.pem", &(certificate.pem() + &key.serialize_pem()))
+    };
+    let hosts = ["localhost", "db.test"];
+    let file = renew(&hosts, |_| {});
+    let store = Store::in_memory();
+    let server = Server::new(store.clone()).client_urls(hosts.map(|host| format!("https://{host}:2379")));
+    let running = server.listen_tls(listener(), Tls::new(&file, &file).unwrap()).start().unwrap();
+    let assert_refused = |why: &str| {
+        crate::support::wait_until(why, || {
+            std::thread::sleep(Duration::from_millis(100));
+            send(running.addresses()[0], &authority, None).unwrap();
+            store.status().problems.iter().any(|problem| problem.contains(why))
+        });
+    };
+
+    renew(&["other.test"], |_| {});
+    assert_refused("lacks the advertised host db.test; the previous certificate stays in use");
+    renew(&hosts, |params| params.not_after = rcgen::date_time_ymd(2020, 2, 1));
+    assert_refused("it has expired at 2020-02-01");
+    renew(&hosts, |params| params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth]);
+    assert_refused("lacks serverAuth");
+
+    renew(&["db.test"], |_| {});
+    crate::support::wait_until("a certificate without localhost is used", || {
+        store.status().problems.is_empty()
+    });
+}
+
+#[test]
+fn a_renewed_certificate_may_come_from_another_ca_than_those_of_clients() {
+    let (private, public) = (Authority::new(), Authority::new());
+    let [certificate, key, ca] = private.files();
+    let store = Store::in_memory();
+    let (_running, address) = serve(&store, Tls::with_client_auth(&certificate, &key, ca).unwrap());
+
+    let [new_certificate, new_key, _] = public.files();
+    std::fs::copy(new_certificate, certificate).unwrap();
+    std::fs::copy(new_key, key).unwrap();
+    crate::support::wait_until("the new certificate", || {
+        std::thread::sleep(Duration::from_millis(250));
+        send(address, &public, Some(private.certificate("client"))).is_ok()
+    });
+    assert!(store.status().problems.is_empty());
+}
+
+#[test]
 fn client_auth_accepts_only_certificates_of_the_authority() {
     let authority = Authority::new();
     let [certificate, key, ca] = authority.files();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use axum::http::Uri;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -26,7 +27,7 @@ use super::own_thread::run_on_own_thread;
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::HealthProblem;
 use crate::tls::pem::{certificates, mismatched, private_key, unusable};
-use crate::tls::reloading::{CONNECTION_INTERVAL, LoadedTls, REPORT_INTERVAL, Reloading, UsedFor};
+use crate::tls::reloading::{CONNECTION_INTERVAL, LoadedTls, Reloading, UsedFor};
 use crate::tls::{provider, subject, verifier};
 
 /// How long to wait before reporting invalid certificate files. They may be invalid only for a moment, while
@@ -49,7 +50,9 @@ const PLAIN_HTTP_RESPONSE: &[u8] =
 /// TLS options of a listener, for [`Server::listen_tls`](crate::http::Server::listen_tls). TLS 1.2 and 1.3
 /// are supported.
 ///
-/// If the certificate files are replaced, new connections use the new files, without a restart.
+/// If the certificate files are replaced, new connections use the new files, without a restart. If a renewed
+/// certificate is out of date, is not for servers, or has lost the host of an advertised URL, the previous files stay in
+/// use until their certificate expires, and [`Status::problems`](crate::Status::problems) says why.
 #[derive(Clone)]
 pub struct Tls(Arc<TlsShared>);
 
@@ -155,14 +158,16 @@ impl Tls {
         subject::common_name(certificate).map(|name| CertificateUser(name.into()))
     }
 
-    /// Returns a problem if a certificate in use has expired or expires soon. This may block to reload the
-    /// certificate files.
+    /// Sets the URLs that the server advertises. A renewed certificate must keep naming their hosts.
+    pub(crate) fn set_advertised_urls(&self, urls: &[String]) {
+        self.0.config.set_hosts(urls.iter().filter_map(|url| remote_https_host(url)).collect());
+    }
+
+    /// Returns a problem if a renewal is bad, or a certificate in use has expired or expires soon. This may block
+    /// to reload the certificate files.
     pub(crate) fn certificate_problem(&self) -> Option<HealthProblem> {
-        if self.0.config.claim_check(REPORT_INTERVAL) {
-            // The error is ignored here, because invalid files are reported when a client connects.
-            let _ = self.0.config.reload();
-        }
-        self.0.config.current().validity.problem()
+        self.0.config.reload_for_status();
+        self.0.config.problem()
     }
 
     /// Returns the files of the server's certificate and of the CAs, with the times when they expire.
@@ -173,11 +178,11 @@ impl Tls {
     /// Returns the acceptor for a new connection. First reloads the certificate files, unless they were
     /// checked recently.
     async fn acceptor(&self) -> TlsAcceptor {
-        if self.0.config.claim_check(CONNECTION_INTERVAL) && self.reload().await.is_err() {
-            let is_first_failure = self.0.config.mark_failed();
-            if is_first_failure {
-                tokio::spawn(self.clone().report_failure());
-            }
+        if self.0.config.claim_check(CONNECTION_INTERVAL)
+            && let Err(error) = self.reload().await
+            && self.0.config.mark_failed(&error)
+        {
+            tokio::spawn(self.clone().report_failure());
         }
         self.0.config.current().config.clone()
     }
@@ -211,6 +216,19 @@ impl Tls {
             self.0.config.report(&format!("refused the client at {client}: {}", explain_refusal(error)));
         }
     }
+}
+
+/// Returns the host of an `https://` URL, unless it is a default that stands for this machine. A placeholder
+/// certificate often names such a host, and the real certificate that replaces it does not.
+fn remote_https_host(url: &str) -> Option<String> {
+    let url: Uri = url.parse().ok()?;
+    let host = url.host()?;
+    if url.scheme_str() != Some("https")
+        || matches!(host, "localhost" | "127.0.0.1" | "[::1]" | "0.0.0.0" | "[::]")
+    {
+        return None;
+    }
+    Some(host.to_owned())
 }
 
 /// Explains why a client's certificate was refused. For mistakes that are easy to make with openssl's
@@ -270,7 +288,10 @@ impl TlsFiles {
 
         let acceptor = TlsAcceptor::from(Arc::new(config));
         let trusted = ca_file.map(|path| (path, &trusted[..]));
-        Ok(LoadedTls::new(acceptor, Some((&self.certificate, &chain)), Some(&key), trusted))
+        let loaded = LoadedTls::new(acceptor, Some((&self.certificate, &chain)), Some(&key), trusted);
+
+        // The issuer is not verified, because `ca_file` does not tell which CAs the clients trust.
+        Ok(loaded.with_verification(chain.first().and_then(verifier::why_unsuitable_for_server)))
     }
 }
 

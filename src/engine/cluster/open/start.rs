@@ -56,6 +56,10 @@ impl BoundListeners {
             Error::invalid_option(LISTEN, format!("cannot be {address}: {source}"))
         })?;
         let addresses = own_addresses(cluster, listener.addresses()[0])?;
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &cluster.tls {
+            tls.set_advertised_addresses(&addresses.peer_addresses);
+        }
 
         // A listener that other machines can reach may be refused if peers are not authenticated. Check that
         // before joining, because a member that is added and then fails this check would remain in the
