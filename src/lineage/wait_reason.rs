@@ -49,6 +49,16 @@ pub enum WaitReason {
         /// The name and address of the peer whose data conflicts.
         peer: String,
     },
+    /// A member with data has no leader, and cannot resolve the host name of a voter. That voter may well be
+    /// running, so a recovery is not advised. Lists the absent voters, each with its error.
+    UnresolvedVoters(Vec<String>),
+    /// This member waits for another reason, and cannot dial some voters.
+    Unreachable {
+        /// What the member waits for.
+        reason: Box<Self>,
+        /// The names of those voters, each with its error.
+        peers: Vec<String>,
+    },
 }
 
 impl fmt::Display for WaitReason {
@@ -100,6 +110,12 @@ impl fmt::Display for WaitReason {
             Self::Contested { peer, .. } => {
                 write!(f, "{peer} serves different data; this member will stop unless its own cluster finds a leader")
             }
+            Self::UnresolvedVoters(peers) => write!(
+                f,
+                "waiting for a majority of the voters: cannot connect to {}; check DNS, and that these members run",
+                peers.join(" and ")
+            ),
+            Self::Unreachable { reason, peers } => write!(f, "{reason}; cannot connect to {}", peers.join(" and ")),
         }
     }
 }

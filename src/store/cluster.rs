@@ -127,7 +127,8 @@ impl Cluster {
     /// cluster.add("n2", ["127.0.0.1:1"])?;
     /// // A problem shows after the next tick.
     /// std::thread::sleep(std::time::Duration::from_secs(1));
-    /// assert_eq!(cluster.status().problems, ["member n2 is unreachable"]);
+    /// let problems = cluster.status().problems;
+    /// assert!(problems.len() == 1 && problems[0].starts_with("member n2 is unreachable"));
     /// # Ok::<(), spinney::Error>(())
     /// ```
     #[must_use]

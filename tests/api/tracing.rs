@@ -202,7 +202,7 @@ mod cluster {
         for member in 0..3 {
             cluster.stop(member);
             let other = cluster.store((member + 1) % 3);
-            let is_missed = |problem: &String| problem.ends_with("is unreachable");
+            let is_missed = |problem: &String| problem.contains("is unreachable");
             wait_until("the member is missed", || other.status().problems.iter().any(is_missed));
             cluster.restart(member, false).unwrap();
             wait_until("the mirror works", || mirror.store().set("/a", "1").is_ok());

@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::config::NetConfig;
 use super::connection::Connection;
 use super::endpoint_state::{EndpointState, RegisteredSocket};
-use super::error::Refusal;
+use super::error::{DialError, Refusal};
 use super::handshake_io::{self, DeadlineStream, DialTarget, HandshakeError, HandshakeResult};
 use super::peer::{ConnectionKind, Peer};
 use super::secret::Secret;
@@ -119,12 +119,12 @@ fn run_dialler(shared: &Arc<EndpointState>, peer: &Arc<Peer>, kind: ConnectionKi
                     backoff.record_failure();
                 }
             }
-            Err(message) => {
+            Err(DialError { message, is_unresolved }) => {
                 backoff.record_failure();
                 shared.counters.dial_failures.add(1);
                 shared.counters.note_error(format!("dialling member {}: {message}", peer.member));
                 let mut state = peer.connection(kind).state.lock();
-                state.dial_error = Some(message);
+                state.dial_error = Some(DialError { message, is_unresolved });
                 state.attempts_left = state.attempts_left.map(|left| left.saturating_sub(1));
                 drop(state);
 
@@ -175,24 +175,26 @@ fn wait_for_delay(shared: &EndpointState, peer: &Peer, kind: ConnectionKind, del
     is_over && !shared.stop.is_set() && state.session.is_none()
 }
 
-/// Dials the peer's addresses in order until a handshake succeeds. If none does, returns a description of the
-/// last failure.
-fn dial(shared: &EndpointState, peer: &Peer, kind: ConnectionKind) -> Result<DialledConnection, String> {
+/// Dials the peer's addresses in order until a handshake succeeds. If none does, describes the failures at all
+/// of them, because the last address is often just an outdated fallback.
+fn dial(shared: &EndpointState, peer: &Peer, kind: ConnectionKind) -> Result<DialledConnection, DialError> {
     let addresses = peer.connection(kind).state.lock().addresses.clone();
-    let mut message = "it has no address".to_owned();
+    let mut failures = Vec::new();
     let mut refused = Vec::new();
+    let mut is_unresolved = false;
     for address in &addresses {
         let NetConfig { resolver, connect_timeout, clock, .. } = &shared.config;
         let candidates = match resolver.resolve(address, *connect_timeout, *clock) {
             Ok(candidates) => candidates,
             Err(problem) => {
-                message = format!("{address}: {problem}");
+                failures.push(format!("{address}: {problem}"));
+                is_unresolved = true;
                 continue;
             }
         };
         for candidate in candidates {
             if shared.stop.is_set() {
-                return Err("stopped".to_owned());
+                return Err(DialError { message: "stopped".to_owned(), is_unresolved });
             }
             let is_refused = |error: &HandshakeError| error.refusal() == Some(Refusal::SecretDiffers);
             let dial = |secret: Option<&Secret>| dial_address(shared, peer, kind, address, candidate, secret);
@@ -202,7 +204,10 @@ fn dial(shared: &EndpointState, peer: &Peer, kind: ConnectionKind) -> Result<Dia
                     if matches!(failure, HandshakeError::RefusedByPeer(Refusal::OldBoot)) {
                         shared.has_later_boot.store(true, Ordering::Relaxed);
                     }
-                    message = format!("{address}: {failure}");
+                    failures.push(match &failure {
+                        HandshakeError::Io(error) => format!("{address}: {error}"),
+                        failure => format!("{address}: {failure}"),
+                    });
                     refused.extend(failure.refused());
                 }
             }
@@ -210,7 +215,9 @@ fn dial(shared: &EndpointState, peer: &Peer, kind: ConnectionKind) -> Result<Dia
     }
 
     peer.note_refused(kind, refused);
-    Err(message)
+    failures.dedup();
+    let message = if failures.is_empty() { "it has no address".to_owned() } else { failures.join(", ") };
+    Err(DialError { message, is_unresolved })
 }
 
 /// Connects to `candidate`, one of the IP addresses that `address` resolves to, and runs the handshake.

@@ -13,7 +13,7 @@ use super::connection::{Connection, PeerTls};
 use super::credential::Credential;
 use super::dial;
 use super::endpoint_state::EndpointState;
-use super::error::{NetError, Refusal, RefusedConnection, SendError};
+use super::error::{DialError, NetError, Refusal, RefusedConnection, SendError};
 use super::event::Event;
 use super::handshake::Purpose;
 use super::handshake_io::{self, DeadlineStream, HandshakeError, HandshakeResult};
@@ -201,6 +201,13 @@ impl Endpoint {
         peer.connection(ConnectionKind::Messages).state.lock().refused.clone()
     }
 
+    /// If the latest attempt to dial `member` failed, returns the reason.
+    #[must_use]
+    pub fn dial_error(&self, member: MemberId) -> Option<DialError> {
+        let peer = self.shared.peers.lock().get(&member).cloned()?;
+        peer.connection(ConnectionKind::Messages).state.lock().dial_error.clone()
+    }
+
     /// If the latest attempt to open the snapshot connection to `member` failed, returns the address and the
     /// error as text.
     ///
@@ -209,7 +216,7 @@ impl Endpoint {
     #[must_use]
     pub fn bulk_error(&self, member: MemberId) -> Option<String> {
         let peer = self.shared.peers.lock().get(&member).cloned()?;
-        peer.connection(ConnectionKind::BulkOut).state.lock().dial_error.clone()
+        peer.connection(ConnectionKind::BulkOut).state.lock().dial_error.clone().map(|error| error.message)
     }
 
     /// Returns whether a peer has refused this process because it has seen a newer process (a greater boot

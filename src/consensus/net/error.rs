@@ -188,6 +188,15 @@ pub struct RefusedConnection {
     pub message: String,
 }
 
+/// Why an attempt to dial a peer has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DialError {
+    /// Each address that was tried, with its error, as a message for people.
+    pub message: String,
+    /// True if a host name of the peer could not be resolved, so that the attempt does not tell whether the peer runs.
+    pub is_unresolved: bool,
+}
+
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

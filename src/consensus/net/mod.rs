@@ -104,7 +104,7 @@ pub use connection::PeerTls;
 pub(crate) use credential::Credential;
 pub(crate) use endpoint::check_address;
 pub use endpoint::{Endpoint, check};
-pub use error::{NetError, Refusal, RefusedConnection, SendError};
+pub use error::{DialError, NetError, Refusal, RefusedConnection, SendError};
 pub use event::{Event, Frames, JoinRequest, SessionId};
 pub(crate) use join::ask_at;
 pub use join::{JOIN_BYTES_MAX, Responder, ask, is_family_unsupported, join};

@@ -23,7 +23,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use super::config::NetConfig;
 use super::connection::Connection;
 use super::endpoint_state::EndpointState;
-use super::error::{Refusal, RefusedConnection, SendError};
+use super::error::{DialError, Refusal, RefusedConnection, SendError};
 use super::event::{Event, SessionId};
 use super::frame_writer::FrameWriter;
 use super::handshake::Purpose;
@@ -128,8 +128,8 @@ pub(super) struct ConnectionState {
     pub(super) attempts_left: Option<u32>,
     /// If either side refused the latest attempt to connect, the reason.
     pub(super) refused: Option<RefusedConnection>,
-    /// If the latest attempt to dial the peer failed, the address and the error as text.
-    pub(super) dial_error: Option<String>,
+    /// If the latest attempt to dial the peer failed, the reason.
+    pub(super) dial_error: Option<DialError>,
 }
 
 impl ConnectionState {
@@ -295,11 +295,13 @@ impl Peer {
         }
     }
 
-    /// Clears the stored reason for a refused connection. Called when the first frame arrives from the peer.
+    /// Clears the stored reasons for failed connections. Called when the first frame arrives from the peer.
     /// A completed handshake would be too early, because the dialling side can still refuse the connection
     /// afterwards.
-    pub(super) fn forget_refusal(&self, kind: ConnectionKind) {
-        self.connection(kind).state.lock().refused = None;
+    pub(super) fn forget_failures(&self, kind: ConnectionKind) {
+        let mut state = self.connection(kind).state.lock();
+        state.refused = None;
+        state.dial_error = None;
     }
 
     /// Makes a connection that has completed its handshake the current session, and closes the previous one.

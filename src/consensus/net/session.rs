@@ -125,7 +125,7 @@ fn read(shared: &EndpointState, peer: &Peer, session: &Session, mut decoder: Dec
 
         let decoded = decoder.decode(&input.bytes[..input.filled], &mut spans).map_err(invalid_data)?;
         if decoded.taken > 0 && !session.has_received.swap(true, Ordering::Relaxed) {
-            peer.forget_refusal(session.kind);
+            peer.forget_failures(session.kind);
         }
         let mut bytes = input.take(decoded.taken, decoded.wanted);
         partial.assemble(&mut bytes, &mut spans).map_err(invalid_data)?;

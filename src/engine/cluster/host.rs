@@ -12,8 +12,8 @@ use crossbeam_channel::Receiver;
 use crate::base::collections::SmallMap;
 use crate::base::model::ids::MemberId;
 use crate::consensus::net::{
-    Event, LocalIdentity, NetConfig, NetError, PeerTls, Priority, RefusedConnection, RejectedConnections,
-    Responder, Secret, SendError,
+    DialError, Event, LocalIdentity, NetConfig, NetError, PeerTls, Priority, RefusedConnection,
+    RejectedConnections, Responder, Secret, SendError,
 };
 
 /// Steps that may wait in between.
@@ -83,6 +83,11 @@ pub trait Network: Send + Sync {
 
     /// Returns why the latest attempt to connect to `member` was refused.
     fn refused_connection(&self, member: MemberId) -> Option<RefusedConnection>;
+
+    /// Returns why the latest attempt to dial `member` failed. Only messages use it, so a simulated network need not know.
+    fn dial_error(&self, _member: MemberId) -> Option<DialError> {
+        None
+    }
 
     /// Returns why no snapshot can be sent to `member`.
     fn bulk_error(&self, member: MemberId) -> Option<String>;

@@ -15,8 +15,8 @@ use crate::base::collections::SmallMap;
 use crate::base::model::ids::MemberId;
 use crate::base::os::threads::spawn;
 use crate::consensus::net::{
-    self, Endpoint, Event, LocalIdentity, NetConfig, NetError, PeerTls, Priority, RefusedConnection,
-    RejectedConnections, Responder, Secret, SendError,
+    self, DialError, Endpoint, Event, LocalIdentity, NetConfig, NetError, PeerTls, Priority,
+    RefusedConnection, RejectedConnections, Responder, Secret, SendError,
 };
 
 /// Maximum number of further attempts to listen at an address that is in use.
@@ -145,6 +145,10 @@ impl Network for Endpoint {
 
     fn refused_connection(&self, member: MemberId) -> Option<RefusedConnection> {
         self.refused_connection(member)
+    }
+
+    fn dial_error(&self, member: MemberId) -> Option<DialError> {
+        self.dial_error(member)
     }
 
     fn bulk_error(&self, member: MemberId) -> Option<String> {

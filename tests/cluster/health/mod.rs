@@ -13,9 +13,10 @@ use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use crate::start_cluster;
+use crate::support::members::Members;
 use crate::support::slow_disk::Syncs;
 use crate::support::{make_leader, now, wait_until};
-use spinney::{Error, Pending};
+use spinney::{Error, Pending, Store};
 use trio::{ELECTION, Trio, for_three_elections};
 
 #[test]
@@ -86,9 +87,44 @@ fn without_a_quorum_a_member_reports_the_unreachable_ones() {
     wait_until("the problem is reported", || {
         let problems = left.status().problems;
         problems.contains(&"no leader is known; 1 of 3 members are reachable".to_owned())
-            && problems.iter().filter(|problem| problem.ends_with(" is unreachable")).count() == 2
+            && problems.iter().filter(|problem| problem.contains(" is unreachable: 127.")).count() == 2
     });
     assert!(matches!(left.set("/a", "1"), Err(Error::Unavailable { .. })));
+}
+
+/// Waits until `store` has a problem that contains `text`, and returns that problem.
+fn problem_with(store: &Store, text: &str) -> String {
+    let mut found = None;
+    wait_until(text, || {
+        found = store.status().problems.into_iter().find(|problem| problem.contains(text));
+        found.is_some()
+    });
+    found.unwrap()
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_says_why_it_cannot_dial_a_voter_and_advises_no_recovery_without_dns() {
+    // The empty label makes the lookup fail without a query to a name server.
+    const UNRESOLVABLE: &str = "n2..invalid:2380";
+    let mut pair = Members::start(2);
+    for store in pair.running() {
+        store.set("/a", "1").unwrap();
+    }
+    pair.stores[1] = None;
+    let waiting = problem_with(pair.store(0), &format!("cannot connect to n2 ({}: ", pair.listening[1]));
+    assert!(waiting.contains("spinney recover"), "{waiting}");
+
+    let moved = pair.builder(1).advertise(UNRESOLVABLE).open().unwrap();
+    wait_until("the new address is known", || {
+        pair.cluster(0).members().iter().any(|member| member.peer_addresses == [UNRESOLVABLE])
+    });
+    pair.store(0).set("/a", "2").unwrap();
+    drop(moved);
+    let unreachable = problem_with(pair.store(0), &format!("member n2 is unreachable: {UNRESOLVABLE}: "));
+    assert!(unreachable.contains("host name"), "{unreachable}");
+    let waiting = problem_with(pair.store(0), &format!("cannot connect to n2 ({UNRESOLVABLE}: "));
+    assert!(waiting.contains("check DNS") && !waiting.contains("recover"), "{waiting}");
 }
 
 /// A leader gets no heartbeats, so no later message would end such a report.

@@ -31,7 +31,7 @@ fn an_absent_learner_is_a_problem_with_a_remedy() {
     site.store.cluster().unwrap().add("n2", [silent.local_addr().unwrap().to_string()]).unwrap();
     wait_until("the problem is reported", || {
         let is_it = |problem: &serde_json::Value| {
-            problem["text"] == "member n2 is unreachable"
+            problem["text"].as_str().unwrap().starts_with("member n2 is unreachable")
                 && problem["remedy"].as_str().unwrap().starts_with("Start")
         };
         site.get("cluster")["problems"].as_array().unwrap().iter().any(is_it)

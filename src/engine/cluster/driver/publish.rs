@@ -196,6 +196,7 @@ fn peer_statuses(local: &LocalMember) -> Vec<PeerStatus> {
             is_connected,
             version: local.versions.get(&member).copied().unwrap_or_default(),
             refused: if is_connected { None } else { local.endpoint.refused_connection(member) },
+            dial_error: if is_connected { None } else { local.endpoint.dial_error(member) },
             matched,
             is_lagging: matched
                 .is_some_and(|matched| raft.last().index.get() > matched.get() + LAG_ENTRIES_MAX),

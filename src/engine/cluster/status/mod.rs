@@ -20,7 +20,7 @@ use crate::base::model::entry::{EntryId, Membership};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::base::options::{CLUSTER_TOKEN, PEERS, VOTERS};
 use crate::base::problem::{HealthProblem, ProblemKind};
-use crate::consensus::net::{Refusal, RefusedConnection};
+use crate::consensus::net::{DialError, Refusal, RefusedConnection};
 use crate::consensus::raft::Role;
 use crate::consensus::voters::Intent;
 use crate::engine::SyncTimes;
@@ -118,7 +118,7 @@ impl ClusterStatus {
 
     /// What this member waits for, if anything.
     pub(crate) fn wait_reason(&self) -> Option<WaitReason> {
-        self.awaited_founders().or_else(|| self.waiting.clone())
+        self.awaited_founders().or_else(|| Some(self.with_dial_errors(self.waiting.clone()?)))
     }
 
     /// The initial members whose replies this one waits for, if there are any.
@@ -133,7 +133,31 @@ impl ClusterStatus {
                 None => self.name_of(member),
             }
         };
-        Some(WaitReason::Founders(self.bootstrap_waiting_for.iter().map(describe).collect()))
+        let names = self.bootstrap_waiting_for.iter().map(describe).collect();
+        Some(self.with_dial_errors(WaitReason::Founders(names)))
+    }
+
+    /// Adds to `reason` why the absent voters cannot be dialled.
+    fn with_dial_errors(&self, reason: WaitReason) -> WaitReason {
+        let mut peers = Vec::new();
+        let mut is_unresolved = false;
+        for peer in &self.peers {
+            let Some(error) = &peer.dial_error else { continue };
+            // `awaited_founders` has already named the refusals of initial members.
+            let is_explained = peer.refused.is_some() && self.bootstrap_waiting_for.contains(&peer.member);
+            if self.membership.is_voter(peer.member) && !is_explained {
+                peers.push(format!("{} ({})", self.name_of(peer.member), error.message));
+                is_unresolved |= error.is_unresolved;
+            }
+        }
+
+        if peers.is_empty() {
+            return reason;
+        }
+        if is_unresolved && matches!(reason, WaitReason::NoMajority { .. }) {
+            return WaitReason::UnresolvedVoters(peers);
+        }
+        WaitReason::Unreachable { reason: Box::new(reason), peers }
     }
 
     /// Returns a problem if this status is old. The member's event loop publishes one at every tick, so it
@@ -208,7 +232,7 @@ impl ClusterStatus {
             );
         }
         if let Some(reason) = &self.waiting {
-            add(ProblemKind::Waiting, reason.to_string());
+            add(ProblemKind::Waiting, self.with_dial_errors(reason.clone()).to_string());
         }
         if let Some(why) = &self.rejoining {
             add(
@@ -248,7 +272,11 @@ impl ClusterStatus {
         for peer in self.peers.iter().filter(|peer| !peer.is_connected).filter(is_missed) {
             let name = self.name_of(peer.member);
             let Some(RefusedConnection { refusal, message }) = &peer.refused else {
-                add(ProblemKind::PeerUnreachable, peer, format!("member {name} is unreachable"));
+                let text = match &peer.dial_error {
+                    Some(error) => format!("member {name} is unreachable: {}", error.message),
+                    None => format!("member {name} is unreachable"),
+                };
+                add(ProblemKind::PeerUnreachable, peer, text);
                 continue;
             };
             let advice = if *refusal == Refusal::Cluster && self.leader.is_none() {
@@ -389,6 +417,8 @@ pub(crate) struct PeerStatus {
     pub(crate) version: u16,
     /// If the member is running but the last connection with it was refused, the reason.
     pub(crate) refused: Option<RefusedConnection>,
+    /// If the member is not connected and the last attempt to dial it failed, the reason.
+    pub(crate) dial_error: Option<DialError>,
     /// Log index up to which the member has acknowledged entries. Only the leader knows it.
     pub(crate) matched: Option<LogIndex>,
     /// True if the member is far behind the leader's log. Only the leader can tell.
@@ -405,6 +435,7 @@ impl PeerStatus {
             is_connected: false,
             version: 0,
             refused: None,
+            dial_error: None,
             matched: None,
             is_lagging: false,
             why_full: None,
