@@ -331,6 +331,16 @@ fn the_urls_in_the_deployment_guide_are_valid() {
 }
 
 #[test]
+fn the_deployment_guide_restarts_after_sighup_and_follows_its_sizing_rule() {
+    let page = include_str!("../../docs/operations/deployment.md");
+    let count = |text: &str| page.matches(text).count();
+    assert_eq!(count("\nRestartForceExitStatus=SIGHUP"), count("[Service]"));
+
+    let gibibytes = 1 + 7 * (options::TREE_BYTES.default_number::<usize>() >> 30);
+    assert_eq!(count(&format!("storage: {gibibytes}Gi")), count("volumeClaimTemplates"));
+}
+
+#[test]
 fn a_store_is_shut_down_only_if_nobody_claims_it() {
     let store = UnclaimedStore(Some(Store::in_memory())).claim();
     store.set("/a", 1).unwrap();
