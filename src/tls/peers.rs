@@ -24,8 +24,8 @@ use super::peer_verifier::{AnyKey, MemberVerifier, why_unsuitable_for_member};
 use super::pem::{certificates, mismatched, private_key, shown, unusable};
 use super::reloading::{CONNECTION_INTERVAL, LoadedTls, Reloading, UsedFor};
 use super::session::TlsSession;
+use super::validity::Expiry;
 use super::{provider, server_name, system_cas, verifier};
-use crate::base::model::ids::Timestamp;
 use crate::base::problem::{HealthProblem, ProblemKind};
 
 /// The fixed start of an Ed25519 private key in PKCS#8. Appending the 32 bytes of a key completes the
@@ -206,8 +206,8 @@ impl PeerTls {
         self.0.configs.problem()
     }
 
-    /// Returns the paths of this member's certificate file and CA file, each with its earliest expiry time.
-    pub(crate) fn certificate_expiries(&self) -> Vec<(String, Timestamp)> {
+    /// Returns when this member's certificates and CAs expire.
+    pub(crate) fn certificate_expiries(&self) -> Vec<Expiry> {
         self.0.configs.current().validity.expiries()
     }
 

@@ -40,6 +40,14 @@ pub(crate) type CertificateFile<'a> = (&'a Path, &'a [CertificateDer<'static>]);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Validity(Arc<[CertificateDates]>);
 
+/// When one certificate in `file` expires.
+pub(crate) struct Expiry {
+    pub(crate) file: String,
+    /// The time from which the approaching end is a problem.
+    pub(crate) warning: Timestamp,
+    pub(crate) end: Timestamp,
+}
+
 #[derive(Debug)]
 struct CertificateDates {
     file: String,
@@ -94,22 +102,20 @@ impl Validity {
         self.problem_at(timestamp(UnixTime::now()))
     }
 
-    /// Returns the path of each certificate file, with the earliest expiry time of the certificates in use
-    /// from it.
-    pub(crate) fn expiries(&self) -> Vec<(String, Timestamp)> {
-        self.ends_at(timestamp(UnixTime::now()))
+    /// Returns when each certificate in use expires.
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        self.expiries_at(timestamp(UnixTime::now()))
     }
 
     fn problem_at(&self, now: Timestamp) -> Option<HealthProblem> {
-        let due = self.in_use(now).filter(|dates| dates.is_due(now));
+        let due = self.in_use(now).filter(|dates| now > dates.warning());
         due.min_by_key(|dates| dates.end).map(|dates| dates.describe(now))
     }
 
-    fn ends_at(&self, now: Timestamp) -> Vec<(String, Timestamp)> {
-        let mut ends: Vec<_> = self.in_use(now).map(|dates| (dates.file.clone(), dates.end)).collect();
-        ends.sort_unstable();
-        ends.dedup_by(|later, first| later.0 == first.0);
-        ends
+    fn expiries_at(&self, now: Timestamp) -> Vec<Expiry> {
+        self.in_use(now)
+            .map(|dates| Expiry { file: dates.file.clone(), warning: dates.warning(), end: dates.end })
+            .collect()
     }
 
     /// Iterates over the certificates whose expiry matters. An expired CA is skipped if it has not signed
@@ -136,11 +142,11 @@ impl CertificateDates {
         Self { file: file.to_owned(), role, name, begin: certificate.begin, end: certificate.end }
     }
 
-    /// Returns true if the certificate has expired, or expires soon enough to warn about it.
-    fn is_due(&self, now: Timestamp) -> bool {
+    /// Returns the time at which the warning about the certificate's expiry starts.
+    fn warning(&self) -> Timestamp {
         let lifetime = self.end.since(self.begin);
         let warning_period = RENEWAL_TIME.min(lifetime / RENEWAL_PART);
-        now.after(warning_period) > self.end
+        self.begin.after(lifetime.saturating_sub(warning_period)).min(self.end)
     }
 
     fn describe(&self, now: Timestamp) -> HealthProblem {
@@ -226,9 +232,9 @@ mod tests {
         );
         let problem = with(long, short).problem_at(now).unwrap().text;
         assert!(problem.contains("ca.pem of the CA \"root\" expires at 2027-03-01"), "{problem}");
-        let [(ca, ca_end), (own, own_end)] = &with(short, long).ends_at(now)[..] else { panic!() };
-        assert_eq!((ca.as_str(), own.as_str(), *own_end), ("ca.pem", "n1.pem", END));
-        assert!(*ca_end > END);
+        let [own, middle, ca] = &with(short, long).expiries_at(now)[..] else { panic!() };
+        assert_eq!((ca.file.as_str(), middle.file.as_str(), middle.end), ("ca.pem", "n1.pem", END));
+        assert!(own.end > END && ca.end > END);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName}
 use tokio_rustls::rustls::{self, ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned};
 
 use crate::support::addresses::listener;
+use crate::support::http_client::Client;
 
 /// A certificate authority, and a directory for the files that it signs.
 struct Authority {
@@ -229,6 +230,33 @@ fn a_renewed_certificate_may_come_from_another_ca_than_those_of_clients() {
         send(address, &public, Some(private.certificate("client"))).is_ok()
     });
     assert!(store.status().problems.is_empty());
+}
+
+#[test]
+fn the_alert_for_a_seven_day_certificate_fires_only_in_the_last_fifth_of_its_lifetime() {
+    let authority = Authority::new();
+    let mut params = CertificateParams::default();
+    params.not_before = rcgen::date_time_ymd(2020, 2, 1);
+    params.not_after = rcgen::date_time_ymd(2020, 2, 8);
+    let key = KeyPair::generate().unwrap();
+    // The file also contains a CA, which expires much later.
+    let chain = params.signed_by(&key, &authority.issuer).unwrap().pem() + &authority.issuer.pem();
+    let file = authority.file("server.pem", &(chain + &key.serialize_pem()));
+    let server = Server::new(Store::in_memory()).listen_both(listener(), Tls::new(&file, &file).unwrap());
+    let running = server.start().unwrap();
+
+    let metrics = Client::new(running.addresses()[0]).unwrap().call("GET", "/metrics", None).unwrap().text();
+    let value_of = |name: &str| -> i64 {
+        let line = metrics.lines().find(|line| line.starts_with(name)).unwrap();
+        line.rsplit_once(' ').unwrap().1.parse().unwrap()
+    };
+    let end = params.not_after.unix_timestamp();
+    let warning = "spinney_certificate_warning_timestamp_seconds";
+    assert_eq!(value_of("spinney_certificate_expiry_timestamp_seconds"), end);
+    assert_eq!(value_of(warning), end - 7 * 24 * 3600 / 5);
+    assert!(
+        include_str!("../../docs/operations/monitoring.md").contains(&format!("expr: {warning} < time()"))
+    );
 }
 
 #[test]

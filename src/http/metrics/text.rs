@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 
-#[cfg(feature = "tls")]
-use crate::base::model::ids::Timestamp;
 use crate::engine::SyncTimes;
+#[cfg(feature = "tls")]
+use crate::tls::validity::Expiry;
 
 /// Formats a Prometheus label as `name="value"`, escaping the value.
 pub(in crate::http) fn label(name: &str, value: &str) -> String {
@@ -55,20 +55,26 @@ impl MetricsText {
         }
     }
 
-    /// Writes a gauge with the expiry time of each certificate file. `ends` yields file names with their
-    /// expiry times. Writes nothing if it is empty.
+    /// Writes the earliest expiry time and warning time of each certificate file. Writes nothing without `expiries`.
     #[cfg(feature = "tls")]
-    pub(in crate::http) fn certificate_expiries(&mut self, ends: impl Iterator<Item = (String, Timestamp)>) {
-        // A file can occur twice, if it is used for both clients and members. The map keeps the value
-        // inserted last, so insert in descending order to keep the earliest expiry.
-        let mut ends: Vec<_> = ends.collect();
-        ends.sort_unstable();
-        let ends: BTreeMap<_, _> = ends.into_iter().rev().collect();
-        if !ends.is_empty() {
-            let ends = ends.into_iter().map(|(file, end)| (label("file", &file), end.get() / 1000));
-            let help = "Time when the first certificate in the file expires, in seconds since 1970.";
-            self.gauges("spinney_certificate_expiry_timestamp_seconds", help, ends);
+    pub(in crate::http) fn certificate_expiries(&mut self, expiries: impl Iterator<Item = Expiry>) {
+        let mut ends = BTreeMap::new();
+        let mut warnings = BTreeMap::new();
+        for Expiry { file, warning, end } in expiries {
+            for (by_file, time) in [(&mut ends, end), (&mut warnings, warning)] {
+                let earliest = by_file.entry(label("file", &file)).or_insert(u64::MAX);
+                *earliest = u64::min(*earliest, time.get() / 1000);
+            }
         }
+        if ends.is_empty() {
+            return;
+        }
+
+        let help = "Time when the first certificate in the file expires, in seconds since 1970.";
+        self.gauges("spinney_certificate_expiry_timestamp_seconds", help, ends);
+        let help =
+            "Time from which the renewal of a certificate in the file is overdue, in seconds since 1970.";
+        self.gauges("spinney_certificate_warning_timestamp_seconds", help, warnings);
     }
 
     /// Writes a histogram of the durations of disk syncs.

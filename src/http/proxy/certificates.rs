@@ -1,12 +1,12 @@
 //! Reloads the proxy's TLS certificates, and warns when they are about to expire.
 
-use crate::base::model::ids::Timestamp;
 use crate::base::problem::HealthProblem;
 use crate::http::transport::own_thread::run_on_own_thread;
 use crate::http::transport::tls::Tls;
 use crate::tls::client::TlsClient;
 use crate::tls::member_tls::ProxyTls;
 use crate::tls::reloading::{CONNECTION_INTERVAL, REPORT_INTERVAL};
+use crate::tls::validity::Expiry;
 
 /// All certificates that a proxy uses.
 #[derive(Clone)]
@@ -16,8 +16,8 @@ pub(super) struct Certificates {
 }
 
 impl Certificates {
-    /// Returns the name and the expiry time of each certificate file.
-    pub(super) fn expiries(&self) -> impl Iterator<Item = (String, Timestamp)> {
+    /// Returns when each certificate expires.
+    pub(super) fn expiries(&self) -> impl Iterator<Item = Expiry> {
         let for_members = self.for_members.iter().flat_map(|tls| tls.config().current().validity.expiries());
         self.for_clients.iter().flat_map(Tls::certificate_expiries).chain(for_members)
     }

@@ -24,10 +24,10 @@ use tokio_rustls::server::TlsStream;
 use super::certificate_user::CertificateUser;
 use super::connection::{ServerContext, wait_for_stop};
 use super::own_thread::run_on_own_thread;
-use crate::base::model::ids::Timestamp;
 use crate::base::problem::HealthProblem;
 use crate::tls::pem::{certificates, mismatched, private_key, unusable};
 use crate::tls::reloading::{CONNECTION_INTERVAL, LoadedTls, Reloading, UsedFor};
+use crate::tls::validity::Expiry;
 use crate::tls::{provider, subject, verifier};
 
 /// How long to wait before reporting invalid certificate files. They may be invalid only for a moment, while
@@ -171,7 +171,7 @@ impl Tls {
     }
 
     /// Returns the files of the server's certificate and of the CAs, with the times when they expire.
-    pub(crate) fn certificate_expiries(&self) -> Vec<(String, Timestamp)> {
+    pub(crate) fn certificate_expiries(&self) -> Vec<Expiry> {
         self.0.config.current().validity.expiries()
     }
 
