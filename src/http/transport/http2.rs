@@ -17,6 +17,7 @@
 //! A response that waits for events may stay unread indefinitely, as in etcd. etcd's Go client does not resume a
 //! watch whose stream was canceled, and closing the connection would interrupt the renewals of its leases.
 //! [`Limits::waits`] bounds the number of these responses, and each produces data only as fast as its client reads.
+//! The exception is a response that [`HoldsSharedMemory`].
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -47,7 +48,7 @@ use super::limits::Limits;
 use super::memory::{Holding, SMALL_BYTES_MAX, Urgent};
 use super::response::{self, ApiResponse};
 use super::upgrade::Stop;
-use super::waiting::{WaitsForEvents, connection_aborted};
+use super::waiting::{HoldsSharedMemory, WaitsForEvents, connection_aborted};
 use super::wake_batch::WakeBatch;
 
 /// Maximum number of open streams per connection. It is high because some clients open a stream for each
@@ -134,7 +135,7 @@ pub(super) async fn serve(
                 busy_poll.on_response();
             }
             let response = response.map(|body| if is_head { Body::empty() } else { body });
-            Ok::<_, Infallible>(wrap_body(response, &activity, permit, shutdown))
+            Ok::<_, Infallible>(wrap_body(response, activity, permit, shutdown))
         }
     });
 
@@ -250,19 +251,16 @@ impl ConnectionActivity {
 struct SendTicket {
     number: u64,
     activity: Arc<ConnectionActivity>,
-    permit: Arc<OwnedSemaphorePermit>,
+    _permit: Option<StreamPermit>,
 }
 
+type StreamPermit = Arc<OwnedSemaphorePermit>;
+
 impl SendTicket {
-    fn new(activity: &Arc<ConnectionActivity>, permit: Arc<OwnedSemaphorePermit>) -> Self {
+    fn new(activity: &Arc<ConnectionActivity>, permit: Option<StreamPermit>) -> Self {
         let number = activity.tickets.fetch_add(1, Ordering::Relaxed);
         activity.unsent.lock().insert(number);
-        Self { number, activity: Arc::clone(activity), permit }
-    }
-
-    /// Creates the ticket for the following piece of the same response.
-    fn successor(&self) -> Self {
-        Self::new(&self.activity, Arc::clone(&self.permit))
+        Self { number, activity: Arc::clone(activity), _permit: permit }
     }
 }
 
@@ -275,32 +273,41 @@ impl Drop for SendTicket {
 /// Prepares a handler's response for HTTP/2. A response that waits for events releases its `permit` here.
 fn wrap_body(
     mut response: ApiResponse,
-    activity: &Arc<ConnectionActivity>,
+    activity: Arc<ConnectionActivity>,
     permit: OwnedSemaphorePermit,
     shutdown: Shutdown,
 ) -> ApiResponse {
     response.headers_mut().remove(CONNECTION);
-    if response.extensions().get::<WaitsForEvents>().is_some() {
-        return response.map(|body| Body::new(EventBody { body, stop: Box::pin(shutdown.begun()) }));
+    let waits = response.extensions().get::<WaitsForEvents>().is_some();
+    if waits {
+        response = response.map(|body| Body::new(EventBody { body, stop: Box::pin(shutdown.begun()) }));
+        if response.extensions().get::<HoldsSharedMemory>().is_none() {
+            return response;
+        }
     }
 
     // An urgent response is not cut into pieces, so that the write timeout applies to each frame as a whole.
     let is_urgent = response.extensions().get::<Urgent>().is_some();
     let piece_bytes = if is_urgent { usize::MAX } else { PIECE_BYTES };
-    let next = SendTicket::new(activity, Arc::new(permit));
-    response.map(|body| Body::new(TimedBody { body, rest: Bytes::new(), piece_bytes, next }))
+    let permit = if waits { None } else { Some(Arc::new(permit)) };
+    let next = if waits { None } else { Some(SendTicket::new(&activity, permit.clone())) };
+    response
+        .map(|body| Body::new(TimedBody { body, activity, permit, rest: Bytes::new(), piece_bytes, next }))
 }
 
-/// The body of an ordinary response. It cuts the data into pieces and attaches a [`SendTicket`] to each, so
-/// that the connection notices a client that stops reading.
+/// A body that is subject to the write timeout. It cuts the data into pieces and attaches a [`SendTicket`] to each,
+/// so that the connection notices a client that stops reading.
 struct TimedBody {
     body: Body,
+    activity: Arc<ConnectionActivity>,
+    /// `None` if the response waits for events. It then has no ticket between two events.
+    permit: Option<StreamPermit>,
     /// The part of the inner body's latest frame that has not been passed to hyper yet.
     rest: Bytes,
     piece_bytes: usize,
     /// The ticket that marks the next piece as unsent. It is created in advance, because hyper does not poll
     /// a body whose client reads nothing, and that stall must be detected too.
-    next: SendTicket,
+    next: Option<SendTicket>,
 }
 
 impl HttpBody for TimedBody {
@@ -311,7 +318,7 @@ impl HttpBody for TimedBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let Self { body, rest, piece_bytes, next } = &mut *self;
+        let Self { body, activity, permit, rest, piece_bytes, next } = &mut *self;
         if rest.is_empty() {
             let Some(frame) = ready!(Pin::new(body).poll_frame(context)?) else { return Poll::Ready(None) };
             match frame.into_data() {
@@ -321,7 +328,10 @@ impl HttpBody for TimedBody {
         }
 
         let data = rest.split_to(rest.len().min(*piece_bytes));
-        let ticket = std::mem::replace(next, next.successor());
+        let ticket = next.take().unwrap_or_else(|| SendTicket::new(activity, None));
+        if permit.is_some() || !rest.is_empty() {
+            *next = Some(SendTicket::new(activity, permit.clone()));
+        }
         Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(Holding { data, _held: ticket })))))
     }
 
@@ -354,5 +364,33 @@ impl HttpBody for EventBody {
 
     fn is_end_stream(&self) -> bool {
         self.body.is_end_stream()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+
+    #[test]
+    fn an_event_that_holds_shared_memory_is_timed_until_its_last_piece_is_sent() {
+        let mut response = ApiResponse::new(Body::from(vec![0; PIECE_BYTES + 1]));
+        response.extensions_mut().insert(WaitsForEvents);
+        response.extensions_mut().insert(HoldsSharedMemory);
+        let activity = Arc::<ConnectionActivity>::default();
+        let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+        let (_stop, stopped) = tokio::sync::watch::channel(false);
+        let mut body = wrap_body(response, Arc::clone(&activity), permit, Shutdown(stopped)).into_body();
+        let mut next_piece = || Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
+        let is_timed = || !activity.unsent.lock().is_empty();
+
+        assert!(!is_timed());
+        drop(next_piece());
+        assert!(is_timed());
+        let last = next_piece();
+        assert!(is_timed());
+        drop(last);
+        assert!(!is_timed());
     }
 }

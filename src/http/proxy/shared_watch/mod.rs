@@ -43,7 +43,7 @@ use super::members::Members;
 use crate::compat::form::Parameters;
 use crate::http::transport::certificate_user::X_SPINNEY_USER;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_INDEX};
-use crate::http::transport::waiting::WaitsForEvents;
+use crate::http::transport::waiting::{HoldsSharedMemory, WaitsForEvents};
 use events::{EVENT_AGE_MIN, SharedWatch, WatchStopReason};
 use memory::EventMemory;
 
@@ -240,6 +240,7 @@ impl SharedWatches {
         let index = watch.events.lock().store_index.max(current.unwrap_or_default());
         response::number(response.headers_mut(), X_ETCD_INDEX, index);
         response.extensions_mut().insert(WaitsForEvents);
+        response.extensions_mut().insert(HoldsSharedMemory);
         Some(response)
     }
 
