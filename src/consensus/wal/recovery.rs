@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -156,10 +157,14 @@ impl Recovery {
         let sealed = found.sealed.iter().filter(|(sealed, _)| sealed.last >= from);
         let ends = sealed.map(|(sealed, end)| Position { sequence: sealed.sequence, offset: *end });
 
+        let seek_point = found.seek_points.before(from);
+
         let mut memory = SegmentMemory::default();
         for end in ends.chain([found.end]) {
-            let segment = Segment::load(&self.files, self.header(end.sequence), end.offset, memory)?;
-            self.replay_segment(found, &segment, end, from, &mut receiver)?;
+            let start = seek_point.filter(|point| point.sequence == end.sequence);
+            let records = start.map_or(RECORDS_START, |point| point.offset)..end.offset;
+            let segment = Segment::load(&self.files, self.header(end.sequence), records.clone(), memory)?;
+            self.replay_segment(found, &segment, records, from, &mut receiver)?;
             memory = segment.into_memory();
         }
         Ok(())
@@ -169,16 +174,19 @@ impl Recovery {
         &self,
         found: &ScannedLog,
         segment: &Segment,
-        end: Position,
+        records: Range<u32>,
         from: LogIndex,
         receiver: &mut impl FnMut(Entry) -> Result<(), E>,
     ) -> Result<(), ReplayError<E>> {
         let changed =
             |offset| segment.damaged(&self.files, offset, "the record changed since it was scanned");
 
-        // Skip the opening record, which contains no entries.
-        let mut offset = segment.record(RECORDS_START).ok_or_else(|| changed(RECORDS_START))?.end;
-        while offset < end.offset {
+        let mut offset = records.start;
+        if offset == RECORDS_START {
+            // Skip the opening record, which contains no entries.
+            offset = segment.record(offset).ok_or_else(|| changed(offset))?.end;
+        }
+        while offset < records.end {
             let record = segment.record(offset).ok_or_else(|| changed(offset))?;
             let limit = found.overwritten.limit(segment.position(offset));
             for entry in segment.decode_append(&self.files, record)?.entries {

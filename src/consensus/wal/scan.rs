@@ -42,6 +42,7 @@ pub(super) struct ScannedLog {
     has_continuation: bool,
     /// Entries that later records have overwritten.
     pub(super) overwritten: Overwritten,
+    pub(super) seek_points: SeekPoints,
     /// The blank segments that directly follow the active one. The log can continue in them.
     pub(super) spares: Vec<SegmentHeader>,
     /// The segments after the active one that cannot serve as spares: the first that is not blank, and all
@@ -153,7 +154,7 @@ fn replaces_log(files: &Files, header: SegmentHeader, before: Identity) -> Resul
 /// segments, or if creating the log was interrupted before its first record was written.
 pub(super) fn scan(files: &Files, headers: &[SegmentHeader]) -> Result<Option<ScannedLog>, WalError> {
     let Some((first, later)) = headers.split_first() else { return Ok(None) };
-    let segment = Segment::load(files, *first, first.bytes, SegmentMemory::default())?;
+    let segment = Segment::load(files, *first, 0..first.bytes, SegmentMemory::default())?;
     let Some((record, opening)) = segment.opening(files)? else {
         return check_never_begun(files, segment, later).map(|()| None);
     };
@@ -167,6 +168,7 @@ pub(super) fn scan(files: &Files, headers: &[SegmentHeader]) -> Result<Option<Sc
         has_end_marker: false,
         has_continuation: false,
         overwritten: Overwritten::default(),
+        seek_points: SeekPoints::default(),
     };
     let found = scan.walk(segment, later)?;
 
@@ -200,6 +202,7 @@ struct LogScanner<'a> {
     has_end_marker: bool,
     has_continuation: bool,
     overwritten: Overwritten,
+    seek_points: SeekPoints,
 }
 
 impl LogScanner<'_> {
@@ -220,7 +223,7 @@ impl LogScanner<'_> {
             let last = self.state.last().index;
             self.sealed.push_back((SealedSegment { sequence, bytes: segment.header.bytes, last }, offset));
             self.end = opened;
-            segment = Segment::load(self.files, *next, next.bytes, segment.into_memory())?;
+            segment = Segment::load(self.files, *next, 0..next.bytes, segment.into_memory())?;
             later = rest;
         }
 
@@ -237,6 +240,7 @@ impl LogScanner<'_> {
             has_end_marker: self.has_end_marker,
             has_continuation: self.has_continuation,
             overwritten: self.overwritten,
+            seek_points: self.seek_points,
             spares: spares.to_vec(),
             unusable: unusable.to_vec(),
             tail,
@@ -251,6 +255,7 @@ impl LogScanner<'_> {
         }
         self.watermark = record.watermark;
 
+        self.seek_points.add(here, self.state.last().index);
         let append = segment.decode_append(self.files, record)?;
         let replaced = self.state.apply(&append).map_err(damaged)?;
 
@@ -334,7 +339,7 @@ fn scan_tail(
     let mut blank = later.len();
     let mut memory = segment.into_memory();
     for (index, header) in later.iter().enumerate() {
-        let segment = Segment::load(files, *header, header.bytes, memory)?;
+        let segment = Segment::load(files, *header, 0..header.bytes, memory)?;
         for watermark in segment.record_starts(RECORDS_START) {
             match watermark {
                 Some(watermark) if watermark > end => return Err(damaged_end(files, end, watermark, later)),
@@ -362,6 +367,32 @@ fn damaged_end(files: &Files, end: Position, watermark: Position, later: &[Segme
         return segment.damaged(files, RECORDS_START, what);
     }
     WalError::damaged(files.path(&name_of(end.sequence)), end.offset, what)
+}
+
+/// Positions at which a replay can begin, so that it skips most of the records that a snapshot covers.
+#[derive(Debug, Default)]
+pub(super) struct SeekPoints {
+    /// The start of a record, and the log's last index before that record. Ordered by position.
+    points: Vec<(Position, LogIndex)>,
+}
+
+impl SeekPoints {
+    /// Minimum distance of two points in one segment.
+    const DISTANCE_BYTES: u32 = 4 << 10;
+
+    fn add(&mut self, place: Position, last: LogIndex) {
+        let is_near = |(previous, _): &(Position, _)| {
+            previous.sequence == place.sequence && place.offset - previous.offset < Self::DISTANCE_BYTES
+        };
+        if !self.points.last().is_some_and(is_near) {
+            self.points.push((place, last));
+        }
+    }
+
+    /// Returns the start of a record before which there is no valid entry with the index `from` or higher.
+    pub(super) fn before(&self, from: LogIndex) -> Option<Position> {
+        self.points.iter().rfind(|(_, last)| *last < from).map(|(place, _)| *place)
+    }
 }
 
 /// Entries in the log that are no longer valid, because later records overwrote them.

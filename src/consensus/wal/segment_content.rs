@@ -1,6 +1,7 @@
 //! Loads or maps a segment into memory, and decodes its records.
 
 use std::borrow::Cow;
+use std::io::SeekFrom;
 use std::ops::Range;
 
 use super::disk::{Files, Region};
@@ -50,7 +51,7 @@ impl<'a> Segment<'a> {
         Ok(Self::new(header, bytes))
     }
 
-    /// Reads the first `end` bytes of a segment into `memory`, and leaves the rest of that buffer zeroed.
+    /// Reads the bytes in `range` of a segment into `memory`, and leaves the rest of that buffer zeroed.
     ///
     /// A segment that is not full consists largely of zeros. Blocks of zeros are not copied where the buffer
     /// is still zeroed. This saves memory, because the operating system allocates a page only when it is
@@ -58,21 +59,22 @@ impl<'a> Segment<'a> {
     pub(super) fn load(
         files: &Files,
         header: SegmentHeader,
-        end: u32,
+        range: Range<u32>,
         mut memory: SegmentMemory,
     ) -> Result<Self, WalError> {
         if memory.bytes.len() != header.bytes as usize {
             memory = SegmentMemory { bytes: vec![0; header.bytes as usize], used: 0 };
         }
         let SegmentMemory { mut bytes, used: used_before } = memory;
-        let end = end as usize;
+        let (first, end) = (range.start as usize, range.end as usize);
 
         let name = name_of(header.sequence);
         let mut source = files.open(&name)?;
+        source.seek(SeekFrom::Start(range.start.into())).map_err(files.io_error("read", &name))?;
         let mut block = vec![0; READ_BYTES];
         let mut used = 0;
-        for (number, place) in bytes[..end].chunks_mut(READ_BYTES).enumerate() {
-            let start = number * READ_BYTES;
+        for (number, place) in bytes[first..end].chunks_mut(READ_BYTES).enumerate() {
+            let start = first + number * READ_BYTES;
             let block = &mut block[..place.len()];
             source.read_exact(block).map_err(files.io_error("read", &name))?;
             let used_here = used_bytes(block);
@@ -85,6 +87,7 @@ impl<'a> Segment<'a> {
         }
 
         // Erase what the previous segment has left in the rest of the buffer.
+        bytes[..first.min(used_before)].fill(0);
         if end < used_before {
             bytes[end..used_before].fill(0);
         }
@@ -199,7 +202,7 @@ mod tests {
         ] {
             let mut expected = vec![0; LENGTH];
             files.read(&name_of(header.sequence), 0, &mut expected[..end]).unwrap();
-            let segment = Segment::load(&files, header, end as u32, memory).unwrap();
+            let segment = Segment::load(&files, header, 0..end as u32, memory).unwrap();
             assert!(*segment.bytes == *expected, "segment {} up to {end}", header.sequence);
             assert_eq!(segment.zeros_from(0) as usize, used);
             assert_eq!(segment.zeros_from(LENGTH as u32) as usize, LENGTH);
