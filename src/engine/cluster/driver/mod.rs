@@ -10,6 +10,7 @@
 //! stores the requests until then. [`publish`] copies the state of the member into its status.
 
 pub(super) mod combiner;
+pub(super) mod commit_delay;
 pub(super) mod events;
 pub(super) mod forwarded;
 pub(super) mod publish;
@@ -53,6 +54,7 @@ use crate::lineage::{Reply, StopKind};
 use crate::state::replica::wire::{Extras, SpaceReport};
 use crate::state::replica::{CallerAnswer, ReplicaInput, ReplicaOutput};
 use crate::state::tree::{Command, VERSION_WITH_LINEAGE};
+use commit_delay::CommitDelay;
 use events::{DriverEvent, HandleRequest, WakeSignal, Workers};
 use forwarded::ForwardedWrites;
 use publish::Publisher;
@@ -92,7 +94,7 @@ pub(super) struct Driver {
     pub(super) peer_events: Receiver<net::Event>,
     pub(super) workers: Workers,
     /// Wakes the background thread that drives the timer ticks. The event loop uses this when it is ready to
-    /// shut down, because that thread performs the shutdown.
+    /// shut down, because that thread performs the shutdown, and when it needs a turn before the next tick.
     pub(super) tick_thread: WakeSignal,
     pub(super) forwarded: ForwardedWrites,
     pub(super) join: JoinState,
@@ -109,6 +111,7 @@ pub(super) struct Driver {
     pub(super) next_latch: Arc<NextLatch>,
     /// Whether a sync of the log has ended since the queued writes were last considered.
     pub(super) has_sync_ended: bool,
+    pub(super) commit_delay: CommitDelay,
     /// Callers that wait for a snapshot to be on disk.
     pub(super) snapshot_waiters: Vec<Responder<Result<(), String>>>,
     /// Whether this member has asked another one to lead, because it is closing.
@@ -409,7 +412,9 @@ impl Driver {
             DriverEvent::Synced(result) => {
                 let now = self.local.clock.read().running;
                 self.local.health.sync_ended(now);
-                self.log_if_slow("an fsync of the log took", self.local.health.sync_time(now));
+                let fsync_time = self.local.health.sync_time(now);
+                self.log_if_slow("an fsync of the log took", fsync_time);
+                self.commit_delay.fsync_ended(now, fsync_time);
                 self.has_sync_ended = true;
                 self.local.step(ReplicaInput::Synced(result));
             }
@@ -464,20 +469,47 @@ impl Driver {
         let has_sync_ended = std::mem::take(&mut self.has_sync_ended);
         let is_syncing =
             self.local.replica.is_syncing() && !has_sync_ended && !self.local.replica.raft().is_disk_slow();
-        for (kind, is_collecting) in
-            [(RequestKind::Read, has_round), (RequestKind::Write, is_syncing), (RequestKind::ToLeader, false)]
-        {
+        self.commit_delay.count_pending(self.local.requests.writes());
+        let holds_writes = is_syncing || self.delays_writes(reading.running);
+        for (kind, is_collecting) in [
+            (RequestKind::Read, has_round),
+            (RequestKind::Write, holds_writes),
+            (RequestKind::ToLeader, false),
+        ] {
             let batch_min = if is_collecting { BATCH_REQUESTS } else { 1 };
             if self.local.requests.ready(kind) < batch_min {
                 continue;
             }
             if kind == RequestKind::Write {
                 self.next_latch.renew();
+                self.commit_delay.batch_began(self.local.requests.writes());
             }
             for input in self.local.requests.begin(kind, now) {
                 self.local.step_at(reading, input);
             }
         }
+    }
+
+    /// Whether the queued writes wait for further callers although the disk is idle: see [`commit_delay`].
+    fn delays_writes(&mut self, now: Duration) -> bool {
+        let replica = &self.local.replica;
+        let queued = self.local.requests.ready(RequestKind::Write);
+        let is_disk_idle = !replica.is_syncing() && !replica.has_unsynced();
+        if queued == 0 || !is_disk_idle || replica.raft().role() != Role::Leader {
+            return false;
+        }
+
+        let has_timer = self.commit_delay.time_left(now).is_some();
+        let is_delayed = self.commit_delay.should_delay(now, queued);
+        if is_delayed && !has_timer {
+            self.tick_thread.wake();
+        }
+        is_delayed
+    }
+
+    /// Returns how soon the next turn is needed if no event arrives, apart from ticks.
+    fn idle_time_max(&self) -> Duration {
+        self.commit_delay.time_left(self.local.clock.read().running).unwrap_or(Duration::MAX)
     }
 
     fn handle_peer_event(&mut self, event: net::Event) {

@@ -23,7 +23,7 @@ impl SteppedMember {
 
     /// Handles the waiting events and one tick. Returns false if the member is ready to close.
     pub fn tick(&self) -> bool {
-        self.0.event_queue.turn(|| true)
+        self.0.event_queue.turn(|| true).is_some()
     }
 
     /// Closes the member's connections and its log.

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
@@ -71,17 +72,19 @@ impl EventQueue {
         self.combiner.start(driver);
     }
 
-    /// Waits for the lock, and runs one turn. It includes a tick if `is_tick` says so by then. Returns false if the
-    /// member has ended.
-    pub(super) fn turn(&self, is_tick: impl Fn() -> bool) -> bool {
-        let is_running = Cell::new(false);
+    /// Waits for the lock, and runs one turn. It includes a tick if `is_tick` says so by then. Returns how soon
+    /// the next turn is needed apart from ticks, or `None` if the member has ended.
+    pub(super) fn turn(&self, is_tick: impl Fn() -> bool) -> Option<Duration> {
+        let idle_time_max = Cell::new(None);
         self.combiner.wait_and_run(|driver| {
             let has_more = if is_tick() { driver.turn_and_tick() } else { driver.turn() };
-            is_running.set(!driver.has_ended());
+            if !driver.has_ended() {
+                idle_time_max.set(Some(driver.idle_time_max()));
+            }
             has_more
         });
         self.run_pending();
-        is_running.get()
+        idle_time_max.get()
     }
 
     /// Closes the driver. No events are handled afterwards.
@@ -149,13 +152,14 @@ fn run_ticks(event_queue: &EventQueue, wake: &Receiver<()>) {
     event_queue.run_pending();
 
     let next_tick = Cell::new(Clock::deadline(TICK));
-    loop {
-        let is_tick = match wake.recv_timeout(Clock::until(next_tick.get())) {
-            Ok(()) => Clock::until(next_tick.get()).is_zero(),
-            Err(RecvTimeoutError::Timeout) => true,
-            Err(RecvTimeoutError::Disconnected) => break,
-        };
-        let is_running = event_queue.turn(|| {
+    let mut next_turn = Some(Duration::MAX);
+    while let Some(idle_time_max) = next_turn {
+        let timeout = Clock::until(next_tick.get()).min(idle_time_max);
+        if wake.recv_timeout(timeout) == Err(RecvTimeoutError::Disconnected) {
+            break;
+        }
+        let is_tick = Clock::until(next_tick.get()).is_zero();
+        next_turn = event_queue.turn(|| {
             if is_tick {
                 // Schedule the next tick only now that we hold the lock, so that two ticks are never closer
                 // than `TICK`. Leader leases rely on that.
@@ -163,9 +167,6 @@ fn run_ticks(event_queue: &EventQueue, wake: &Receiver<()>) {
             }
             is_tick
         });
-        if !is_running {
-            break;
-        }
     }
     event_queue.close();
 }

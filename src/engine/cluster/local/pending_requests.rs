@@ -198,6 +198,11 @@ impl PendingRequests {
         self.reads
     }
 
+    /// Number of writes that are queued or in progress. The rare requests to the leader count as writes.
+    pub(crate) fn writes(&self) -> usize {
+        self.len() - self.reads - self.queues[RequestKind::Read as usize].tokens.len()
+    }
+
     /// Returns how many requests of this kind are queued for the replica, or 0 if they have to wait for a
     /// leader.
     pub(crate) fn ready(&self, kind: RequestKind) -> usize {

@@ -22,6 +22,7 @@ use crate::engine::cluster::asker::Asker;
 use crate::engine::cluster::config::{ClusterConfig, TICK, without_scheme};
 use crate::engine::cluster::discovery::{Discovery, Prober};
 use crate::engine::cluster::driver::Driver;
+use crate::engine::cluster::driver::commit_delay::CommitDelay;
 use crate::engine::cluster::driver::events::{WakeSignal, Workers};
 use crate::engine::cluster::driver::forwarded::ForwardedWrites;
 use crate::engine::cluster::driver::publish::Publisher;
@@ -184,6 +185,7 @@ pub(super) fn start(
         next_latch: Arc::clone(&next_latch),
         snapshot_waiters: Vec::new(),
         has_sync_ended: false,
+        commit_delay: CommitDelay::default(),
         has_transferred_leadership: false,
         received: Default::default(),
         last_commit,
