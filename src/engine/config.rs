@@ -30,6 +30,8 @@ pub(crate) struct StoreConfig {
     pub(crate) log_bytes: u64,
     /// Whether the log size that triggers a snapshot is raised above `log_bytes` as the tree grows.
     pub(crate) log_grows: bool,
+    /// Whether a small standalone store takes snapshots before its log reaches `log_bytes`.
+    pub(crate) snapshots_early: bool,
     /// Size of a segment, which is one file of the log.
     pub(crate) segment_bytes: u32,
     /// Maximum total size of the writes that have been submitted but have not completed.
@@ -61,6 +63,7 @@ impl Default for StoreConfig {
             tree_bytes: TREE_BYTES.default_number(),
             log_bytes: LOG_BYTES.default_number(),
             log_grows: true,
+            snapshots_early: true,
             segment_bytes: SEGMENT_BYTES.default_number(),
             queue_bytes: QUEUE_BYTES.default_number(),
         }
@@ -93,6 +96,7 @@ impl StoreConfig {
             (LOG_BYTES, &Number(bytes)) => {
                 self.log_bytes = bytes;
                 self.log_grows = false;
+                self.snapshots_early = false;
             }
             (HISTORY, &Number(changes)) => {
                 self.history.changes = size(changes);

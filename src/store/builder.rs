@@ -136,13 +136,22 @@ impl Builder {
     }
 
     /// Size of the log in bytes at which a snapshot replaces it. Default: 64 MiB plus the size of all keys
-    /// and values, so that a large store is not written again after a few changes.
+    /// and values, so that a large store is not written again after a few changes. Unless you set a size, a small
+    /// store without a cluster takes snapshots earlier, and when it closes, so that it opens quickly.
     ///
     /// The log can grow to four times this size plus one segment. Writes then wait for the snapshot. If no
     /// snapshot can be taken, writes that need space fail. Deletes and expiry continue while the disk has
     /// space.
     pub fn log_bytes(self, bytes: u64) -> Self {
         self.with_option(options::LOG_BYTES, &OptionValue::Number(bytes))
+    }
+
+    /// For a tool that opens another program's directory. A snapshot would cut that program's history down to the
+    /// limits of the tool.
+    #[cfg(feature = "client")]
+    pub(crate) fn without_early_snapshots(mut self) -> Self {
+        self.config.snapshots_early = false;
+        self
     }
 
     /// Size of a log file (segment) in bytes: a multiple of 4096 from 64 KiB to 1 GiB. Default: 8 MiB. The first

@@ -441,6 +441,12 @@ impl Wal {
         Ok(())
     }
 
+    /// Deletes a spare that is only there because an old segment was recycled. Call this just before [`Wal::close`].
+    pub(crate) fn remove_surplus_spare(&mut self) {
+        // A spare that stays only takes space.
+        let _ = self.pool.remove_surplus();
+    }
+
     /// Appends and syncs an end marker, an empty record which proves that all earlier records were durable.
     /// The caller must have synced those records. Does nothing if the log already ends with a marker, or if
     /// there is no space for one.

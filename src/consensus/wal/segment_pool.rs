@@ -306,6 +306,16 @@ impl SegmentPool {
         Ok(())
     }
 
+    /// Deletes a second spare if the first one has the full size, and thus is the whole reserve for a full disk.
+    pub(super) fn remove_surplus(&mut self) -> Result<(), WalError> {
+        self.collect_job(WaitMode::Blocking);
+        let has_reserve = self.spares.front().is_some_and(|spare| spare.header.bytes == self.full_bytes());
+        if has_reserve && self.spares.len() > 1 {
+            self.remove_last("the log is being closed".to_owned())?;
+        }
+        Ok(())
+    }
+
     /// Deletes the segments that the log no longer needs, on this thread. Stops at the first error, so that the
     /// sequence numbers on disk have no gap.
     pub(super) fn remove_released(&mut self) -> Result<(), WalError> {

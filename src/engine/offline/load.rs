@@ -100,6 +100,7 @@ pub(in crate::engine) fn replica_config(config: &StoreConfig) -> replica::Replic
         name: config.name.clone(),
         log_bytes: config.log_bytes,
         log_grows: config.log_grows,
+        snapshots_early: config.snapshots_early,
         log_entries: u64::MAX,
         is_standalone: true,
         defers_syncs: config.durability == Durability::Process,

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
+use parking_lot::MutexGuard;
 
 use super::write_batch::Writer;
 use crate::engine::{Durability, StandaloneEngine};
@@ -82,9 +83,7 @@ impl StandaloneEngine {
         let mut writer = self.queue.lock_writer();
         // Let a snapshot that is already running finish first. It is not enough by itself, because it may
         // lack the newest writes.
-        while writer.replica.is_taking_snapshot() && writer.failure.is_none() {
-            self.job_ended.wait(&mut writer);
-        }
+        self.wait_for_snapshot_job(&mut writer);
         if !writer.replica.has_log() {
             return Ok(());
         }
@@ -106,6 +105,31 @@ impl StandaloneEngine {
                 }
             };
             return result.map_err(|why| Error::NotSaved { why });
+        }
+    }
+
+    /// Lets a small store take a snapshot before it closes. A failure only makes the next start slower.
+    pub(super) fn snapshot_for_next_start(&self) {
+        let mut writer = self.queue.lock_writer();
+        if writer.replica.would_snapshot_speed_up_start() {
+            self.wait_for_snapshot_job(&mut writer);
+        }
+        // Ask again, because the snapshot that was running may be recent enough.
+        if writer.replica.would_snapshot_speed_up_start() {
+            writer.read_clock(self);
+            writer.call(self, |replica, _, outputs| replica.snapshot_if_it_fits(outputs));
+            self.finish(&mut writer);
+            self.wait_for_snapshot_job(&mut writer);
+        }
+        // The previous snapshot is removed only once the new one's mark is durable.
+        while writer.replica.has_unsynced_mark() {
+            self.job_ended.wait(&mut writer);
+        }
+    }
+
+    pub(super) fn wait_for_snapshot_job(&self, writer: &mut MutexGuard<'_, Writer>) {
+        while writer.replica.is_taking_snapshot() && writer.failure.is_none() {
+            self.job_ended.wait(writer);
         }
     }
 

@@ -267,8 +267,11 @@ impl StandaloneEngine {
     /// Further calls do nothing.
     pub(super) fn close(&self) {
         self.queue.close();
-        if let Some(worker) = self.worker.lock().take() {
-            let _ = worker.join();
+        if let Some(worker) = self.worker.lock().take()
+            && worker.join().is_ok()
+            && !thread::panicking()
+        {
+            self.snapshot_for_next_start();
         }
         self.shared.callbacks.close();
         // End the watches only after the last write, so that watchers receive all events.

@@ -57,6 +57,14 @@ pub(super) enum JobKind {
     Drop(Box<CheckedSnapshot>),
 }
 
+/// What happens to a snapshot that does not fit on the disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnFullDisk {
+    /// It is written again without the history and the edit log.
+    DropHistory,
+    Fail,
+}
+
 /// Job that writes a snapshot.
 pub(super) struct SnapshotJob {
     pub(super) disk: Arc<dyn Disk>,
@@ -64,13 +72,14 @@ pub(super) struct SnapshotJob {
     pub(super) syncer: Option<Syncer>,
     pub(super) header: SnapshotHeader,
     pub(super) content: SnapshotContent,
+    pub(super) on_full_disk: OnFullDisk,
     pub(super) is_cancelled: Arc<AtomicBool>,
 }
 
 impl SnapshotJob {
     /// Writes the snapshot, and returns the last entry that it covers.
     fn run(self) -> Result<EntryId, WalError> {
-        let Self { disk, syncer, header, mut content, is_cancelled } = self;
+        let Self { disk, syncer, header, mut content, on_full_disk, is_cancelled } = self;
         if let Some(syncer) = syncer {
             syncer.run()?;
         }
@@ -79,7 +88,7 @@ impl SnapshotJob {
             wal::write_snapshot(&disk, &header, |writer| content.write(writer, &is_cancelled))
         };
         let mut written = write(&content);
-        if matches!(written, Err(WalError::NoSpace { .. })) {
+        if matches!(written, Err(WalError::NoSpace { .. })) && on_full_disk == OnFullDisk::DropHistory {
             // The disk is full, so retry without the history and the edit log. Both contain the values of
             // deleted keys, so deleting keys would otherwise never make the snapshot smaller.
             content.history.clear();

@@ -103,11 +103,13 @@ impl Replica {
     /// Whether the log has grown enough since the newest snapshot to take another one. Older segments are not
     /// counted, because they are kept for lagging members and a new snapshot would not free them.
     pub(super) fn is_snapshot_due(&self) -> bool {
-        if !self.is_log_beyond(1) {
-            return false;
-        }
+        self.is_log_beyond(1) && self.is_beyond(self.sealed_bytes_after_snapshot(), 1)
+    }
+
+    /// Returns the size of the sealed segments that a new snapshot would free.
+    pub(super) fn sealed_bytes_after_snapshot(&self) -> u64 {
         let last_snapshot = self.snapshots.last_snapshot().index;
-        self.is_beyond(self.wal.as_ref().map_or(0, |wal| wal.sealed_bytes_after(last_snapshot)), 1)
+        self.wal.as_ref().map_or(0, |wal| wal.sealed_bytes_after(last_snapshot))
     }
 
     fn is_beyond(&self, bytes: u64, sizes: u64) -> bool {

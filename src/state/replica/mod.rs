@@ -51,7 +51,7 @@
 //! | Which writes are refused or delayed when the log or the disk is full? | `admission` |
 //! | How long may the log become, and which members have space? | `log_space`, `space_watch` |
 //! | Why do writes make no progress? | `stalls` |
-//! | When is a snapshot taken, sent, received and installed? | `snapshots`, `snapshot_content` |
+//! | When is a snapshot taken, sent, received and installed? | `snapshots`, `early_snapshots`, `snapshot_content` |
 //! | How does a removed member go on as a new one? | `rejoin` |
 //! | What do members compare to detect that their logs have diverged? | `log_marks` |
 //! | Where does log time come from? | `clock`, `lag_file` |
@@ -70,6 +70,7 @@ mod admission;
 mod apply;
 mod background;
 mod clock;
+mod early_snapshots;
 mod lag_file;
 mod log_marks;
 mod log_space;
@@ -138,6 +139,9 @@ pub struct ReplicaConfig {
     /// Whether the size of the tree is added to `log_bytes`, so that a large tree is written less often. A
     /// snapshot then never takes more space than the log that it replaces. Default: false.
     pub log_grows: bool,
+    /// Whether a small store takes snapshots before `log_bytes` is reached, so that it opens quickly. Only for
+    /// standalone stores. Default: false.
+    pub snapshots_early: bool,
     /// Number of applied entries after which a snapshot is taken. Default: 1,000,000.
     pub log_entries: u64,
     /// Lower bound for the boot id, which numbers the starts of a member, when the member starts without a
@@ -163,6 +167,7 @@ impl Default for ReplicaConfig {
             name: None,
             log_bytes: 64 << 20,
             log_grows: false,
+            snapshots_early: false,
             log_entries: 1_000_000,
             boot_id_base: BootId::new(0),
             is_standalone: false,
@@ -340,6 +345,7 @@ pub struct Replica {
     proposals: waiting_callers::WaitingCallers,
     changes: Vec<pending_changes::PendingChange>,
     snapshots: snapshots::Snapshots,
+    early_snapshots: early_snapshots::EarlySnapshots,
     blocked: admission::BlockedProposals,
     /// The leader's entry that did not fit into this member's log. Until it does, the leader is asked to send no
     /// entries.
@@ -414,6 +420,11 @@ impl Replica {
     /// Whether the log has appends that no sync has covered yet.
     pub(crate) fn has_unsynced(&self) -> bool {
         self.failure.is_none() && self.writes.has_unsynced()
+    }
+
+    /// Whether a snapshot mark is waiting for its sync.
+    pub(crate) fn has_unsynced_mark(&self) -> bool {
+        self.failure.is_none() && self.writes.has_mark()
     }
 
     /// Returns the disk that holds the log and the snapshots.
@@ -512,6 +523,9 @@ impl Replica {
         if self.failure.is_none() && !self.config.is_standalone {
             // If the disk is full, the member learns the commit index from its peers after the next start.
             let _ = wal.append(&LogAppend { committed: self.raft.committed(), ..LogAppend::default() });
+        }
+        if self.config.snapshots_early && self.failure.is_none() && !self.lacks_space() {
+            wal.remove_surplus_spare();
         }
         let lag_synced = self.lag_file.take().map_or(Ok(()), |mut file| file.sync(&**wal.disk()));
         wal.close().and(lag_synced)

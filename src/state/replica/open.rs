@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::admission::BlockedProposals;
 use super::clock::LogClock;
+use super::early_snapshots::EarlySnapshots;
 use super::lag_file::LagFile;
 use super::pending_syncs::PendingSyncs;
 use super::snapshot_content::{self, LoadedSnapshot, SnapshotMeta};
@@ -88,6 +89,8 @@ pub(crate) struct Recovered {
     replicated: AppliedState,
     /// Last entry that the snapshot covers.
     pub(crate) snapshot: EntryId,
+    /// Index of the tree in the snapshot.
+    snapshot_index: Index,
     /// The recorded lag of log time.
     lag: Duration,
 }
@@ -214,8 +217,17 @@ impl Replica {
     ) -> Self {
         config.raft.noop_command = codec::encode(&Command::Expire).into();
         let clock = LogClock::new(recovered.lag(), recovered.raft_state.time());
-        let Recovered { raft_state, mut tree, history, revisions, edits, replicated, snapshot, .. } =
-            recovered;
+        let Recovered {
+            raft_state,
+            mut tree,
+            history,
+            revisions,
+            edits,
+            replicated,
+            snapshot,
+            snapshot_index,
+            ..
+        } = recovered;
         tree.set_default_lineage(identity.cluster);
         tree.build_path_index();
         let state = Arc::new(StateMachine::new(tree, history, edits));
@@ -225,6 +237,7 @@ impl Replica {
             identity,
             proposals: WaitingCallers::new(identity.member, raft.boot()),
             snapshots: Snapshots::new(snapshot),
+            early_snapshots: EarlySnapshots::after(snapshot_index),
             blocked: BlockedProposals::default(),
             missing: None,
             space_watch: Default::default(),
@@ -333,6 +346,7 @@ impl Recovered {
             edits,
             replicated,
             snapshot: EntryId::default(),
+            snapshot_index: Index::default(),
             lag: Duration::ZERO,
         }
     }
@@ -377,7 +391,17 @@ impl Recovered {
             AppliedState::new(loaded.applied_proposals, header.membership, mark, meta.time, loaded.terms);
         let edits = loaded.edits.with_limits(config.edits);
         let lag = Duration::ZERO;
-        Ok(Self { raft_state, tree: loaded.tree, history, revisions, edits, replicated, snapshot: mark, lag })
+        Ok(Self {
+            raft_state,
+            tree: loaded.tree,
+            history,
+            revisions,
+            edits,
+            replicated,
+            snapshot: mark,
+            snapshot_index: meta.index,
+            lag,
+        })
     }
 
     /// Applies the next log entry during recovery. `effects` is an empty buffer that is reused between calls.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::background::{BackgroundJob, CheckedSnapshot, JobKind, JobOutcome, SnapshotJob};
+use super::background::{BackgroundJob, CheckedSnapshot, JobKind, JobOutcome, OnFullDisk, SnapshotJob};
+use super::early_snapshots::EarlySnapshots;
 use super::snapshot_content::SnapshotContent;
 use super::state_machine::AppliedState;
 use super::{CallerAnswer, Outputs, Replica, ReplicaOutput, RevisionLog};
@@ -155,8 +156,8 @@ impl Replica {
         }
         self.measure_space_without_ticks();
         self.prepare_segment_if_needed(outputs);
-        if self.needs_snapshot() && self.may_start_snapshot() {
-            self.write_snapshot(outputs);
+        if self.may_start_snapshot() && (self.needs_snapshot() || self.is_early_snapshot_due()) {
+            self.write_snapshot(OnFullDisk::DropHistory, outputs);
         }
     }
 
@@ -201,18 +202,19 @@ impl Replica {
         !self.snapshots.is_taking_snapshot && !waits_for_segment && !is_paused
     }
 
-    fn write_snapshot(&mut self, outputs: &mut dyn Outputs) {
+    fn write_snapshot(&mut self, on_full_disk: OnFullDisk, outputs: &mut dyn Outputs) {
         let content = self.replicated.capture(&self.state);
         let header = self.header(SnapshotKind::Snapshot, &content);
         let Some(wal) = &mut self.wal else { return };
         self.snapshots.is_taking_snapshot = true;
+        self.early_snapshots = EarlySnapshots::after(content.meta.index);
 
         // If syncs are deferred, sync the log before the snapshot is written. Otherwise a crash could lose
         // the end of the log, and leave a gap between the log and the snapshot.
         let syncer = if self.config.defers_syncs { Some(wal.syncer()) } else { None };
         let disk = Arc::clone(wal.disk());
         let is_cancelled = Arc::clone(&self.snapshots.is_cancelled);
-        let job = SnapshotJob { disk, syncer, header, content, is_cancelled };
+        let job = SnapshotJob { disk, syncer, header, content, on_full_disk, is_cancelled };
         outputs.push(ReplicaOutput::Run(BackgroundJob(JobKind::WriteSnapshot(Box::new(job)))));
     }
 
@@ -224,7 +226,14 @@ impl Replica {
     /// Writes a snapshot now, unless one is being written. [`ReplicaOutput::SnapshotWritten`] reports the result.
     pub fn snapshot_now(&mut self, outputs: &mut dyn Outputs) {
         if !self.snapshots.is_taking_snapshot {
-            self.write_snapshot(outputs);
+            self.write_snapshot(OnFullDisk::DropHistory, outputs);
+        }
+    }
+
+    /// Like [`Replica::snapshot_now`], but a full disk makes the snapshot fail instead of costing the history.
+    pub(crate) fn snapshot_if_it_fits(&mut self, outputs: &mut dyn Outputs) {
+        if !self.snapshots.is_taking_snapshot {
+            self.write_snapshot(OnFullDisk::Fail, outputs);
         }
     }
 

@@ -88,6 +88,13 @@ impl StateMachine {
         self.tree_bytes.load(Ordering::Relaxed)
     }
 
+    /// Approximate memory of everything that a snapshot stores: the tree and the three histories.
+    pub(super) fn bytes(&self) -> u64 {
+        let edit_bytes = self.edits().bytes();
+        let parts = [self.tree_bytes(), edit_bytes, self.hub.history_bytes(), self.revisions.bytes()];
+        parts.into_iter().map(|bytes| bytes as u64).sum()
+    }
+
     /// Whether committed entries are being applied. That can take long, but never waits for the disk.
     pub(crate) fn is_applying(&self) -> bool {
         self.is_applying.load(Ordering::Relaxed)

@@ -133,6 +133,11 @@ impl Revisions {
         self.state.lock().log.last()
     }
 
+    /// Returns the approximate memory of the revisions.
+    pub(crate) fn bytes(&self) -> usize {
+        self.state.lock().log.weight()
+    }
+
     /// Returns all revisions, oldest first, for a snapshot. This copies one pointer for each.
     pub fn to_vec(&self) -> Vec<RevisionEvents> {
         self.state.lock().log.from(0).cloned().collect()

@@ -230,6 +230,11 @@ impl History {
         self.changes.get(count.checked_sub(1)?)
     }
 
+    /// Returns the size of the keys and values of all changes.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Returns all changes, oldest first, for a snapshot.
     pub(crate) fn to_vec(&self) -> Vec<Arc<Change>> {
         self.changes.iter().cloned().collect()

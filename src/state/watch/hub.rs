@@ -317,6 +317,11 @@ impl Hub {
         self.state.lock().history.to_vec()
     }
 
+    /// Returns the size of the keys and values in the history.
+    pub(crate) fn history_bytes(&self) -> usize {
+        self.state.lock().history.bytes()
+    }
+
     /// Returns up to `count` changes from `index` on, oldest first.
     pub(crate) fn past(&self, index: Index, count: usize) -> HistoryExcerpt {
         let state = self.state.lock();

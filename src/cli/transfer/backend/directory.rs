@@ -18,7 +18,7 @@ const WRITE_BYTES_MAX: usize = 15 << 20;
 
 /// Opens or creates a data directory, with size limits high enough for any value exported from a server.
 pub(crate) fn open(path: &Path) -> Result<Store, Error> {
-    let builder = Store::builder().dir(path).segment_bytes(16 << 20);
+    let builder = Store::builder().dir(path).segment_bytes(16 << 20).without_early_snapshots();
     builder.value_bytes(WRITE_BYTES_MAX).transaction_bytes(WRITE_BYTES_MAX).open()
 }
 

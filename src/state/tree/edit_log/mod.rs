@@ -165,6 +165,11 @@ impl EditLog {
         }
     }
 
+    /// Returns the approximate memory of the edits.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Returns the earliest index whose state can be reconstructed by undoing the edits in this log.
     #[must_use]
     pub fn oldest(&self) -> Index {

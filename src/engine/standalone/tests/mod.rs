@@ -1,5 +1,7 @@
 //! The standalone engine with a controlled clock, and on a disk that fails.
 
+mod early_snapshots;
+
 use std::sync::Arc;
 use std::time::Duration;
 
