@@ -1,5 +1,5 @@
 //! Load generator for gRPC. It speaks just enough HTTP/2, and decodes neither headers nor messages, because clients
-//! and servers share the machine. One thread drives all connections. Each has one method, and one call in progress.
+//! and servers share the machine. One thread drives all connections. Each connection calls one method.
 
 #![allow(clippy::big_endian_bytes, reason = "HTTP/2 and gRPC have this order")]
 
@@ -72,8 +72,8 @@ struct Connection {
     /// Whether calls stay open. Each DATA frame then counts as a response.
     is_streaming: bool,
     next_stream: u32,
-    /// Whether the current call has a message. A call that fails has none.
-    has_message: bool,
+    /// The streams of the open calls that have received a message. A call that fails has none.
+    with_message: Vec<u32>,
     /// Received bytes that have not been returned to the window.
     consumed: u32,
     input: Vec<u8>,
@@ -113,10 +113,10 @@ impl Crowd {
         for event in &self.events {
             let Token(number) = event.token();
             let connection = &mut self.connections[number];
-            if connection.receive()?
-                && let Some(message) = answered(number)
-            {
-                connection.call(message.as_ref());
+            for _ in 0..connection.receive()? {
+                if let Some(message) = answered(number) {
+                    connection.call(message.as_ref());
+                }
             }
             connection.flush()?;
         }
@@ -145,7 +145,7 @@ impl Connection {
             method,
             is_streaming: method.starts_with("Watch"),
             next_stream: 1,
-            has_message: false,
+            with_message: Vec::new(),
             consumed: 0,
             input: vec![0; 64 << 10],
             filled: 0,
@@ -182,41 +182,50 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads all input. Returns whether a response is complete.
-    fn receive(&mut self) -> Result<bool> {
-        let mut is_complete = false;
+    /// Reads all input. Returns the number of responses that it has completed.
+    fn receive(&mut self) -> Result<usize> {
+        let mut completed = 0;
         loop {
             match self.socket.read(&mut self.input[self.filled..]) {
                 Ok(0) => return Err("the server hung up".into()),
                 Ok(read) => self.filled += read,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(is_complete),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(completed),
                 Err(error) => return Err(error.into()),
             }
             let may_have_more = self.filled == self.input.len();
             let mut start = 0;
-            while let Some(&[high, middle, low, kind, flags, ..]) =
+            while let Some(&[high, middle, low, kind, flags, ref stream @ ..]) =
                 self.input[start..self.filled].first_chunk::<HEAD>()
             {
                 let end = start + HEAD + u32::from_be_bytes([0, high, middle, low]) as usize;
                 if end > self.filled {
                     break;
                 }
-                is_complete |= self.handle_frame(kind, flags, start + HEAD..end)?;
+                let stream = u32::from_be_bytes(*stream);
+                completed += usize::from(self.handle_frame(kind, flags, stream, start + HEAD..end)?);
                 start = end;
             }
             self.input.copy_within(start..self.filled, 0);
             self.filled -= start;
             if !may_have_more {
-                return Ok(is_complete);
+                return Ok(completed);
             }
         }
     }
 
     /// Returns whether the frame completes a response.
-    fn handle_frame(&mut self, kind: u8, flags: u8, payload: std::ops::Range<usize>) -> Result<bool> {
+    fn handle_frame(
+        &mut self,
+        kind: u8,
+        flags: u8,
+        stream: u32,
+        payload: std::ops::Range<usize>,
+    ) -> Result<bool> {
         match kind {
             DATA => {
-                self.has_message = true;
+                if !self.with_message.contains(&stream) {
+                    self.with_message.push(stream);
+                }
                 self.consumed += payload.len() as u32;
                 if self.consumed > WINDOW / 2 {
                     let consumed = std::mem::take(&mut self.consumed);
@@ -225,9 +234,10 @@ impl Connection {
                 return Ok(self.is_streaming);
             }
             HEADERS if flags & END_STREAM != 0 => {
-                if self.is_streaming || !std::mem::take(&mut self.has_message) {
+                if self.is_streaming || !self.with_message.contains(&stream) {
                     return Err(format!("{} has failed", self.method).into());
                 }
+                self.with_message.retain(|open| *open != stream);
                 return Ok(true);
             }
             SETTINGS if flags & ACK == 0 => write_frame(&mut self.output, SETTINGS, ACK, 0, &[]),

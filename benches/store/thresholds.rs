@@ -35,6 +35,7 @@ pub(crate) const PAUSE_IN_SNAPSHOT: Threshold = AtMost(0.4);
 
 // Time of other calls.
 pub(crate) const OPEN_SNAPSHOT: Threshold = AtMost(1.5);
+pub(crate) const OPEN_USED: Threshold = AtMost(40.0);
 pub(crate) const OPEN_LOG: Threshold = AtMost(3.2);
 pub(crate) const VIEW: Threshold = AtMost(2.0);
 pub(crate) const SET_AFTER_VIEW: Threshold = AtMost(5.0);

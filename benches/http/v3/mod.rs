@@ -11,6 +11,7 @@ use crate::shared::load::connections;
 use crate::shared::servers::Contestant;
 use crate::shared::table::{Table, Threshold, Unit};
 use crate::{Bench, Result, thresholds};
+use Callers::{Connections, Streams};
 
 /// Number of keys that are read, which is also the size of the long range.
 const KEYS: usize = 10_000;
@@ -23,30 +24,41 @@ const VALUE: &[u8] = b"a value of some thirty bytes or so";
 /// The field `serializable` of a range, set to true.
 const SERIALIZABLE: [u8; 2] = [7 << 3, 1];
 
-/// A row about throughput: its title, the number of connections, the gRPC method, a function that encodes the request
+/// How the concurrent calls of a row reach the server.
+#[derive(Clone, Copy)]
+enum Callers {
+    /// Each has a connection of its own.
+    Connections(usize),
+    /// All share one connection, as with etcd's Go client.
+    Streams(usize),
+}
+
+/// A row about throughput: its title, its callers, the gRPC method, a function that encodes the request
 /// for the n-th key, and the threshold.
-type RateRow = (&'static str, usize, &'static str, fn(usize) -> Vec<u8>, Threshold);
+type RateRow = (&'static str, Callers, &'static str, fn(usize) -> Vec<u8>, Threshold);
 
 pub(crate) fn ranges(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let get = |n| field(1, &key(n));
     let local_get = |n| [field(1, &key(n)), SERIALIZABLE.to_vec()].concat();
     let all = |_| [field(1, b"/bench/"), field(2, b"/bench0")].concat();
     let rows: &[RateRow] = &[
-        ("linearizable range", 1, "KV/Range", get, thresholds::V3_RANGE_ONE),
-        ("linearizable range", 64, "KV/Range", get, thresholds::V3_RANGE_MANY),
-        ("serializable range", 1, "KV/Range", local_get, thresholds::V3_RANGE_ONE),
-        ("serializable range", 64, "KV/Range", local_get, thresholds::V3_RANGE_MANY),
-        ("range of 10,000 keys", 1, "KV/Range", all, thresholds::V3_LONG_RANGE),
+        ("linearizable range", Connections(1), "KV/Range", get, thresholds::V3_RANGE_ONE),
+        ("linearizable range", Connections(64), "KV/Range", get, thresholds::V3_RANGE_MANY),
+        ("linearizable range", Streams(64), "KV/Range", get, thresholds::V3_RANGE_MANY),
+        ("serializable range", Connections(1), "KV/Range", local_get, thresholds::V3_RANGE_ONE),
+        ("serializable range", Connections(64), "KV/Range", local_get, thresholds::V3_RANGE_MANY),
+        ("range of 10,000 keys", Connections(1), "KV/Range", all, thresholds::V3_LONG_RANGE),
     ];
     rates(rows, bench, table)
 }
 
 pub(crate) fn puts(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let rows: &[RateRow] = &[
-        ("durable put", 1, "KV/Put", put, thresholds::V3_PUT_ONE),
-        ("durable put", 16, "KV/Put", put, thresholds::V3_PUT_MANY),
-        ("durable put", 64, "KV/Put", put, thresholds::V3_PUT_MANY),
-        ("transaction", 64, "KV/Txn", transaction, thresholds::V3_TRANSACTION),
+        ("durable put", Connections(1), "KV/Put", put, thresholds::V3_PUT_ONE),
+        ("durable put", Connections(16), "KV/Put", put, thresholds::V3_PUT_MANY),
+        ("durable put", Connections(64), "KV/Put", put, thresholds::V3_PUT_MANY),
+        ("durable put", Streams(64), "KV/Put", put, thresholds::V3_PUT_MANY),
+        ("transaction", Connections(64), "KV/Txn", transaction, thresholds::V3_TRANSACTION),
     ];
     rates(rows, bench, table)
 }
@@ -54,10 +66,13 @@ pub(crate) fn puts(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
 fn rates(rows: &[RateRow], bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let servers = Contestants::start(bench, Contestant::spinney_with_v3)?;
     servers.fill(|server| fill(server, KEYS))?;
-    for &(what, clients, method, request, threshold) in rows {
-        let title = format!("v3: {what}, {}", connections(clients));
+    for &(what, callers, method, request, threshold) in rows {
+        let title = match callers {
+            Connections(count) => format!("v3: {what}, {}", connections(count)),
+            Streams(count) => format!("v3: {what}, {count} calls on one connection"),
+        };
         let requests: Vec<_> = (0..KEYS).map(request).collect();
-        let measure = |server| rate(server, clients, method, bench.slice, &requests);
+        let measure = |server| rate(server, callers, method, bench.slice, &requests);
         servers.add_rows(table, &title, Unit::PerSecond, threshold, measure)?;
     }
     Ok(())
@@ -105,18 +120,22 @@ fn transaction(n: usize) -> Vec<u8> {
 /// Measures the number of responses per second. Each client starts at another position of `requests`.
 fn rate(
     server: SocketAddr,
-    clients: usize,
+    callers: Callers,
     method: &'static str,
     slice: Duration,
     requests: &[Vec<u8>],
 ) -> Result<f64> {
+    let (clients, calls) = match callers {
+        Connections(count) => (count, count),
+        Streams(count) => (1, count),
+    };
     let mut next: Vec<usize> = (0..clients).map(|client| client * 37).collect();
     let mut request_of = |client: usize| {
         next[client] += 1;
         &requests[next[client] % requests.len()]
     };
     let mut crowd = Crowd::connect(server, clients, method)?;
-    (0..clients).try_for_each(|client| crowd.send(client, request_of(client)))?;
+    (0..clients).cycle().take(calls).try_for_each(|client| crowd.send(client, request_of(client)))?;
     let (started, mut answered) = (Instant::now(), 0);
     while started.elapsed() < slice {
         crowd.turn(|client| {

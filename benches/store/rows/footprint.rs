@@ -11,7 +11,7 @@ use crate::subject::{Durability, Queue, Store};
 use crate::{Bench, Result, thresholds};
 
 /// Long enough for a spare segment to be written, and for surplus threads to end.
-const SETTLING: Duration = Duration::from_millis(1_500);
+pub(super) const SETTLING: Duration = Duration::from_millis(1_500);
 
 /// Number of waiters in the short queue.
 const WAITERS: usize = 200;
@@ -43,7 +43,7 @@ pub(super) fn disk(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-fn bytes_in(directory: &Path) -> Result<f64> {
+pub(super) fn bytes_in(directory: &Path) -> Result<f64> {
     fs::read_dir(directory)?.map(|file| Ok(file?.metadata()?.len() as f64)).sum()
 }
 

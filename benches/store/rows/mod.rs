@@ -11,6 +11,7 @@ mod open;
 mod process;
 mod settings;
 mod snapshot;
+mod startup;
 mod ttl;
 mod view;
 mod watch;
@@ -44,6 +45,7 @@ pub(crate) const GROUPS: &[(&str, Group)] = &[
     ("crowd-deleted", crowd::deletion),
     ("memory", memory::a_key),
     ("open", open::a_million),
+    ("startup", startup::after_many_writes),
     ("snapshot", snapshot::pauses),
     ("view", view::views),
     ("settings", settings::loads),
@@ -54,13 +56,14 @@ pub(crate) const GROUPS: &[(&str, Group)] = &[
 ];
 
 /// Tasks of the child processes, by name.
-pub(crate) const CHILDREN: [(&str, Task); 7] = [
+pub(crate) const CHILDREN: [(&str, Task); 8] = [
     ("memory-map", memory::of_map),
     ("memory-store", memory::of_store),
     ("fill-with-snapshot", open::fill_with_snapshot),
     ("fill-without-snapshot", open::fill_without_snapshot),
     ("build-map", open::build_map),
     ("open", open::open),
+    ("open-small", startup::open),
     ("open-without-snapshot", open::open_without_snapshot),
 ];
 

@@ -1,0 +1,89 @@
+//! Opening a store with few keys that were written many times.
+
+use std::fs;
+use std::path::Path;
+use std::time::Instant;
+
+use super::footprint::bytes_in;
+use crate::child::ask;
+use crate::shared::keys;
+use crate::shared::table::{Table, Unit};
+use crate::shared::turns::in_turns;
+use crate::subject::{Durability, Store};
+use crate::{Bench, Result, thresholds};
+
+const KEYS: usize = 100;
+
+pub(super) fn after_many_writes(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let unused = bench.scratch.join("unused");
+    drop(write(&unused, KEYS)?);
+
+    for writes in [10_000, 100_000, 300_000, 1_000_000] {
+        let closed = bench.scratch.join(format!("closed-{writes}"));
+        let killed = bench.scratch.join(format!("killed-{writes}"));
+        let store = write(&closed, writes)?;
+        // The files of an idle store are what `kill -9` would leave.
+        std::thread::sleep(super::footprint::SETTLING);
+        copy(&closed, &killed)?;
+        drop(store);
+
+        // Each round opens a copy, because an earlier start may have taken a snapshot.
+        let open_copy = |directory: &Path| {
+            let opened = bench.scratch.join("opened");
+            copy(directory, &opened)?;
+            let [milliseconds] = ask("open-small", &opened)?;
+            fs::remove_dir_all(&opened)?;
+            Ok([milliseconds, bytes_in(directory)?])
+        };
+        let [[baseline, _], [after_close, bytes], [after_kill, _]] = in_turns(
+            bench.rounds,
+            [
+                Box::new(|| open_copy(&unused)),
+                Box::new(|| open_copy(&closed)),
+                Box::new(|| open_copy(&killed)),
+            ],
+        )?;
+        table
+            .add(format!("open {KEYS} keys after {writes} writes"), Unit::Milliseconds, &after_close)
+            .baseline("after 100 writes", &baseline)
+            .threshold(thresholds::OPEN_USED);
+        table
+            .add(
+                format!("open {KEYS} keys after {writes} writes and a kill"),
+                Unit::Milliseconds,
+                &after_kill,
+            )
+            .baseline("after 100 writes", &baseline);
+        table.add(format!("files of {KEYS} keys after {writes} writes"), Unit::Bytes, &bytes);
+    }
+    Ok(())
+}
+
+fn write(directory: &Path, writes: usize) -> Result<Store> {
+    let store = Store::open(directory, Durability::Process)?;
+    let mut set = super::setter(&store);
+    for number in 0..writes {
+        set(&keys::key(number % KEYS))?;
+    }
+    drop(set);
+    Ok(store)
+}
+
+/// Copies a data directory and syncs the copy, so that its first start does not pay for that.
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir(to)?;
+    for file in fs::read_dir(from)? {
+        let name = file?.file_name();
+        fs::write(to.join(&name), fs::read(from.join(&name))?)?;
+        fs::File::open(to.join(&name))?.sync_all()?;
+    }
+    Ok(fs::File::open(to)?.sync_all()?)
+}
+
+/// Task of a child: opens the store, and reads a key.
+pub(super) fn open(directory: &Path) -> Result<Vec<f64>> {
+    let start = Instant::now();
+    let store = Store::open(directory, Durability::Disk)?;
+    store.get(&keys::key(0))?;
+    Ok(vec![start.elapsed().as_secs_f64() * 1e3])
+}
