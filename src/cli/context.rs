@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::args::{Global, non_empty};
-use super::client::{ClientError, ClusterClient, Credentials, Deadline, Endpoint, TlsFiles, Transport};
+use super::client::{ClusterClient, Credentials, Deadline, Endpoint, TlsFiles, Transport};
 use super::failure::{CommandFailure, exit};
 use super::output::Format;
 use super::terminal::shell_word;
@@ -47,7 +47,7 @@ impl CommandContext {
     }
 
     /// Returns a client of the cluster. Unless `--no-sync` is set, it first fetches the list of members, and
-    /// uses their URLs as its endpoints.
+    /// adds their URLs as a fallback.
     pub(crate) fn cluster(&self) -> Result<ClusterClient, CommandFailure> {
         let cluster = self.build_cluster()?;
         if !self.global.no_sync {
@@ -315,19 +315,12 @@ impl CommandContext {
         }
     }
 
-    /// Replaces the endpoints of `cluster` with the URLs of its members, and reports failures as etcdctl
-    /// does.
+    /// Adds the URLs of the members to the endpoints of `cluster`, and reports failures as etcdctl does.
     fn synchronize(&self, cluster: &ClusterClient) -> Result<(), CommandFailure> {
         if self.global.debug {
             eprintln!("start to sync cluster using endpoints({})", cluster.endpoints(","));
         }
         match cluster.synchronize(self.deadline()) {
-            Err(error @ ClientError::NoEndpoints) => {
-                eprintln!("etcd cluster has no published client endpoints.");
-                let given = cluster.endpoints(",");
-                eprintln!("Try '--no-sync' if you want to access non-published client endpoints({given}).");
-                return Err(CommandFailure::server(&error));
-            }
             Err(error) if error.is_cluster_down() => {
                 return Err(CommandFailure::client(&error, exit::BAD_CONNECTION));
             }

@@ -11,6 +11,7 @@
 #[cfg(feature = "settings-file")]
 mod daemon;
 mod data_dir;
+mod endpoints;
 mod faults;
 mod files;
 mod files_of_programs;

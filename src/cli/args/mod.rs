@@ -76,7 +76,7 @@ pub(crate) struct Global {
     /// Old name of --endpoints
     #[arg(long, short = 'C', value_name = "URLS", env = "ETCDCTL_PEERS")]
     pub(crate) peers: Option<String>,
-    /// Use only the given endpoints, not those in the cluster's list of members
+    /// Use only the given endpoints, and never fall back on the URLs that the members advertise
     #[arg(long)]
     pub(crate) no_sync: bool,
     /// Output format: simple, extended or json

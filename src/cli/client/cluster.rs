@@ -1,12 +1,17 @@
 //! Sends requests to a cluster, and fails over to the next endpoint if one does not respond.
+//!
+//! The endpoints that the user gave come first. The URLs that members advertise are only a fallback, because
+//! they may lead elsewhere: behind a tunnel, or on a spare server with a copy of production's configuration.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
 use std::io::Seek as _;
 
+use hyper::header::HeaderValue;
+
 use super::deadline::Deadline;
 use super::endpoint::Endpoint;
-use super::error::{ClientError, ConnectionFault, Refusal};
+use super::error::{ClientError, Refusal};
 use super::request::{Reply, Request};
 use super::transport::Transport;
 use super::verdict::Writes;
@@ -14,10 +19,15 @@ use super::verdict::Writes;
 /// A client of a cluster. It knows the URLs of the servers (the endpoints), and tries them in turn.
 pub(crate) struct ClusterClient {
     transport: Box<Transport>,
+    /// The endpoints that the user gave, followed by those that members advertise.
     endpoints: RefCell<Vec<Endpoint>>,
+    /// The number of endpoints that the user gave.
+    given_count: usize,
     /// The position in `endpoints` of the server that responded last. The next request tries that server
     /// first. `None` until one of them has responded.
     pinned: Cell<Option<usize>>,
+    /// The id of the cluster that responded last.
+    cluster_id: RefCell<Option<HeaderValue>>,
     /// The text of `--message`. It is sent with each write of keys, and appears in the history of edits.
     pub(crate) note: Option<String>,
     /// A summary of the successful writes since the last [`ClusterClient::take_writes`]. The command uses it
@@ -30,8 +40,10 @@ impl ClusterClient {
         transport.trust(&endpoints);
         Self {
             transport: Box::new(transport),
+            given_count: endpoints.len(),
             endpoints: RefCell::new(endpoints),
             pinned: Cell::new(None),
+            cluster_id: RefCell::default(),
             note,
             writes: RefCell::default(),
         }
@@ -52,34 +64,32 @@ impl ClusterClient {
         self.endpoints.borrow().iter().map(Endpoint::to_string).collect()
     }
 
-    /// Fetches the list of members, and uses their client URLs as the endpoints from now on. If the user has
-    /// given a Unix socket, the endpoints are kept, because the list never contains sockets.
+    /// Fetches the list of members, and appends their client URLs to the endpoints. If the user has given a
+    /// Unix socket, nothing is appended, so that the command stays off the network.
     pub(crate) fn synchronize(&self, deadline: Deadline) -> Result<(), ClientError> {
         let members = self.members(deadline)?;
-        if self.endpoints.borrow().iter().any(|endpoint| endpoint.socket().is_some()) {
+        let mut endpoints = self.endpoints.borrow_mut();
+        if endpoints.iter().any(|endpoint| endpoint.socket().is_some()) {
             return Ok(());
         }
 
-        let mut urls: Vec<_> = members.into_iter().flat_map(|member| member.client_urls).collect();
+        let mut urls: Vec<_> = members.iter().flat_map(|member| &member.client_urls).collect();
         urls.sort_unstable();
-        if urls.is_empty() {
-            return Err(ClientError::NoEndpoints);
-        }
+        urls.dedup();
+        urls.retain(|url| endpoints.iter().all(|given| given.without_user() != **url));
+        let advertised: Vec<_> = urls.into_iter().filter_map(|url| Endpoint::parse(url).ok()).collect();
+        self.transport.trust(&advertised);
 
-        let mut known = self.urls();
-        known.sort_unstable();
-        if urls != known {
-            let responder = self.pinned.get().map(|number| self.endpoints.borrow()[number].without_user());
-            let endpoints = urls.iter().map(|url| Endpoint::parse(url).map_err(ClientError::Message));
-            self.endpoints.replace(endpoints.collect::<Result<_, _>>()?);
-            self.transport.trust(&self.endpoints.borrow());
-            self.pinned.set(urls.iter().position(|url| Some(url) == responder.as_ref()));
+        // The URL of an only member would at best repeat a failed request at the same server. Without a cluster
+        // id, no URL could be verified.
+        if members.len() > 1 && self.cluster_id.borrow().is_some() {
+            endpoints.extend(advertised);
         }
         Ok(())
     }
 
-    /// Sends the request to one endpoint after the other, until one responds with a status below 500. A
-    /// request that is marked `once` moves on only if no connection was made, and fails with a single error.
+    /// Sends the request to one endpoint after the other, until one responds with a status below 500. A request
+    /// that is marked `once` moves on only if it was certainly not executed, and fails with a single error.
     pub(crate) fn send(&self, request: &Request, deadline: Deadline) -> Result<Reply, ClientError> {
         let endpoints = self.endpoints.borrow();
         if request.once && self.pinned.get().is_none() && endpoints.len() > 1 {
@@ -89,15 +99,28 @@ impl ClusterClient {
         }
 
         let mut errors = Vec::new();
-        for step in 0..endpoints.len() {
-            let number = (self.pinned.get().unwrap_or(0) + step) % endpoints.len();
+        let mut may_use_advertised = true;
+        for number in self.failover_order() {
+            if number >= self.given_count && !may_use_advertised {
+                continue;
+            }
+            match self.check_cluster(number, request, deadline) {
+                Ok(()) => {}
+                Err(ClientError::Deadline) => return Err(ClientError::Deadline),
+                Err(error) => {
+                    errors.push(error);
+                    continue;
+                }
+            }
+
             let endpoint = &endpoints[number];
             let error = match self.transport.send(endpoint, request, deadline) {
-                Ok(Reply { status, body, .. }) if status >= 500 => {
-                    ClientError::server(endpoint.to_string(), status, &body)
-                }
+                Ok(reply) if reply.status >= 500 => ClientError::server(endpoint, &reply),
                 Ok(reply) => {
                     self.pinned.set(Some(number));
+                    if reply.cluster_id.is_some() {
+                        self.cluster_id.replace(reply.cluster_id.clone());
+                    }
                     if request.is_edit && matches!(reply.status, 200 | 201) {
                         self.writes.borrow_mut().record(reply.hint);
                     }
@@ -106,10 +129,12 @@ impl ClusterClient {
                 Err(ClientError::Deadline) => return Err(ClientError::Deadline),
                 Err(error) => error,
             };
-            let is_unsent =
-                matches!(error, ClientError::Connection { fault: ConnectionFault::Unreachable, .. });
-            if request.once && !is_unsent {
+            if request.once && !error.is_unexecuted() {
                 return Err(error);
+            }
+            // A read-only proxy refuses a write with this status, and the write must not bypass the proxy.
+            if matches!(error, ClientError::Server { status: 501, .. }) {
+                may_use_advertised = false;
             }
             errors.push(error);
         }
@@ -132,8 +157,12 @@ impl ClusterClient {
     ) -> Result<(), Vec<(String, ClientError)>> {
         let endpoints = self.endpoints.borrow();
         let mut errors = Vec::new();
-        for step in 0..endpoints.len() {
-            let endpoint = &endpoints[(self.pinned.get().unwrap_or(0) + step) % endpoints.len()];
+        for number in self.failover_order() {
+            let endpoint = &endpoints[number];
+            if let Err(error) = self.check_cluster(number, request, Deadline::NEVER) {
+                errors.push((endpoint.to_string(), error));
+                continue;
+            }
 
             // Discard whatever an earlier attempt has written.
             let emptied = file.set_len(0).and_then(|()| file.rewind()).map_err(ClientError::FileWrite);
@@ -154,6 +183,38 @@ impl ClusterClient {
             }
         }
         Err(errors)
+    }
+
+    /// Returns the positions of all endpoints, beginning with the one that responded last.
+    fn failover_order(&self) -> impl Iterator<Item = usize> {
+        let first = self.pinned.get().unwrap_or(0);
+        (first..self.endpoints.borrow().len()).chain(0..first)
+    }
+
+    /// Checks that the endpoint at position `number` belongs to the cluster that has responded so far. This
+    /// takes a request of its own, because the response to a write would tell too late.
+    fn check_cluster(&self, number: usize, request: &Request, deadline: Deadline) -> Result<(), ClientError> {
+        let expected = self.cluster_id.borrow();
+        if expected.is_none() || self.pinned.get() == Some(number) {
+            return Ok(());
+        }
+        // A watch compares lineages if it can, so that it follows a restore, which changes the cluster id.
+        if request.wait_index.is_some() && self.transport.knows_lineage() {
+            return Ok(());
+        }
+
+        let endpoint = &self.endpoints.borrow()[number];
+        let reply = self.transport.send(endpoint, &Request::new("GET", "/v2/members"), deadline)?;
+        if reply.cluster_id == *expected {
+            return Ok(());
+        }
+        if reply.status >= 500 {
+            return Err(ClientError::server(endpoint, &reply));
+        }
+        let flag = if number < self.given_count { "--endpoints" } else { "--advertise-client-urls" };
+        Err(ClientError::Message(format!(
+            "skipped {endpoint}, which belongs to another cluster; check {flag}"
+        )))
     }
 }
 

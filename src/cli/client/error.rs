@@ -8,6 +8,7 @@ use std::net::ToSocketAddrs as _;
 use serde::Deserialize;
 
 use super::endpoint::Endpoint;
+use super::request::Reply;
 use super::tls;
 
 /// The reason why a request to the cluster failed.
@@ -39,6 +40,8 @@ pub(crate) enum ClientError {
         status: u16,
         /// The reason that the response body gives, if any.
         why: Option<String>,
+        /// See [`Reply::is_left_behind`].
+        is_left_behind: bool,
     },
     /// Writing a downloaded response to the local file failed.
     FileWrite(io::Error),
@@ -87,15 +90,20 @@ pub(crate) struct Refusal {
 impl ClientError {
     /// Creates the error for a response with status 500 or above. If the body gives a reason, the message
     /// includes it. This differs from etcdctl, which reports `has no leader` whatever the reason is.
-    pub(super) fn server(endpoint: String, status: u16, body: &[u8]) -> Self {
+    pub(super) fn server(endpoint: &Endpoint, reply: &Reply) -> Self {
         #[derive(Deserialize)]
         struct ServerErrorBody {
             cause: Option<String>,
             message: Option<String>,
         }
-        let answer = serde_json::from_slice::<ServerErrorBody>(body).ok();
+        let answer = serde_json::from_slice::<ServerErrorBody>(&reply.body).ok();
         let why = answer.and_then(|ServerErrorBody { cause, message }| cause.or(message));
-        Self::Server { endpoint, status, why: why.filter(|why| !why.is_empty()) }
+        Self::Server {
+            endpoint: endpoint.to_string(),
+            status: reply.status,
+            why: why.filter(|why| !why.is_empty()),
+            is_left_behind: reply.is_left_behind,
+        }
     }
 
     /// Returns etcd's error code, for an error of the keys API.
@@ -126,6 +134,16 @@ impl ClientError {
         }
     }
 
+    /// Returns true if the server was unreachable, or has turned the request away without executing it. Any
+    /// request can then be sent to another endpoint.
+    pub(super) fn is_unexecuted(&self) -> bool {
+        match self {
+            Self::Connection { fault, .. } => *fault == ConnectionFault::Unreachable,
+            Self::Server { status, is_left_behind, .. } => *is_left_behind || *status == 501,
+            _ => false,
+        }
+    }
+
     /// Returns true if the outcome of the request is unknown: despite this error, the server may have applied
     /// the write, or may still apply it.
     pub(crate) fn is_unconfirmed(&self) -> bool {
@@ -135,7 +153,8 @@ impl ClientError {
                 matches!(fault, ConnectionFault::Broken | ConnectionFault::NoResponse)
             }
             Self::Refused(refusal) => refusal.code == 300,
-            Self::Deadline | Self::HeaderTimeout { .. } | Self::Server { .. } => true,
+            Self::Deadline | Self::HeaderTimeout { .. } => true,
+            Self::Server { .. } => !self.is_unexecuted(),
             _ => false,
         }
     }

@@ -22,6 +22,10 @@ pub(super) const X_SPINNEY_LINEAGE: HeaderName = HeaderName::from_static("x-spin
 pub(super) struct FollowedStore(RefCell<Option<Lineage>>);
 
 impl FollowedStore {
+    pub(super) fn is_known(&self) -> bool {
+        self.0.borrow().as_ref().is_some_and(Lineage::is_known)
+    }
+
     /// Checks that a response comes from the same store as the earlier responses, or from a later restore or
     /// recovery of it, and remembers the store. Responses of etcd and of older Spinney versions always pass,
     /// because they do not identify their store.

@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 
 use super::cluster::ClusterClient;
 use super::deadline::Deadline;
-use super::error::ClientError;
+use super::error::{ClientError, Refusal};
 use super::request::{Reply, Request};
 use crate::base::model::key::KEY_PARTS_MAX;
 use crate::compat::url::{encode_form, escape_query};
@@ -307,12 +307,19 @@ impl<'a> Watcher<'a> {
 
     /// Waits for the next change, without a timeout.
     pub(crate) fn next(&mut self) -> Result<KeysResponse, ClientError> {
+        let mut request = self.request(self.wait_index);
         loop {
-            let query = format!("recursive={}&wait=true&waitIndex={}", self.recursive, self.wait_index);
-            let request = Request::new("GET", path(self.key)).query(query).wait();
             match self.cluster.ask(&request, Deadline::NEVER) {
                 // The server ended the response without a change, for example because it is stopping.
                 Err(ClientError::EmptyBody) => {}
+                // The history no longer reaches back to the start of the watch, as is normal for a quiet key in
+                // a busy store. The user has asked for no particular index, so the watch continues.
+                Err(ClientError::Refused(Refusal { code: 401, index, .. })) if self.wait_index == 0 => {
+                    eprintln!(
+                        "spinney: warning: the watch has reconnected, and may have missed changes up to index {index}"
+                    );
+                    request = self.request(index.saturating_add(1));
+                }
                 Err(error) => return Err(error),
                 Ok(answer) => {
                     self.wait_index = answer.node.modified_index.saturating_add(1);
@@ -320,6 +327,10 @@ impl<'a> Watcher<'a> {
                 }
             }
         }
+    }
+
+    fn request(&self, wait_index: u64) -> Request {
+        Request::new("GET", path(self.key)).query(format!("recursive={}", self.recursive)).watch(wait_index)
     }
 }
 

@@ -14,7 +14,7 @@
 //! ```
 //!
 //! The requests, their order and the error messages match etcdctl's byte for byte, because scripts depend on
-//! them.
+//! them. The exception is the choice of endpoints, which [`cluster`] explains.
 
 mod auth;
 mod cluster;

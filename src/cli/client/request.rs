@@ -1,5 +1,9 @@
 //! The client's types for HTTP requests and responses.
 
+use std::cell::Cell;
+
+use hyper::header::HeaderValue;
+
 use super::verdict::VerdictHint;
 
 /// An HTTP request that names no server, so that it can be sent to any endpoint.
@@ -8,10 +12,13 @@ pub(crate) struct Request {
     /// The absolute path of the URL, not yet percent-encoded.
     pub(super) path: Vec<u8>,
     /// The query string, already percent-encoded, without the `?`.
-    pub(super) query: String,
+    query: String,
     pub(super) body: Option<Body>,
     /// True if the server may take long to respond, as for a watch. `--timeout` then does not apply.
     pub(super) wait: bool,
+    /// For a watch, the lowest index of a change that it accepts. Zero means "from now on", until
+    /// [`Request::record_start`] replaces it.
+    pub(super) wait_index: Option<Cell<u64>>,
     /// True if the request must not reach a second endpoint, because a first attempt that seemed to
     /// fail may have been applied.
     pub(super) once: bool,
@@ -35,6 +42,10 @@ pub(crate) struct Reply {
     pub(crate) status: u16,
     /// The store's index (its change counter), from the `X-Etcd-Index` header.
     pub(crate) index: Option<u64>,
+    /// The `X-Etcd-Cluster-Id` header.
+    pub(super) cluster_id: Option<HeaderValue>,
+    /// True if the member has refused the request without executing it, because its disk is full or stalled.
+    pub(super) is_left_behind: bool,
     /// For a write, whether it changed the settings of a program. `None` if the server did not say.
     pub(super) hint: Option<VerdictHint>,
     pub(crate) body: Vec<u8>,
@@ -48,6 +59,7 @@ impl Request {
             query: String::new(),
             body: None,
             wait: false,
+            wait_index: None,
             once: false,
             is_edit: false,
         }
@@ -94,5 +106,29 @@ impl Request {
     pub(crate) fn wait(mut self) -> Self {
         self.wait = true;
         self
+    }
+
+    /// Makes the request a watch for the first change at or after `wait_index`.
+    pub(super) fn watch(mut self, wait_index: u64) -> Self {
+        self.wait_index = Some(Cell::new(wait_index));
+        self.wait()
+    }
+
+    /// Records that a server has accepted the request at `index`. A watch "from now on" resumes after that
+    /// index when it is sent again, and so misses no change in between.
+    pub(super) fn record_start(&self, index: u64) {
+        if let Some(wait_index) = &self.wait_index
+            && wait_index.get() == 0
+        {
+            wait_index.set(index.saturating_add(1));
+        }
+    }
+
+    /// Returns the query string, including the parameters of a watch.
+    pub(super) fn full_query(&self) -> String {
+        match &self.wait_index {
+            Some(index) => format!("{}&wait=true&waitIndex={}", self.query, index.get()),
+            None => self.query.clone(),
+        }
     }
 }

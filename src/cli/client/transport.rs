@@ -50,6 +50,9 @@ const REDIRECTS_MAX: usize = 10;
 /// sends as much.
 const REPLY_BYTES_MAX: usize = if usize::BITS > 32 { (4_u64 << 30) as usize } else { isize::MAX as usize };
 
+/// The header behind [`Reply::is_left_behind`].
+const X_SPINNEY_LEFT_BEHIND: &str = "x-spinney-left-behind";
+
 /// Any byte stream that can carry HTTP, such as a TCP connection, a TLS session or a proxy tunnel.
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -115,6 +118,11 @@ impl Transport {
         self.trusted.borrow_mut().extend_from_slice(endpoints);
     }
 
+    /// Returns true if a server has reported its lineage, with which later responses are compared.
+    pub(super) fn knows_lineage(&self) -> bool {
+        self.followed.is_known()
+    }
+
     /// Prints each request to stderr from now on.
     pub(crate) fn enable_debug(&mut self) {
         self.debug = true;
@@ -131,6 +139,11 @@ impl Transport {
         let reply = async {
             let answer = self.send_following_redirects(endpoint, request).await?;
             self.followed.check(endpoint, answer.headers())?;
+            if answer.status() == StatusCode::OK
+                && let Some(index) = index_of(answer.headers())
+            {
+                request.record_start(index);
+            }
             self.read(endpoint, answer).await
         };
         self.runtime.block_on(async {
@@ -175,12 +188,7 @@ impl Transport {
                     received += data.len();
                 }
             }
-            Ok(Reply {
-                status: head.status.as_u16(),
-                index: index_of(&head.headers),
-                hint: None,
-                body: Vec::new(),
-            })
+            Ok(to_reply(head.status, &head.headers, Vec::new()))
         })
     }
 
@@ -191,7 +199,7 @@ impl Transport {
         endpoint: &Endpoint,
         request: &Request,
     ) -> Result<Response<Incoming>, ClientError> {
-        let mut url = endpoint.url(&request.path, &request.query);
+        let mut url = endpoint.url(&request.path, &request.full_query());
         for _ in 0..=REDIRECTS_MAX {
             if self.debug {
                 curl::show(request, endpoint, &url);
@@ -397,7 +405,6 @@ impl Transport {
     /// Reads the whole response body into memory.
     async fn read(&self, endpoint: &Endpoint, answer: Response<Incoming>) -> Result<Reply, ClientError> {
         let (head, body) = answer.into_parts();
-        let index = index_of(&head.headers);
         let collected = Limited::new(body, REPLY_BYTES_MAX).collect().await;
         let body = collected.map_err(|error| match error.downcast::<hyper::Error>() {
             Ok(error) => explain(endpoint, &error),
@@ -415,12 +422,18 @@ impl Transport {
                 "this command needs the v2 API, but {endpoint} runs with --enable-v2=false; use etcdctl, or remove that flag"
             )));
         }
-        Ok(Reply {
-            status: head.status.as_u16(),
-            index,
-            hint: VerdictHint::parse(&head.headers),
-            body: body.into(),
-        })
+        Ok(to_reply(head.status, &head.headers, body.into()))
+    }
+}
+
+fn to_reply(status: StatusCode, headers: &HeaderMap, body: Vec<u8>) -> Reply {
+    Reply {
+        status: status.as_u16(),
+        index: index_of(headers),
+        cluster_id: headers.get("x-etcd-cluster-id").cloned(),
+        is_left_behind: headers.get(X_SPINNEY_LEFT_BEHIND).is_some_and(|value| value == "true"),
+        hint: VerdictHint::parse(headers),
+        body,
     }
 }
 
@@ -453,10 +466,11 @@ fn index_of(headers: &HeaderMap) -> Option<u64> {
 }
 
 /// Returns true if `answer` is an error that the HTTP proxy generated itself. Errors from a server are
-/// recognised by etcd's headers, or by the status 421.
+/// recognised by their headers, or by the status 421.
 fn is_proxy_error(answer: &Response<Incoming>) -> bool {
     let is_error = answer.status().is_client_error() || answer.status().is_server_error();
     is_error
         && answer.status() != StatusCode::MISDIRECTED_REQUEST
+        && !answer.headers().contains_key(X_SPINNEY_LEFT_BEHIND)
         && !answer.headers().keys().any(|name| name.as_str().starts_with("x-etcd") || name == "x-raft-index")
 }
