@@ -5,8 +5,10 @@ use serde_json::json;
 
 use super::cluster::ClusterClient;
 use super::deadline::Deadline;
+use super::endpoint::Endpoint;
 use super::error::ClientError;
-use super::request::Request;
+use super::request::{Reply, Request};
+use super::transport::Transport;
 use crate::compat::peer_urls::peer_urls;
 
 /// Member of the cluster.
@@ -51,21 +53,13 @@ struct Message {
 
 impl ClusterClient {
     pub(crate) fn members(&self, deadline: Deadline) -> Result<Vec<Member>, ClientError> {
-        self.list_members(&Request::new("GET", "/v2/members"), deadline)
+        parse_members(&self.send(&Request::new("GET", "/v2/members"), deadline)?)
     }
 
     /// Returns the members, with their roles and reachability filled in. Unlike the plain list, this
     /// includes standbys (non-voting spare members) that are currently absent.
     pub(crate) fn members_with_roles(&self, deadline: Deadline) -> Result<Vec<Member>, ClientError> {
-        self.list_members(&Request::new("GET", "/v2/members").query("roles=true".to_owned()), deadline)
-    }
-
-    fn list_members(&self, request: &Request, deadline: Deadline) -> Result<Vec<Member>, ClientError> {
-        let reply = self.send(request, deadline)?;
-        if reply.status != 200 {
-            return Err(ClientError::UnexpectedStatus(reply.status));
-        }
-        Ok(parse::<Members>(&reply.body)?.members)
+        parse_members(&self.send(&roles_request(), deadline)?)
     }
 
     pub(crate) fn leader(&self, deadline: Deadline) -> Result<Member, ClientError> {
@@ -130,6 +124,24 @@ impl ClusterClient {
             status => Err(ClientError::UnexpectedStatus(status)),
         }
     }
+}
+
+impl Transport {
+    /// Like [`ClusterClient::members_with_roles`], but asks only the server at `endpoint`.
+    pub(crate) fn members_with_roles(&self, endpoint: &Endpoint) -> Result<Vec<Member>, ClientError> {
+        parse_members(&self.send(endpoint, &roles_request(), Deadline::NEVER)?)
+    }
+}
+
+fn roles_request() -> Request {
+    Request::new("GET", "/v2/members").query("roles=true".to_owned())
+}
+
+fn parse_members(reply: &Reply) -> Result<Vec<Member>, ClientError> {
+    if reply.status != 200 {
+        return Err(ClientError::UnexpectedStatus(reply.status));
+    }
+    Ok(parse::<Members>(&reply.body)?.members)
 }
 
 /// Returns the request body for these peer URLs, or an error if one of them is invalid.

@@ -93,6 +93,11 @@ fn check(transport: &Transport, member: &Member, urls: &mut Vec<String>) -> Resu
         match unhealthy_reason(transport, url) {
             Ok(reason) => {
                 urls.push(url.clone());
+                if reason.is_none() && is_absent_at(transport, url, id) {
+                    let why = "another member answers there, and has no connection to this one";
+                    writeln!(out, "failed to check the health of member {id} on {url}: {why}")?;
+                    continue;
+                }
                 match &reason {
                     None => writeln!(out, "member {id} is healthy: got healthy result from {url}")?,
                     Some(reason) => {
@@ -126,6 +131,19 @@ fn unhealthy_reason(transport: &Transport, url: &str) -> Result<Option<String>, 
     }
     let reason = answer["reason"].as_str().filter(|reason| !reason.is_empty());
     Ok(Some(reason.map(|reason| format!(": {reason}")).unwrap_or_default()))
+}
+
+/// Returns true if the server at `url` neither is the member `id` nor is connected to it. Members may share a
+/// URL, such as `localhost` or that of a load balancer, so a response does not prove that a member is alive.
+fn is_absent_at(transport: &Transport, url: &str, id: &str) -> bool {
+    let Ok(endpoint) = Endpoint::parse(url) else { return false };
+    let Ok(members) = transport.members_with_roles(&endpoint) else { return false };
+
+    match members.iter().find(|member| member.id == id) {
+        // A server that reports no roles, such as etcd, reports no connections either.
+        Some(member) => member.is_voter.is_some() && !member.is_reachable,
+        None => true,
+    }
 }
 
 /// Compares the statuses of the servers at `urls`, and prints any problems. Returns true if there are none.

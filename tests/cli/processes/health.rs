@@ -164,3 +164,19 @@ fn the_alerts_of_the_manual_read_metrics_that_exist() {
     let leads = format!("spinney_member_is_leader{{member=\"{}\"}} 1\n", cluster.members[leader].name);
     assert!(metrics.contains(&leads), "{metrics}");
 }
+
+#[test]
+fn a_dead_member_is_not_healthy_although_its_url_answers() {
+    let mut cluster = Cluster::prepared(3, &[]);
+    let shared = url(cluster.members[0].clients);
+    cluster.flags.extend(["--advertise-client-urls".to_owned(), shared]);
+    cluster.bootstrap();
+    wait_until("the cluster is healthy", || cluster_health(&cluster, &[0]).0 == Some(0));
+
+    let unreachable = format!("member {} is unreachable", cluster.id(0, 2));
+    cluster.kill(2);
+    wait_until("only the dead member is reported", || {
+        let (code, out) = cluster_health(&cluster, &[0]);
+        code == Some(5) && out.contains(&unreachable) && out.matches("is healthy").count() == 2
+    });
+}
