@@ -319,3 +319,18 @@ fn environment_variables_of_etcdctl_are_used() {
         "the second endpoint responds"
     );
 }
+
+#[test]
+fn a_repeated_flag_is_refused_if_a_part_of_the_work_would_be_dropped() {
+    let server = Server::spinney(&[]);
+    for words in [
+        &["import", "--document=1", "--document=2", "/app", "-"][..],
+        &["import", "--env-prefix=A", "--env-prefix=B", "/app", "-"],
+        &["snapshot", "restore", "--prefix=/a", "--prefix=/b", "backup"],
+        &["lock", "--once=daily at 02:00 UTC", "--once=daily at 14:00 UTC", "/job", "true"],
+    ] {
+        let (code, out, err) = on(&server, words);
+        assert!(code != 0 && format!("{out}{err}").contains("takes one value"), "{words:?}: {err}");
+    }
+    assert_eq!(on(&server, &["lock", "--once=every 1h", "--once=every 1h", "/job", "true"]).0, 0);
+}

@@ -19,6 +19,11 @@ use super::values;
 /// The names of the command that prints the help. It is handled here, so clap does not know it.
 pub(crate) const HELP_COMMANDS: [&str; 2] = ["help", "h"];
 
+/// Flags that select what a command works on, each with its command. A repeated flag normally overrides the
+/// earlier one, but here that would silently drop a part of the work.
+const SINGLE_VALUE_FLAGS: [(&str, &str); 4] =
+    [("import", "--document"), ("import", "--env-prefix"), ("lock", "--once"), ("restore", "--prefix")];
+
 /// What the command line asks the program to do, or why it is invalid.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ParsedArguments {
@@ -232,6 +237,7 @@ impl<'a> CommandLineReader<'a> {
                         None => return Err(self.wrong(format!("flag needs an argument: -{}", flag.name))),
                     },
                 };
+                self.check_repetition(&name, &value)?;
                 let mut word = OsString::from(name);
                 word.push("=");
                 if is_global && value.is_empty() && !has_default(arg) {
@@ -251,6 +257,20 @@ impl<'a> CommandLineReader<'a> {
         }
         let words = if is_global { &mut self.globals } else { &mut self.flags };
         words.extend(word);
+        Ok(())
+    }
+
+    /// Fails if `name` is one of the [`SINGLE_VALUE_FLAGS`], and was already given with another value.
+    fn check_repetition(&self, name: &str, value: &OsStr) -> Result<(), ParsedArguments> {
+        if !SINGLE_VALUE_FLAGS.contains(&(self.command.get_name(), name)) {
+            return Ok(());
+        }
+
+        let start = format!("{name}=");
+        let earlier = self.flags.iter().find_map(|word| word.as_bytes().strip_prefix(start.as_bytes()));
+        if earlier.is_some_and(|earlier| earlier != value.as_bytes()) {
+            return Err(self.wrong(format!("{name} takes one value; run the command once for each")));
+        }
         Ok(())
     }
 

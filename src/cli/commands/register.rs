@@ -40,7 +40,7 @@ fn keep_registered(
         Some(wrapper.start(&[].into(), TimeLimits::default())?)
     };
 
-    let mut check = HealthCheck { running: None, next_at: now(), has_passed: None };
+    let mut check = HealthCheck { running: None, position: 0, next_at: now(), has_passed: None };
     let mut claim = Claim::Absent(now());
     // A refusal of the first write stops the command, so that a mistake is noticed at once. After a start
     // during an outage, that write can come hours later, and must not stop a working service.
@@ -55,7 +55,7 @@ fn keep_registered(
         let next_check = check.advance(&wrapper, flags)?;
         // Remove the key as soon as a shutdown begins, so that clients go elsewhere while the command
         // finishes its requests.
-        let is_wanted = check.has_passed.unwrap_or(flags.check.is_none()) && wrapper.stopped_by.is_none();
+        let is_wanted = check.has_passed.unwrap_or(flags.check.is_empty()) && wrapper.stopped_by.is_none();
         claim =
             if is_wanted { claim.advance(&wrapper, store, flags, is_first)? } else { Claim::Absent(now()) };
         if matches!(claim, Claim::Held(..)) {
@@ -120,9 +120,11 @@ impl Claim {
     }
 }
 
-/// Periodically runs the health check, which is the shell command given with `--check`.
+/// Periodically runs the health check, which passes if each command of `--check` succeeds in turn.
 struct HealthCheck {
     running: Option<Job>,
+    /// The position among those commands of the one that is running, or is next.
+    position: usize,
     next_at: Duration,
     /// Whether the most recent check passed, or `None` if no check has finished yet.
     has_passed: Option<bool>,
@@ -132,20 +134,18 @@ impl HealthCheck {
     /// Collects the result of a finished check, and starts the next check if it is due. Returns the time at
     /// which to call this again, or `None` if an earlier check is still running or none is configured.
     fn advance(&mut self, wrapper: &Wrapper, flags: &Register) -> Result<Option<Duration>, CommandFailure> {
-        let Some(text) = &flags.check else { return Ok(None) };
+        if flags.check.is_empty() {
+            return Ok(None);
+        }
         if let Some(job) = &self.running {
             let Some(ending) = job.ending()? else { return Ok(None) };
-            let has_passed = Some(ending == CommandExit::Code(0));
-            if has_passed == Some(false) && self.has_passed != has_passed {
-                note(format_args!("the check has failed; {} is not registered until it passes", flags.key));
-            }
-            *self = Self { running: None, next_at: now().saturating_add(flags.check_interval), has_passed };
+            self.record(ending == CommandExit::Code(0), flags);
         }
         if now() < self.next_at {
             return Ok(Some(self.next_at));
         }
 
-        let words = ["/bin/sh".into(), "-c".into(), text.clone()];
+        let words = ["/bin/sh".into(), "-c".into(), flags.check[self.position].clone()];
         let mut command = wrapper.command(&words[0])?;
         command.stdin(Stdio::null()).stdout(Stdio::null());
         let plan = TimeLimits { deadline: Some(now() + flags.ttl), ..TimeLimits::default() };
@@ -154,5 +154,22 @@ impl HealthCheck {
         self.running = Job::start(command, &words, plan).map_err(note).ok();
         self.next_at = now() + RETRY_PAUSE;
         Ok(Some(self.next_at))
+    }
+
+    /// Records the result of the command that has ended, and schedules the next command.
+    fn record(&mut self, has_succeeded: bool, flags: &Register) {
+        self.running = None;
+        if has_succeeded && self.position + 1 < flags.check.len() {
+            self.position += 1;
+            self.next_at = now();
+            return;
+        }
+
+        if !has_succeeded && self.has_passed != Some(false) {
+            note(format_args!("the check has failed; {} is not registered until it passes", flags.key));
+        }
+        self.has_passed = Some(has_succeeded);
+        self.position = 0;
+        self.next_at = now().saturating_add(flags.check_interval);
     }
 }

@@ -99,3 +99,19 @@ fn the_history_names_the_host_of_the_wrapper() {
     let (_, history) = site.run("spinney history /web/1");
     assert!(history.contains(&name), "{history}");
 }
+
+#[test]
+fn the_key_needs_every_check_to_pass() {
+    let site = Site::new();
+    site.touch("a");
+    site.touch("b");
+    let _job = site.start(
+        "spinney register /web/1 h:80 --ttl 600 --check 'test -e a' --check 'test -e b' --check-interval 50ms",
+    );
+    for name in ["a", "b"] {
+        wait_for_value(&site, Some("h:80"));
+        fs::remove_file(site.path(name)).unwrap();
+        wait_for_value(&site, None);
+        site.touch(name);
+    }
+}

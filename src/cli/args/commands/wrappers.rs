@@ -95,9 +95,9 @@ pub(crate) struct Register {
     /// Seconds after which the key expires if this process crashes
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
     pub(crate) ttl: Duration,
-    /// Shell command that must succeed within the TTL; while it fails, the key is deleted
+    /// Shell command that must succeed within the TTL; while it fails, the key is deleted; may be repeated
     #[arg(long, value_name = "COMMAND")]
-    pub(crate) check: Option<OsString>,
+    pub(crate) check: Vec<OsString>,
     /// Pause between two checks
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration, requires = "check")]
     pub(crate) check_interval: Duration,
