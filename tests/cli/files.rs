@@ -209,7 +209,7 @@ fn an_import_names_the_keys_that_it_keeps_or_hides() {
     import(r#"{"hosts": ["a", "b", "c"]}"#);
     let kept =
         "kept 1 key that is not in the file (/app/hosts/2): use --prune to remove those without a TTL\n";
-    let done = import(r#"{"hosts": ["a", "b"]}"#);
+    let done = import(r#"{"hosts": {"0": "a", "1": "b"}}"#);
     assert_eq!(done, format!("{kept}/app already has all keys of the file\n"));
     good(&server, &["set", "--ttl", "1000", "/app/lease", "me"]);
     let done = import(r#"{"lease": "me"}"#);

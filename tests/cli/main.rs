@@ -18,6 +18,7 @@ mod files_of_programs;
 mod first_version;
 mod guards;
 mod history;
+mod lists;
 mod manual;
 mod migration;
 mod operating;

@@ -32,6 +32,8 @@ pub(super) struct ImportSource {
     /// The index of the store that the file was exported from. Only files written by `export --all` and dumps
     /// of etcd record it.
     pub(super) index: Option<u64>,
+    /// The keys that the file writes as lists.
+    pub(super) lists: BTreeSet<String>,
     /// Notes to print before the changes.
     pub(super) notes: Vec<String>,
     /// Set if the file shows signs of being incomplete.
@@ -51,7 +53,8 @@ pub(super) struct ImportSource {
 pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), CommandFailure> {
     reject_empty_key(&import.key)?;
     let key = normalize_key(&import.key)?;
-    let FileContent { document, metadata, notes, doubt, scope, has_variable_names, .. } = read(import, &key)?;
+    let FileContent { document, metadata, lists, notes, doubt, scope, has_variable_names, .. } =
+        read(import, &key)?;
     let complete = import.mode.complete;
     let file = shown(&import.file);
     let wanted = match document {
@@ -78,7 +81,8 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Comma
     let Metadata { index, omitted, renewed, .. } = metadata.unwrap_or_default();
     let omitted = omitted.iter().map(|path| absolute(&key, path)).collect();
     let renewed = renewed.iter().map(|path| absolute(&key, path)).collect();
-    let source = ImportSource { lifetimes, index, notes, doubt, scope, omitted, renewed, adapts_names };
+    let source =
+        ImportSource { lifetimes, index, lists, notes, doubt, scope, omitted, renewed, adapts_names };
     import_source(context, &mut backend, &key, &import.file, wanted, source, &import.mode)
 }
 
@@ -96,6 +100,7 @@ pub(super) fn import_source(
     let ImportSource {
         mut lifetimes,
         index: source_index,
+        lists,
         notes,
         doubt,
         scope,
@@ -129,7 +134,7 @@ pub(super) fn import_source(
     // keys are skipped. A file whose index is ahead of the store cannot be such an export.
     let stale = if changes_renewed || source_index > Some(index) { BTreeSet::new() } else { renewed };
     let rules =
-        ImportRules { prune, lifetimes, copies_store: source_index.is_some(), changes_renewed, stale };
+        ImportRules { prune, lists, lifetimes, copies_store: source_index.is_some(), changes_renewed, stale };
     let plan = ImportPlan::new(key, current.as_ref(), &wanted, rules).map_err(CommandFailure::plain)?;
 
     // The store's index must reach the index of the source, and any index in the name of an in-order key.
@@ -187,7 +192,7 @@ pub(super) fn import_source(
 
     check(backend, &plan.steps, options)?;
     if !complete && let Some(doubt) = doubt {
-        check_doubt(&plan, doubt, file)?;
+        check_doubt(&plan, doubt, file, prune)?;
     }
     if dry_run {
         return Err(CommandFailure::silent(exit::BAD_ARGUMENTS));
@@ -237,10 +242,11 @@ fn apply_and_report(
 }
 
 /// Fails if `file`, which looks incomplete, would cause keys to be removed or values to be emptied.
-fn check_doubt(plan: &ImportPlan, doubt: Doubt, file: &Path) -> Result<(), CommandFailure> {
+fn check_doubt(plan: &ImportPlan, doubt: Doubt, file: &Path, prune: bool) -> Result<(), CommandFailure> {
     let (loss, why) = match doubt {
         Doubt::Keys(why) | Doubt::Values(why) if plan.removals() > 0 => {
-            (format!("--prune would remove {}", count(plan.removals(), "key", "keys")), why)
+            let cause = if prune { "--prune" } else { "replacing the lists" };
+            (format!("{cause} would remove {}", count(plan.removals(), "key", "keys")), why)
         }
         Doubt::Values(why) if plan.replacements() > 0 => {
             (format!("{} would become empty", count(plan.replacements(), "value", "values")), why)

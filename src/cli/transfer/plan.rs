@@ -8,6 +8,7 @@ use anstyle::AnsiColor;
 use super::current::{StoredContent, StoredNode};
 use super::document::{self, Children, Document};
 use crate::base::node::leased::is_contender;
+use crate::base::node::list::item_rank;
 use crate::cli::secrets::Mask;
 use crate::cli::terminal;
 use crate::state::tree::v3::ESCAPE;
@@ -28,6 +29,9 @@ const TTL_DEFICIT_MAX: u64 = 1;
 pub(crate) struct ImportRules {
     /// Whether keys that are not in the file are removed.
     pub(crate) prune: bool,
+    /// The keys that the file writes as lists. Their items are pruned even without `prune`, because an item would
+    /// otherwise inherit the fields of the stored item at its position.
+    pub(crate) lists: BTreeSet<String>,
     /// The remaining TTLs recorded in a backup, a dump of etcd's v2 API, or a file written by `export --all`.
     /// This is `None` for ordinary files, which say nothing about TTLs, and may contain U+FFFD in place of
     /// bytes that are not UTF-8.
@@ -41,6 +45,25 @@ pub(crate) struct ImportRules {
     /// Keys in the file that must not be written, because the process that kept them alive may have stopped
     /// since the export.
     pub(crate) stale: BTreeSet<String>,
+}
+
+impl ImportRules {
+    /// Returns whether the stored `key` is removed if the file lacks it.
+    fn prunes(&self, key: &str) -> bool {
+        if self.prune {
+            return true;
+        }
+
+        let mut rest = key;
+        while let Some((parent, name)) = rest.rsplit_once('/') {
+            let directory = if parent.is_empty() { "/" } else { parent };
+            if item_rank(name).is_some() && self.lists.contains(directory) {
+                return true;
+            }
+            rest = parent;
+        }
+        false
+    }
 }
 
 /// The changes that an import will make, and the keys that it will leave alone.
@@ -280,7 +303,7 @@ impl ImportPlan {
     fn remove_replaced(&mut self, key: &str, node: &StoredNode) -> Result<(), String> {
         let (now, wanted) = if node.is_dir() { ("directory", "value") } else { ("value", "directory") };
         let key = terminal::name(key);
-        if !self.rules.prune {
+        if !self.rules.prunes(&node.key) {
             return Err(format!("{key} is a {now}, but a {wanted} in the file; use --prune to replace it"));
         }
         if !self.remove_or_keep(node) {
@@ -296,7 +319,7 @@ impl ImportPlan {
     /// rules allow, and records the keys that stay. Returns true if the whole node is removed. A directory
     /// stays if any key below it does.
     fn remove_or_keep(&mut self, node: &StoredNode) -> bool {
-        if !self.rules.prune || node.ttl.is_some() && !self.rules.copies_store {
+        if !self.rules.prunes(&node.key) || node.ttl.is_some() && !self.rules.copies_store {
             self.kept.push(node.key.clone());
             return false;
         }

@@ -163,8 +163,8 @@ pub(crate) struct Export {
     after_help = "The command shows the changes and asks for confirmation. It then applies them in one transaction, which \
         fails if another client has changed those keys meanwhile. More than 4 MiB of changes take several transactions. etcd's \
         v2 API has no transactions: there, several changes need --one-by-one.\n\nNumbers and dates are stored as they are \
-        typed. A list becomes a directory with the keys 0, 1, 2 and so on. If it is shorter in the file, its last elements \
-        stay, unless --prune is set. Dumps of etcd and Consul are recognised: responses \
+        typed. A list becomes a directory with the keys 0, 1, 2 and so on, and replaces the stored list, \
+        even without --prune. Dumps of etcd and Consul are recognised: responses \
         of etcd's API, `etcdctl -o json ls -r`, `consul kv export`. To keep the names of their keys, import them into \
         /.\n\nA file of `export --all` or a dump of etcd also sets the remaining TTLs, and raises the index of the store to \
         that of the source.\n\nExamples:\n  spinney import /app app.toml\n  spinney import --prune --yes /app app.json\n  spinney export /app | \
@@ -203,7 +203,7 @@ pub(crate) struct ImportMode {
     /// Show the changes, and apply none; exit code 1 if there are any, or if keys of the source are left behind
     #[arg(long, conflicts_with = "yes")]
     pub(crate) dry_run: bool,
-    /// With --prune: also remove directories that contain hidden keys, whose names begin with _
+    /// With --prune, and in lists: also remove directories that contain hidden keys, whose names begin with _
     #[arg(long)]
     pub(crate) hidden: bool,
     /// Accept a file that may be incomplete: it is empty, its last line has no line break, or it is a partial dump

@@ -28,6 +28,7 @@ mod toml;
 mod variables;
 mod yaml;
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::path::Path;
 
@@ -51,6 +52,8 @@ pub(crate) struct FileContent {
     pub(crate) notes: Vec<String>,
     /// The keys that the file names with `null` or no value. They are not in `document`.
     pub(crate) without_value: Vec<String>,
+    /// The keys that the file writes as lists. In `document`, they look like maps with numbers as names.
+    pub(crate) lists: BTreeSet<String>,
     /// Set if the file shows signs of being incomplete.
     pub(crate) doubt: Option<Doubt>,
     /// If the file is a dump of only one key or subdirectory within the import's target directory, this is
@@ -103,6 +106,7 @@ pub(crate) fn read_selected(
     converter.check_lists()?;
     content.notes.extend(converter.notes(key, content.metadata.is_some()));
     content.without_value = converter.null_keys(key);
+    content.lists = converter.list_keys(key);
     Ok(content)
 }
 

@@ -52,6 +52,8 @@ pub(super) struct Converter {
     path: Vec<String>,
     /// For each kind of warning, the paths of the keys that it applies to.
     remarks: BTreeMap<Remark, Vec<String>>,
+    /// The path of each list.
+    lists: Vec<Vec<String>>,
     /// Path of the first `null` in a list.
     null_item: Option<String>,
 }
@@ -80,6 +82,7 @@ impl Converter {
     }
 
     fn list(&mut self, items: Vec<Parsed>) -> Result<Document, FormatError> {
+        self.lists.push(self.path.clone());
         let mut documents = Vec::new();
         for (number, item) in items.into_iter().enumerate() {
             self.path.push(number.to_string());
@@ -153,6 +156,14 @@ impl Converter {
     /// Returns the keys below `dir` that were omitted, because their value is null.
     pub(super) fn null_keys(&self, dir: &str) -> Vec<String> {
         self.remarks.get(&Remark::Null).into_iter().flatten().map(|path| below(dir, path)).collect()
+    }
+
+    /// Returns the keys that the file's lists get in an import into `dir`.
+    pub(super) fn list_keys(&self, dir: &str) -> BTreeSet<String> {
+        self.lists
+            .iter()
+            .map(|path| path.iter().fold(dir.to_owned(), |key, name| below(&key, name)))
+            .collect()
     }
 
     /// Formats the collected warnings for an import into `dir`. They mention keys but never values, because a
