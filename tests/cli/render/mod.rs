@@ -590,3 +590,17 @@ fn a_pattern_outside_glob_is_reported_with_its_line() {
     let error = site.refuses(&[], 1, "only `glob` takes a pattern");
     assert!(error.contains("in:2:"), "{error}");
 }
+
+#[test]
+fn every_check_and_every_reload_runs() {
+    let (_store, _server, site) = start(PORT);
+    site.refuses(&["--check", "false", "--check", "true"], 1, "--check number 1 failed");
+    site.refuses(&["--check", "true", "--check", "false"], 1, "--check number 2 failed");
+
+    let reloads = ["--reload", "echo a >> calls; test -e ok", "--reload", "echo b >> calls"];
+    let (code, _, err) = site.render(&reloads);
+    assert!(code == 1 && err.contains("--reload number 1 failed"), "{err}");
+    site.write("ok", "");
+    assert_eq!(site.render(&reloads).0, 0);
+    assert_eq!(site.read("calls"), "a\nb\na\nb\n");
+}

@@ -84,3 +84,48 @@ fn a_watch_follows_the_variables() {
     store.set("/app/host", "db").unwrap();
     site.wait_for("out", "81 db");
 }
+
+#[test]
+fn a_later_directory_extends_maps_and_replaces_everything_else() {
+    let template = "{{ cores }} {{ offset }} {{ ports }} {{ users }} {{ locations }} {{ mode }}";
+    let (store, _server, site) = start(template);
+    import(&site);
+    for key in ["cores", "ports/0", "locations/%2Fweb", "mode/file"] {
+        store.set(format!("/host/{key}"), 9).unwrap();
+    }
+    assert_eq!(run(spinney(), &["--endpoints", &site.url, "mkdir", "/host/users"], "").0, 0);
+
+    assert_eq!(site.render(&["--vars", "/site", "--vars", "/host"]).0, 0);
+    assert_eq!(site.read("out"), "9 -1 [9] [] {'/api': 8080, '/web': 9} {'file': 9}");
+}
+
+#[test]
+fn trimming_that_joins_lines_is_reported_unless_it_was_asked_for() {
+    let (_store, _server, site) = start("a\n# b\n{%- if true %}\nc\n{%- endif %}\n");
+    for (flags, text, warns) in [
+        (&["--vars=/app"][..], "a\n# bc", true),
+        (&["--vars=/app", "--trim-blocks=on"], "a\n# bc", false),
+        (&["--vars=/app", "--trim-blocks=off"], "a\n# b\nc\n", false),
+        (&["--trim-blocks=on"], "a\n# bc", false),
+        (&[], "a\n# b\nc\n", false),
+    ] {
+        let (code, _, err) = site.render(flags);
+        let has_warned = err.contains("line 2 of the output; pass `--trim-blocks off`");
+        assert_eq!((code, site.read("out").as_str(), has_warned), (0, text, warns), "{flags:?}: {err}");
+    }
+}
+
+#[test]
+fn a_used_value_with_template_code_is_named_once() {
+    let (store, _server, site) = start("{{ port }} {{ paths.spool }}");
+    store.set("/app/paths/spool", "/secret-{{ port }}").unwrap();
+    store.set("/app/unused", "{{ port }}").unwrap();
+    let _watching = site.watch(&["--vars", "/app", "--quiet-for", "0s"]);
+    site.wait_for("out", "80 /secret-{{ port }}");
+    store.set("/app/port", 81).unwrap();
+    site.wait_for("out", "81");
+
+    let log = site.read("log");
+    assert_eq!(log.matches("warning").count(), 1, "{log}");
+    assert!(log.contains("/app/paths/spool") && !log.contains("secret"), "{log}");
+}

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::wrappers::DebounceFlags;
 use crate::cli::args::values::duration;
+use crate::settings::parse_bool;
 
 /// Maximum number of files that one process renders. Each needs two descriptors while it is replaced, and some
 /// systems allow a process only 256.
@@ -23,18 +24,22 @@ pub(crate) struct Render {
     /// More pairs of a template and a file; if one template or check fails, no file is replaced
     #[arg(value_name = "TEMPLATE FILE")]
     more: Vec<PathBuf>,
-    /// Directory of the store whose entries are the templates' variables, with numbers, booleans and lists as such
+    /// Directory of the store whose entries are the templates' variables, with numbers, booleans and lists as such;
+    /// may be repeated, and a later directory wins
     #[arg(long, value_name = "DIR")]
-    pub(crate) vars: Option<String>,
+    pub(crate) vars: Vec<String>,
+    /// Whether a block such as {% if %} swallows the line break behind it [default: on with --vars, otherwise off]
+    #[arg(long, value_name = "on|off", value_parser = on_or_off)]
+    pub(crate) trim_blocks: Option<bool>,
     /// Keep the files up to date, and try again after failures; SIGHUP reads the templates again
     #[arg(long)]
     pub(crate) watch: bool,
-    /// Shell command that validates each new file before it is installed; SPINNEY_FILE holds its path
+    /// Shell command that validates each new file before it is installed; SPINNEY_FILE holds its path; may be repeated
     #[arg(long, value_name = "COMMAND")]
-    pub(crate) check: Option<OsString>,
-    /// Shell command to run once after files were replaced
+    pub(crate) check: Vec<OsString>,
+    /// Shell command to run once after files were replaced; may be repeated
     #[arg(long, value_name = "COMMAND")]
-    pub(crate) reload: Option<OsString>,
+    pub(crate) reload: Vec<OsString>,
     /// Time limit for each run of --check and --reload
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration)]
     pub(crate) command_timeout: Duration,
@@ -84,4 +89,8 @@ impl Render {
         }
         Ok(())
     }
+}
+
+fn on_or_off(text: &str) -> Result<bool, &'static str> {
+    parse_bool(text).ok_or("should be on or off")
 }

@@ -57,5 +57,5 @@ pub(crate) fn run(context: &CommandContext, flags: &Render) -> Result<(), Comman
 }
 
 fn load_templates(flags: &Render) -> Result<Vec<Template>, CommandFailure> {
-    flags.templates().map(|path| Template::load(path, flags.vars.as_deref())).collect()
+    flags.templates().map(|path| Template::load(path, &flags.vars, flags.trim_blocks)).collect()
 }

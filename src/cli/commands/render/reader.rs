@@ -28,6 +28,11 @@ impl KeyReader {
         Self { store, view, fetched: Mutex::default() }
     }
 
+    /// Returns a reader of the same view, whose reads do not count for [`Self::unmirrored`] of this reader.
+    pub(super) fn detached(&self) -> Self {
+        Self::new(self.store.clone(), self.view.clone())
+    }
+
     pub(super) fn get(&self, key: &str) -> KeyLookup {
         match self.view.get(key) {
             Err(Error::NotMirrored { key }) => self.fetch(key),

@@ -1,6 +1,6 @@
 //! The two steps of an update: [`Renderer::write_files`], and then [`Renderer::reload`].
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, Metadata};
 use std::path::Path;
 use std::process::Stdio;
@@ -78,7 +78,7 @@ impl<'a> Renderer<'a> {
         self.check(&targets)?;
 
         let has_changes = targets.iter().any(|target| target.staged.is_some());
-        target::replace_all(&mut targets, rendering.index, self.flags.reload.is_some())?;
+        target::replace_all(&mut targets, rendering.index, !self.flags.reload.is_empty())?;
         self.installed = Some(InstalledTexts { texts, index: rendering.index });
         Ok(has_changes)
     }
@@ -101,28 +101,33 @@ impl<'a> Renderer<'a> {
             }
         }
 
-        target::replace_all(&mut deleted, installed.index, self.flags.reload.is_some())?;
+        target::replace_all(&mut deleted, installed.index, !self.flags.reload.is_empty())?;
         Ok(!deleted.is_empty())
     }
 
-    /// Runs the `--check` command for each file that has new content.
+    /// Runs each `--check` command for each file that has new content.
     fn check(&self, targets: &[TargetFile<'_>]) -> Result<(), CommandFailure> {
-        let Some(check) = &self.flags.check else { return Ok(()) };
+        if self.flags.check.is_empty() {
+            return Ok(());
+        }
         for target in targets.iter().filter(|target| target.staged.is_some()) {
-            let label = match targets.len() {
-                1 => "--check".to_owned(),
-                _ => format!("--check for {}", target.name.display()),
-            };
             let preview = CheckPreview::build(target, targets).map_err(|error| target.failure(&error))?;
-            self.run_command(&label, check, &preview.file)?;
+            for (mut label, check) in labelled("--check", &self.flags.check) {
+                if targets.len() > 1 {
+                    label += &format!(" for {}", target.name.display());
+                }
+                self.run_command(&label, check, &preview.file)?;
+            }
         }
         Ok(())
     }
 
-    /// Runs the `--reload` command once if any file is waiting for it. The file may have been replaced by an
+    /// Runs each `--reload` command once if any file is waiting for it. The file may have been replaced by an
     /// earlier attempt or process, so call this even if [`Self::write_files`] has failed.
     pub(super) fn reload(&self) -> Result<(), CommandFailure> {
-        let Some(reload) = &self.flags.reload else { return Ok(()) };
+        if self.flags.reload.is_empty() {
+            return Ok(());
+        }
 
         // Release the locks before the command runs. It may restart a service that runs `render` for the same
         // files as it starts, and would otherwise wait for them.
@@ -135,7 +140,14 @@ impl<'a> Renderer<'a> {
         }
         let pending = self.flags.files().zip(&states).find(|(_, state)| state.reload_for.is_some());
         let Some((file, _)) = pending else { return Ok(()) };
-        self.run_command("--reload", reload, file)?;
+
+        // The commands may reload different services, so a failure does not hold up the remaining commands.
+        let mut outcome = Ok(());
+        for (label, reload) in labelled("--reload", &self.flags.reload) {
+            let result = self.run_command(&label, reload, file);
+            outcome = outcome.and(result);
+        }
+        outcome?;
 
         // If another process has replaced a file in the meantime, its reload remains pending.
         for (target, reloaded) in target::lock_all(self.flags)?.iter_mut().zip(&states) {
@@ -171,6 +183,14 @@ impl<'a> Renderer<'a> {
         };
         Err(CommandFailure::plain(format_args!("the command of {label} {what}")))
     }
+}
+
+/// Returns the `commands` of `flag`, each with its name for messages. A command's text may contain a secret.
+fn labelled<'a>(flag: &'a str, commands: &'a [OsString]) -> impl Iterator<Item = (String, &'a OsString)> {
+    commands.iter().zip(1..).map(move |(command, number)| {
+        let label = if commands.len() == 1 { flag.to_owned() } else { format!("{flag} number {number}") };
+        (label, command)
+    })
 }
 
 /// Fails if `rendering` comes from another store than one of the files, or from older data.

@@ -123,7 +123,7 @@ fn converted(left: &Value, right: &Value) -> [Value; 2] {
 }
 
 /// Reads `text` as the filters `int` and `float` do.
-fn number(text: &str) -> Option<Value> {
+pub(super) fn number(text: &str) -> Option<Value> {
     match text.trim().parse::<i128>() {
         Ok(whole) => Some(whole.into()),
         Err(_) => parse_float::<f64>(text.trim()).filter(|float| !float.is_nan()).map(Value::from),

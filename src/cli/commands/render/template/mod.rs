@@ -3,25 +3,31 @@
 //! [`functions`] gives a template its input, such as `get` and `env`, and [`variables`] that of `--vars`. [`methods`]
 //! has those of Python's maps and texts. [`filters`] contains our own filters,
 //! which convert and quote values. [`strict`] adapts the filters and tests of minijinja, so that a missing key
-//! is an error in them, too. [`compare`] compares a value, which is text, with a number, and [`operators`]
-//! makes operators such as `>` use it.
+//! is an error in them, too.
+//!
+//! Stored values are text. [`compare`] compares text with a number, [`arithmetic`] keeps text out of calculations,
+//! and [`switches`] makes text such as `off` false. [`operators`] rewrites the [`tokens`] of a template to use them.
 
+mod arithmetic;
 mod compare;
 mod filters;
 mod functions;
 mod methods;
 mod operators;
 mod strict;
+mod switches;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod variables;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{Environment, ErrorKind, UndefinedBehavior, Value};
+use parking_lot::Mutex;
 
 use super::reader::KeyReader;
 use crate::cli::failure::CommandFailure;
@@ -36,8 +42,31 @@ type Result<T, E = minijinja::Error> = std::result::Result<T, E>;
 /// A compiled template, stored in a minijinja environment together with its filters.
 pub(super) struct Template {
     environment: Environment<'static>,
-    /// The directory of `--vars`.
-    variables: Option<String>,
+    /// The same template without block trimming, if trimming is on only by default. Comparing both outputs shows
+    /// whether trimming joins lines.
+    untrimmed: Option<Environment<'static>>,
+    /// The directories of `--vars`.
+    variables: Vec<String>,
+    warnings: TemplateWarnings,
+}
+
+/// Collects the warnings of a running template, each with its line if that is known. A warning never contains a
+/// value, because the value may be a secret.
+#[derive(Clone, Default)]
+struct TemplateWarnings(Arc<Mutex<BTreeSet<TemplateWarning>>>);
+
+type TemplateWarning = (Option<usize>, String);
+
+impl TemplateWarnings {
+    fn add(&self, line: Option<usize>, what: impl Into<String>) {
+        self.0.lock().insert((line, what.into()));
+    }
+
+    /// Removes all warnings, and returns them as messages about the template `name`.
+    fn take(&self, name: &str) -> impl Iterator<Item = String> {
+        let warnings = std::mem::take(&mut *self.0.lock());
+        warnings.into_iter().map(move |(line, what)| message(name, line, &what))
+    }
 }
 
 /// Whether `name` is followed by an opening parenthesis anywhere in `source`.
@@ -46,46 +75,114 @@ fn is_called(name: &str, source: &str) -> bool {
 }
 
 impl Template {
-    pub(super) fn load(path: &Path, variables: Option<&str>) -> Result<Self, CommandFailure> {
+    pub(super) fn load(
+        path: &Path,
+        variables: &[String],
+        trim_blocks: Option<bool>,
+    ) -> Result<Self, CommandFailure> {
         let name = path.display().to_string();
         let source =
             std::fs::read_to_string(path).map_err(|why| CommandFailure::plain(format!("{name}: {why}")))?;
-        Self::compile(&name, source, variables)
+        Self::compile(&name, &source, variables, trim_blocks)
     }
 
-    fn compile(name: &str, source: String, variables: Option<&str>) -> Result<Self, CommandFailure> {
-        let mut environment = Environment::empty();
+    fn compile(
+        name: &str,
+        source: &str,
+        variables: &[String],
+        trim_blocks: Option<bool>,
+    ) -> Result<Self, CommandFailure> {
+        let has_variables = !variables.is_empty();
+        let build = |trim_blocks, warnings: &TemplateWarnings| {
+            let mut environment = new_environment(trim_blocks, warnings);
+            if has_variables {
+                switches::install(&mut environment, warnings);
+            }
+
+            // Report syntax errors in the text that the user has written, before it is changed.
+            environment.template_from_named_str(name, source).map_err(|error| failure(name, &error))?;
+            let source = operators::rewrite(source, has_variables);
+            environment.add_template_owned(name.to_owned(), source).map_err(|error| failure(name, &error))?;
+            Ok::<_, CommandFailure>(environment)
+        };
+
         // Templates with variables are usually written for Ansible, where a block swallows its line break.
-        let syntax =
-            SyntaxConfig::builder().keep_trailing_newline(true).trim_blocks(variables.is_some()).build();
-        environment.set_syntax(syntax.expect("the delimiters are the default ones"));
-        environment.set_undefined_behavior(UndefinedBehavior::Strict);
-        // In debug mode, error messages say which value is undefined.
-        environment.set_debug(true);
-        environment.set_fuel(Some(FUEL_MAX));
-
-        strict::install(&mut environment);
-        filters::install(&mut environment);
-        compare::install(&mut environment);
-        environment.set_unknown_method_callback(methods::call);
-
-        // Report syntax errors in the text that the user has written, before it is changed.
-        environment.template_from_named_str(name, &source).map_err(|error| failure(name, &error))?;
-        let source = operators::replace_comparisons(&source);
-        environment.add_template_owned(name.to_owned(), source).map_err(|error| failure(name, &error))?;
-        Ok(Self { environment, variables: variables.map(str::to_owned) })
+        let warnings = TemplateWarnings::default();
+        let environment = build(trim_blocks.unwrap_or(has_variables), &warnings)?;
+        let mut untrimmed = None;
+        if has_variables && trim_blocks.is_none() {
+            untrimmed = Some(build(false, &TemplateWarnings::default())?);
+        }
+        Ok(Self { environment, untrimmed, variables: variables.to_vec(), warnings })
     }
 
-    pub(super) fn render(&self, keys: &Arc<KeyReader>) -> Result<String, CommandFailure> {
+    /// Returns the output, and adds to `warnings` where the output may not be what the template's author meant.
+    pub(super) fn render(
+        &self,
+        keys: &Arc<KeyReader>,
+        warnings: &mut BTreeSet<String>,
+    ) -> Result<String, CommandFailure> {
         let (name, template) = self.environment.templates().next().expect("`compile` has added one");
+        if template.source().starts_with("#jinja2:") {
+            self.warnings
+                .add(Some(1), "a #jinja2: line sets no options, and is written to the file; remove it");
+        }
+
+        let output = self.run(&self.environment, keys);
+        if let Ok(output) = &output
+            && let Some(untrimmed) = &self.untrimmed
+            && let Ok(untrimmed) = self.run(untrimmed, &Arc::new(keys.detached()))
+            && let Some(line) = first_joined_line(output, &untrimmed)
+        {
+            let remedy =
+                "pass `--trim-blocks off` to keep them apart, or `--trim-blocks on` if that is intended";
+            self.warnings
+                .add(None, format!("block trimming joins lines in line {line} of the output; {remedy}"));
+        }
+
+        warnings.extend(self.warnings.take(name));
+        output.map_err(|error| failure(name, &error))
+    }
+
+    fn run(&self, environment: &Environment<'static>, keys: &Arc<KeyReader>) -> Result<String> {
+        let (_, template) = environment.templates().next().expect("`compile` has added one");
         let mut context: BTreeMap<_, _> = functions::all(keys).collect();
-        if let Some(directory) = &self.variables {
+        if !self.variables.is_empty() {
             // Names such as `env` and `hostname` are common for variables, which may also be missing.
             context.retain(|name, _| is_called(&name.to_string(), template.source()));
-            context.extend(variables::read(keys, directory).map_err(|error| failure(name, &error))?);
+            let used = template.undeclared_variables(false);
+            context.extend(variables::read(keys, &self.variables, &used, &self.warnings)?);
         }
-        template.render(Value::from_pairs(context)).map_err(|error| failure(name, &error))
+        template.render(Value::from_pairs(context))
     }
+}
+
+fn new_environment(trim_blocks: bool, warnings: &TemplateWarnings) -> Environment<'static> {
+    let mut environment = Environment::empty();
+    let syntax = SyntaxConfig::builder().keep_trailing_newline(true).trim_blocks(trim_blocks).build();
+    environment.set_syntax(syntax.expect("the delimiters are the default ones"));
+    environment.set_undefined_behavior(UndefinedBehavior::Strict);
+    // In debug mode, error messages say which value is undefined.
+    environment.set_debug(true);
+    environment.set_fuel(Some(FUEL_MAX));
+
+    strict::install(&mut environment);
+    filters::install(&mut environment);
+    compare::install(&mut environment);
+    arithmetic::install(&mut environment, warnings);
+    environment.set_unknown_method_callback(methods::call);
+    environment
+}
+
+/// Returns the number of the first line of `trimmed` that consists of several non-empty lines of `untrimmed`.
+fn first_joined_line(trimmed: &str, untrimmed: &str) -> Option<usize> {
+    let mut separate_lines = untrimmed.lines().map(str::trim).filter(|line| !line.is_empty());
+    for (line, number) in trimmed.lines().map(str::trim).zip(1..) {
+        if !line.is_empty() && line.len() > separate_lines.next()?.len() {
+            return Some(number);
+        }
+    }
+    None
 }
 
 fn invalid(what: impl Into<String>) -> minijinja::Error {
@@ -95,7 +192,6 @@ fn invalid(what: impl Into<String>) -> minijinja::Error {
 /// Converts a template error into a message for the user. It leaves out minijinja's debug output, because
 /// that would reveal the values of keys.
 fn failure(name: &str, error: &minijinja::Error) -> CommandFailure {
-    let line = error.line().map(|line| format!(":{line}")).unwrap_or_default();
     let what = match (error.kind(), error.detail()) {
         (ErrorKind::OutOfFuel, _) => format!("the template needs more than {FUEL_MAX} steps"),
         // This message contains the operands. It has no kind of its own, so only its text identifies it.
@@ -105,5 +201,12 @@ fn failure(name: &str, error: &minijinja::Error) -> CommandFailure {
         (_, Some(detail)) => detail.to_owned(),
         (kind, None) => kind.to_string(),
     };
-    CommandFailure::plain(format_args!("{name}{line}: {what}"))
+    CommandFailure::plain(message(name, error.line(), &what))
+}
+
+fn message(name: &str, line: Option<usize>, what: &str) -> String {
+    match line {
+        Some(line) => format!("{name}:{line}: {what}"),
+        None => format!("{name}: {what}"),
+    }
 }

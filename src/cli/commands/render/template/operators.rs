@@ -1,176 +1,241 @@
-//! Replaces each comparison in the source of a template by a call of our own function, because minijinja has
-//! no way to change what an operator does.
+//! Adds calls of our own functions to the source of a template, because minijinja has no way to change what an
+//! operator or a condition does.
 //!
 //! ```text
-//!   {% if a and get("/n") + 1 > 10 %}   becomes   {% if a and _compare(get("/n") + 1, '>', 10) %}
+//!   {% if a and n * 2 > 10 %}   becomes   {% if _condition(a) and _compare(_factor(n, 1) * 2, '>', 10) %}
 //! ```
 //!
-//! This needs no parser. A comparison reaches from one *separator* to the next: a bracket around it, or one of
-//! the few tokens that bind less tightly, such as `and` or a comma. All line numbers stay the same.
+//! Each method of [`TagWriter`] splits its tokens at the operators of one precedence, and passes the parts on to
+//! the next method. All line numbers stay the same.
 
-use std::mem;
+use super::tokens::{Tag, Token, tags};
+use super::{arithmetic, compare, switches};
 
-use super::compare::FUNCTION;
+const COMPARISONS: [&str; 8] = ["==", "!=", "<", "<=", ">", ">=", "not", "in"];
+const CALCULATIONS: [&str; 8] = ["+", "-", "~", "*", "/", "//", "%", "**"];
 
-/// Returns `source` with its comparisons replaced. minijinja must have accepted its syntax.
-pub(super) fn replace_comparisons(source: &str) -> String {
+/// Returns the new source. Conditions are changed only if `has_switches` is true.
+pub(super) fn rewrite(source: &str, has_switches: bool) -> String {
+    let (tags, end) = tags(source);
     let mut output = String::new();
-    let mut rest = source;
-    while let Some(start) = rest.find('{') {
-        output += take(&mut rest, start);
-        if let Some(len) = literal_len(rest) {
-            output += take(&mut rest, len);
-        } else {
-            output += &replace_in_tag(&mut rest);
+    for (position, tag) in tags.iter().enumerate() {
+        output += tag.before;
+        let mut writer = TagWriter { output: &mut output, line: tag.line, has_switches };
+        match tag.keyword {
+            "if" | "elif" => {
+                let printed = printed_in_branch(&tags[position + 1..]);
+                writer.list(&tag.tokens, Usage::Condition { printed: &printed });
+            }
+            "for" => {
+                // The first `in` of a loop is no operator.
+                let start = tag.tokens.iter().position(|token| token.text == "in").map_or(0, |at| at + 1);
+                writer.copy(&tag.tokens[..start]);
+                writer.list(&tag.tokens[start..], Usage::Value);
+            }
+            _ => writer.list(&tag.tokens, Usage::Value),
         }
     }
-    output + rest
+    output + end
 }
 
-/// `text` begins with a brace. Returns the length of what has to be copied unchanged: a comment, a raw block,
-/// or just the brace. Returns `None` if a tag with code begins here.
-fn literal_len(text: &str) -> Option<usize> {
-    if let Some(comment) = text.strip_prefix("{#") {
-        return Some(comment.find("#}").map_or(text.len(), |len| len + "{##}".len()));
-    }
-    if starts_with_tag(text, "raw") {
-        let mut tags = text.match_indices("{%").map(|(start, _)| start);
-        return Some(tags.find(|start| starts_with_tag(&text[*start..], "endraw")).unwrap_or(text.len()));
-    }
-    if text.starts_with("{{") || text.starts_with("{%") { None } else { Some(1) }
-}
-
-/// Returns true if `text` begins with a tag that contains only the word `name`.
-fn starts_with_tag(text: &str, name: &str) -> bool {
-    let Some(inside) = text.strip_prefix("{%") else { return false };
-    let after_name = without_space_control(inside).trim_ascii_start().strip_prefix(name);
-    after_name.is_some_and(|rest| without_space_control(rest.trim_ascii_start()).starts_with("%}"))
-}
-
-/// Skips the sign that may follow the start of a tag or precede its end, as in `{%- … -%}`.
-fn without_space_control(text: &str) -> &str {
-    text.strip_prefix(['-', '+']).unwrap_or(text)
-}
-
-/// Takes the tag at the start of `rest`, up to its closing delimiter, and returns its new text.
-fn replace_in_tag(rest: &mut &str) -> String {
-    let is_statement = rest.starts_with("{%");
-    let end = if is_statement { "%}" } else { "}}" };
-    let mut level = BracketLevel::default();
-    level.done += take(rest, rest.len() - without_space_control(&rest[2..]).len());
-
-    // The first `in` of a loop is no operator.
-    let mut awaits_loop_items = false;
-    if is_statement {
-        let keyword = take_token(rest);
-        awaits_loop_items = keyword.trim_ascii_start() == "for";
-        level.done += keyword;
-    }
-
-    let mut outer_levels = Vec::new();
-    // A word such as `if` is a keyword only after an operand. Elsewhere it is a name, as in `route.if`.
-    let mut follows_operand = false;
-    while !rest.is_empty() {
-        if outer_levels.is_empty() && without_space_control(rest.trim_ascii_start()).starts_with(end) {
-            break;
-        }
-
-        let text = take_token(rest);
-        let token = text.trim_ascii_start();
-        let space = &text[..text.len() - token.len()];
-        match (token, mem::take(&mut follows_operand)) {
-            ("(" | "[" | "{", _) => {
-                level.current += text;
-                outer_levels.push(mem::take(&mut level));
-            }
-            (")" | "]" | "}", _) => {
-                level.separate(text);
-                let inner = mem::replace(&mut level, outer_levels.pop().unwrap_or_default());
-                level.current += &inner.done;
-                follows_operand = true;
-            }
-            ("in", _) if awaits_loop_items => {
-                awaits_loop_items = false;
-                level.separate(text);
-            }
-            ("," | ":" | "=", _) | ("and" | "or" | "if" | "else" | "recursive", true) => level.separate(text),
-            ("==" | "!=" | "<" | "<=" | ">" | ">=", _) | ("in", true) => level.compare(space, token),
-            ("not", true) => {
-                let space_before_in = take_token(rest).trim_end_matches("in");
-                level.compare(&[space, space_before_in].concat(), "not in");
-            }
-            ("not", false) if level.current.is_empty() => level.separate(text),
-            ("is", true) => level.current += text,
-            ("not", false) if level.current.ends_with("is") => level.current += text,
-            _ => {
-                level.current += text;
-                follows_operand = token.starts_with(|first| is_in_word(first) || matches!(first, '"' | '\''));
-            }
+/// Returns the expressions that `tags` print, up to the end of the current branch of an `if`.
+fn printed_in_branch<'a>(tags: &'a [Tag<'a>]) -> Vec<&'a [Token<'a>]> {
+    let mut printed = Vec::new();
+    let mut depth = 0;
+    for tag in tags {
+        match tag.keyword {
+            "elif" | "else" | "endif" if depth == 0 => break,
+            "if" | "for" => depth += 1,
+            "endif" | "endfor" => depth -= 1,
+            "" => printed.push(&tag.tokens[..]),
+            _ => {}
         }
     }
-    level.separate("");
-    level.done
+    printed
 }
 
-/// The new text of a tag, or of what is between two brackets in it.
-#[derive(Default)]
-struct BracketLevel {
-    /// The text up to and including the last separator.
-    done: String,
-    /// The text since then.
-    current: String,
-    is_comparison: bool,
+/// What the result of an expression is used for.
+#[derive(Clone, Copy)]
+enum Usage<'a> {
+    Value,
+    /// The left side of an `or` that selects a value.
+    FirstChoice,
+    /// Only the truth of the result matters. If it is true, the expressions in `printed` are printed.
+    Condition {
+        printed: &'a [&'a [Token<'a>]],
+    },
 }
 
-impl BracketLevel {
-    fn compare(&mut self, space: &str, operator: &str) {
-        self.current.extend([",", space, "'", operator, "',"]);
-        self.is_comparison = true;
-    }
+/// Writes the new code of one tag.
+struct TagWriter<'a> {
+    output: &'a mut String,
+    line: usize,
+    has_switches: bool,
+}
 
-    fn separate(&mut self, separator: &str) {
-        let current = mem::take(&mut self.current);
-        if mem::take(&mut self.is_comparison) {
-            self.done.extend([" ", FUNCTION, "(", &current, ")"]);
-        } else {
-            self.done += &current;
+impl TagWriter<'_> {
+    /// Writes the content of a tag or of brackets, which may be several expressions.
+    fn list(&mut self, tokens: &[Token<'_>], usage: Usage<'_>) {
+        let is_separator = |token: &Token<'_>| match token.text {
+            "," | ":" | "=" => true,
+            "recursive" => token.follows_operand,
+            "*" | "**" => !token.follows_operand,
+            _ => false,
+        };
+        for (part, separator) in split(tokens, is_separator) {
+            self.conditional(part, usage);
+            self.copy(separator);
         }
-        self.done += separator;
     }
-}
 
-/// Takes a string, a number, a word or a sign from the start of `rest`, with the white space before it.
-fn take_token<'a>(rest: &mut &'a str) -> &'a str {
-    let text = rest.trim_ascii_start();
-    let len = match text.chars().next() {
-        None => 0,
-        Some(quote @ ('"' | '\'')) => string_len(text, quote),
-        Some('=' | '!' | '<' | '>') if text[1..].starts_with('=') => 2,
-        Some('0'..='9') => text.find(|next| !is_in_word(next) && next != '.').unwrap_or(text.len()),
-        Some(first) if is_in_word(first) => text.find(|next| !is_in_word(next)).unwrap_or(text.len()),
-        Some(sign) => sign.len_utf8(),
-    };
-    take(rest, rest.len() - text.len() + len)
-}
-
-/// Returns the length of the string at the start of `text`, including both quotes.
-fn string_len(text: &str, quote: char) -> usize {
-    let mut is_escaped = false;
-    for (position, character) in text.char_indices().skip(1) {
-        if character == quote && !is_escaped {
-            return position + 1;
+    /// Writes `a if b else c`.
+    fn conditional(&mut self, tokens: &[Token<'_>], usage: Usage<'_>) {
+        let mut before_if = None;
+        for (part, keyword) in split(tokens, |token| token.is_infix(&["if", "else"])) {
+            match before_if {
+                Some(value) => self.logic(part, Usage::Condition { printed: &[value] }),
+                None => self.logic(part, usage),
+            }
+            self.copy(keyword);
+            before_if = if text_of(keyword) == "if" { Some(part) } else { None };
         }
-        is_escaped = character == '\\' && !is_escaped;
     }
-    text.len()
+
+    /// Writes `a and not b or c`.
+    fn logic(&mut self, tokens: &[Token<'_>], usage: Usage<'_>) {
+        for (part, operator) in split(tokens, |token| token.is_infix(&["and", "or"])) {
+            let negations = part.iter().take_while(|token| token.text == "not").count();
+            let usage = match (usage, text_of(operator)) {
+                _ if negations > 0 => Usage::Condition { printed: &[] },
+                (Usage::Value | Usage::FirstChoice, "and") => Usage::Condition { printed: &[] },
+                (Usage::Value, "or") => Usage::FirstChoice,
+                _ => usage,
+            };
+            self.copy(&part[..negations]);
+            self.operand(&part[negations..], usage);
+            self.copy(operator);
+        }
+    }
+
+    /// Writes an expression that has no logical operators outside of brackets.
+    fn operand(&mut self, tokens: &[Token<'_>], usage: Usage<'_>) {
+        if tokens.iter().any(|token| token.is_infix(&COMPARISONS)) {
+            return self.comparison(tokens);
+        }
+        if let [group] = tokens
+            && group.text == "("
+        {
+            return self.token(group, usage);
+        }
+        if !self.has_switches || !is_computed(tokens) {
+            return self.calculation(tokens);
+        }
+
+        let line = self.line.to_string();
+        match usage {
+            Usage::Value => self.calculation(tokens),
+            Usage::FirstChoice => self.call_boxed(switches::FIRST_CHOICE, tokens, &line),
+            Usage::Condition { printed } if printed.iter().any(|expression| prints(expression, tokens)) => {
+                self.call(switches::PRINTED_CONDITION, tokens, &line);
+            }
+            Usage::Condition { .. } => self.call(switches::CONDITION, tokens, ""),
+        }
+    }
+
+    /// Writes `a < b <= c`.
+    fn comparison(&mut self, tokens: &[Token<'_>]) {
+        self.output.extend([" ", compare::FUNCTION, "("]);
+        for (part, operator) in split(tokens, |token| token.is_infix(&COMPARISONS)) {
+            self.calculation(part);
+            let Some(operator) = operator else { break };
+            self.output.push_str(operator.space);
+            match operator.text {
+                "not" => {}
+                "in" if part.is_empty() => self.output.push_str(",'not in',"),
+                text => self.output.extend([",'", text, "',"]),
+            }
+        }
+        self.output.push(')');
+    }
+
+    /// Writes `a + b * c`.
+    fn calculation(&mut self, tokens: &[Token<'_>]) {
+        let mut parts = split(tokens, |token| token.is_infix(&CALCULATIONS)).peekable();
+        let mut previous_operator = "";
+        while let Some((part, operator)) = parts.next() {
+            if !is_computed(part) {
+                self.copy(part);
+            } else if previous_operator == "*" || text_of(operator) == "*" {
+                self.call(arithmetic::FACTOR, part, &self.line.to_string());
+            } else if text_of(operator) == "+"
+                && let Some(right) = parts.peek().and_then(|(next, _)| variable_path(next))
+            {
+                self.call_boxed(arithmetic::SUMMAND, part, &right);
+            } else {
+                self.copy(part);
+            }
+            self.copy(operator);
+            previous_operator = text_of(operator);
+        }
+    }
+
+    /// Writes a call of `function` with the arguments `first` and, unless it is empty, `second`.
+    fn call(&mut self, function: &str, first: &[Token<'_>], second: &str) {
+        self.output.extend([" ", function, "("]);
+        self.calculation(first);
+        self.output.extend([",", second, ")"]);
+    }
+
+    /// Like [`Self::call`], for a function that returns its result as the only item of a list. minijinja charges
+    /// for each item of a result, so returning a long list directly would exhaust the fuel of a loop.
+    fn call_boxed(&mut self, function: &str, first: &[Token<'_>], second: &str) {
+        self.call(function, first, second);
+        self.output.push_str("[0]");
+    }
+
+    /// Writes `tokens`, and changes only what is between brackets.
+    fn copy<'t>(&mut self, tokens: impl IntoIterator<Item = &'t Token<'t>>) {
+        for token in tokens {
+            self.token(token, Usage::Value);
+        }
+    }
+
+    fn token(&mut self, token: &Token<'_>, usage: Usage<'_>) {
+        self.output.extend([token.space, token.text]);
+        self.list(&token.inner, usage);
+        self.output.push_str(token.close);
+    }
 }
 
-fn is_in_word(character: char) -> bool {
-    character.is_alphanumeric() || character == '_'
+/// Splits `tokens` into parts, each with the operator that follows it.
+fn split<'a>(
+    tokens: &'a [Token<'a>],
+    is_operator: fn(&Token<'_>) -> bool,
+) -> impl Iterator<Item = (&'a [Token<'a>], Option<&'a Token<'a>>)> {
+    tokens.split_inclusive(is_operator).map(move |part| match part {
+        [operand @ .., last] if is_operator(last) => (operand, Some(last)),
+        _ => (part, None),
+    })
 }
 
-fn take<'a>(rest: &mut &'a str, len: usize) -> &'a str {
-    let (taken, after) = rest.split_at(len);
-    *rest = after;
-    taken
+fn text_of<'a>(operator: Option<&Token<'a>>) -> &'a str {
+    operator.map_or("", |operator| operator.text)
+}
+
+/// Returns true if `operand` may be a stored value. A literal needs no check, because its author chose its type.
+fn is_computed(operand: &[Token<'_>]) -> bool {
+    operand.first().is_some_and(|first| !first.is_literal())
+}
+
+/// Returns true if `expression` prints the value that `condition` tests, apart from filters and concatenated text.
+fn prints(expression: &[Token<'_>], condition: &[Token<'_>]) -> bool {
+    let tested = condition.split(|token| token.text == "|").next();
+    expression.split(|token| token.is_infix(&["|", "~", "+"])).any(|part| Some(part) == tested)
+}
+
+/// Returns the code of `operand` if it is a path such as `db.ratio`, which is safe to evaluate twice.
+fn variable_path(operand: &[Token<'_>]) -> Option<String> {
+    let mut names = operand.split(|token| token.text == ".");
+    let is_path = names.all(|name| matches!(name, [word] if word.close.is_empty() && !word.is_literal()));
+    if is_path { Some(operand.iter().map(|token| token.text).collect()) } else { None }
 }

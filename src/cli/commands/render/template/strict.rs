@@ -183,7 +183,7 @@ pub(super) fn call_builtin<T>(state: &State, call: impl FnOnce(&mut State) -> Re
 /// Adapts `filter`, which is `selectattr` or `rejectattr`, to lists in which only some items have the attribute.
 /// Such lists are normal input for these filters, so an item without the attribute gets minijinja's unchanged
 /// test instead of our strict one.
-fn attribute_filter(name: &'static str, filter: Value) -> Value {
+pub(super) fn attribute_filter(name: &'static str, filter: Value) -> Value {
     Value::from_function(
         move |state: &mut State, items: Value, path: String, test: Rest<Value>| -> Result<Value> {
             let mut kept = Vec::new();

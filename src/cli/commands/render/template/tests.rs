@@ -69,8 +69,8 @@ impl Sample {
     }
 
     fn render(&self, text: &str) -> Result<String, String> {
-        let template = Template::compile("in", format!("{PRELUDE}{text}"), None).expect(text);
-        template.render(&self.0).map_err(|failure| failure.text().to_owned())
+        let template = Template::compile("in", &format!("{PRELUDE}{text}"), &[], None).expect(text);
+        template.render(&self.0, &mut BTreeSet::new()).map_err(|failure| failure.text().to_owned())
     }
 
     #[track_caller]
@@ -104,8 +104,7 @@ impl Sample {
 /// them only in its debug output.
 fn known_names(kind: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    for environment in [Environment::new(), Template::compile("in", String::new(), None).unwrap().environment]
-    {
+    for environment in [Environment::new(), Template::compile("in", "", &[], None).unwrap().environment] {
         let output = format!("{environment:?}");
         let (_, rest) = output.split_once(&format!("{kind}: [")).unwrap();
         let (list, _) = rest.split_once(']').unwrap();
@@ -434,7 +433,99 @@ fn comparisons_are_found_wherever_the_syntax_allows_them() {
             let text = place.replace('X', expression);
             let expected = Environment::new().render_str(&text.replace('N', "5"), ()).expect(&text);
             assert_eq!(sample.render(&text.replace('N', "'5'")), Ok(expected.to_lowercase()), "{text}");
+            assert_eq!(render_with_x("5", &text.replace('N', "x")).0, Ok(expected.to_lowercase()), "{text}");
         }
     }
     assert!(sample.render("{{ 1\nnot\nin\n[] }}{{ missing }}").unwrap_err().starts_with("in:5: "));
+}
+
+/// Renders `text` with `--vars`, where the variable `x` is stored as `value`. Also returns the warnings.
+fn render_with_x(value: &str, text: &str) -> (Result<String, String>, String) {
+    let store = Store::in_memory();
+    store.set("/vars/x", value).unwrap();
+    let keys = Arc::new(KeyReader::new(store.clone(), store.view()));
+
+    let mut warnings = BTreeSet::new();
+    let template = Template::compile("in", text, &["/vars".to_owned()], None).expect(text);
+    let output = template.render(&keys, &mut warnings).map_err(|failure| failure.text().to_owned());
+    (output, warnings.into_iter().collect())
+}
+
+/// The unchanged minijinja gets a real boolean, and says what is right.
+#[test]
+fn a_switch_is_a_boolean_in_every_kind_of_condition() {
+    let templates = [
+        "{% if x %}a{% elif not x %}b{% endif %}{% if false %}{% elif(x)%}c{% endif %}",
+        "{{ 'a' if x else 'b' if not not x else 'c' }}",
+        "{%- if x is defined and (x or missing is defined) -%} a {%- endif %}",
+        "{% if [{'not': x}][0].not or x | default(true) %}a{% endif %}",
+        "{% if (x if true else 1) %}a{% endif %}",
+        "{{ x and 'no' or 'yes' }}",
+        "{% set both = x and 1 %}{{ 'a' if both }}",
+        "{% for item in [x, 1] if item %}a{% endfor %}",
+        "{% macro m(flag) %}{{ 'a' if flag }}{% endmacro %}{{ m(x) }}{{ m(*[x]) }}{{ m(flag=not x) }}",
+        "{{ [x] | select | length }}{{ [x] | reject | length }}",
+        "{{ [{'a': x}, {}] | selectattr('a') | length }}{{ [{'a': x}, {}] | rejectattr('a') | length }}",
+        "{{ 'a' if x is true }}{{ 'b' if x is false }}{{ 'c' if x is not sameas true }}",
+    ];
+    for (word, truth) in [("off", false), ("no", false), ("False", false), ("false\n", false), ("Yes", true)]
+    {
+        for text in templates {
+            let expected = Environment::new().render_str(text, minijinja::context!(x => truth)).expect(text);
+            assert_eq!(render_with_x(word, text), (Ok(expected), String::new()), "{word}: {text}");
+        }
+    }
+
+    for text in ["{% if x or typo %}{% endif %}", "{{ typo or x }}", "{{ typo + x }}", "{{ x + typo }}"] {
+        let error = render_with_x("off", text).0.unwrap_err();
+        assert!(error.contains("`typo` is undefined"), "{text}: {error}");
+    }
+    Sample::new().gives("'true without --vars' if get('/unset', 'off')", "true without --vars");
+}
+
+#[test]
+fn a_switch_is_text_outside_of_conditions() {
+    let text =
+        "{{ x }} {{ x ~ 1 }} {{ x + x }} {{ x == 'Off' }} {{ x in ['Off'] }} {{ x.upper() }} {{ x | json }}";
+    let expected = r#"Off Off1 OffOff true true OFF "Off""#;
+    assert_eq!(render_with_x("Off", text), (Ok(expected.to_owned()), String::new()));
+}
+
+#[test]
+fn an_ambiguous_use_of_a_value_gets_a_warning() {
+    for (value, text, expected, warning) in [
+        ("no", "\n{{ x or 'yes' }}", "\nno", "in:2: text such as `no` or `off` is not replaced"),
+        ("no", "{{ x | default('yes', true) }}", "no", "is not replaced"),
+        ("no", "{% if x is defined and x %}login {{ x | lower }}{% endif %}", "", "is not printed"),
+        ("no", "{{ 'login ' ~ x if x }}", "", "is not printed"),
+        ("04", "{{ x * 2 }}", "0404", "`| int`"),
+        ("{% if a %}b{% endif %}", "{{ 'a' if x }}", "a", "/vars/x is not evaluated"),
+    ] {
+        let (output, warnings) = render_with_x(value, text);
+        assert!(
+            output.as_deref() == Ok(expected) && warnings.contains(warning),
+            "{text}: {output:?} {warnings}"
+        );
+        assert_eq!(render_with_x("other", text).1, "", "{text}");
+    }
+    assert!(render_with_x("", "#jinja2: lstrip_blocks: True\n").1.contains("sets no options"));
+    assert_eq!(render_with_x("no", "a\n  {% if x %}\nb\n  {% else %}\n{{ x }}\n{% endif %}\nc\n").1, "");
+}
+
+#[test]
+fn a_fraction_that_is_text_is_neither_repeated_nor_concatenated() {
+    for expression in ["x * 4", "1 + 4*x", "(x | default(1) * 4) | int", "get('/vars/x') * 4 > 1", "x + x"] {
+        let error = render_with_x("0.5", &format!("{{{{ {expression} }}}}")).0.expect_err(expression);
+        assert!(error.contains("`| float`") && !error.contains("0.5"), "{expression}: {error}");
+    }
+
+    let text = "{% set n = 3 %}{{ x | float * 4 }} {{ '0' * n }} {{ x + '.1' }} {{ -n * n ** 2 // 2 + n }} {{ 1e+1 * n }}";
+    assert_eq!(render_with_x("0.5", text), (Ok("2.0 000 0.5.1 -11 30.0".to_owned()), String::new()));
+}
+
+#[test]
+fn testing_a_long_list_takes_few_steps() {
+    let text =
+        "{% set all = range(3000) | list %}{% for n in all if all and (all or [])[0] == 1 %}{% endfor %}";
+    assert_eq!(render_with_x("", text).0.as_deref(), Ok(""));
 }

@@ -1,42 +1,98 @@
-//! `--vars`: turns the entries of a directory into variables, with the types that a data file would give them.
+//! `--vars`: turns the entries of directories into variables, with the types that a data file would give them.
+//!
+//! Each directory is a *layer*. Maps are merged name by name, while a value or a list replaces what the earlier
+//! layers have.
 
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use minijinja::value::{Enumerator, Object, ObjectRepr, Value};
 
 use super::functions::{DirectoryMap, children, text};
-use super::{Result, invalid};
+use super::{Result, TemplateWarnings, invalid};
 use crate::base::node::Node;
 use crate::base::node::list::item_rank;
 use crate::cli::commands::render::reader::KeyReader;
+use crate::cli::terminal;
 use crate::settings::decode_name;
 
-/// Returns the name and the value of each entry of `directory`.
-pub(super) fn read(keys: &KeyReader, directory: &str) -> Result<Vec<(Value, Value)>> {
+/// Returns the name and the value of each variable. Warns about template code in the variables that are `used`.
+pub(super) fn read(
+    keys: &KeyReader,
+    directories: &[String],
+    used: &HashSet<String>,
+    warnings: &TemplateWarnings,
+) -> Result<Vec<(Value, Value)>> {
+    let roots = directories.iter().map(|directory| root(keys, directory)).collect::<Result<Vec<_>>>()?;
+
+    let mut variables = Vec::new();
+    for (name, layers) in entries(&roots) {
+        let mut unfilled = Vec::new();
+        let value = typed(&layers, &mut unfilled)?;
+        if used.contains(&name) && !unfilled.is_empty() {
+            let keys = terminal::list(&unfilled);
+            let remedy = "store the final text, or read the key with `get` if the braces are intended";
+            warnings.add(None, format!("template code in the value of {keys} is not evaluated; {remedy}"));
+        }
+        variables.push((name.into(), value));
+    }
+    Ok(variables)
+}
+
+fn root(keys: &KeyReader, directory: &str) -> Result<Node> {
     match keys.get(directory).map_err(invalid)? {
-        Some(node) if node.is_dir() => entries(&node),
+        Some(node) if node.is_dir() => Ok(node),
         Some(node) => Err(invalid(format!("--vars needs a directory, but {} is a value", node.key()))),
         None => Err(invalid(format!("the directory of --vars does not exist: {directory}"))),
     }
 }
 
-/// The names are decoded, because `import` has encoded those that a key cannot have, such as `/api`.
-fn entries(directory: &Node) -> Result<Vec<(Value, Value)>> {
-    children(directory).map(|child| Ok((decode_name(child.name()).as_ref().into(), typed(child)?))).collect()
+/// Returns each name in `directories` with the nodes that make up its value: one node, or several maps.
+fn entries<'a>(
+    directories: impl IntoIterator<Item = &'a Node>,
+) -> impl Iterator<Item = (String, Vec<&'a Node>)> {
+    let mut entries = BTreeMap::<&str, Vec<&Node>>::new();
+    for child in directories.into_iter().flat_map(children) {
+        let layers = entries.entry(child.name()).or_default();
+        if !is_map(child) || !layers.iter().copied().all(is_map) {
+            layers.clear();
+        }
+        layers.push(child);
+    }
+    // `import` has encoded the names that a key cannot have, such as `/api`.
+    entries.into_iter().map(|(name, layers)| (decode_name(name).into_owned(), layers))
 }
 
-/// The recursion is bounded by the maximum depth of keys, `KEY_PARTS_MAX`.
-fn typed(node: &Node) -> Result<Value> {
-    if !node.is_dir() {
-        return node.text().and_then(scalar).map_or_else(|| text(node), Ok);
+/// Converts one of the [`entries`], and adds the keys whose values contain template code to `unfilled`. The
+/// recursion is bounded by the maximum depth of keys, `KEY_PARTS_MAX`.
+fn typed(layers: &[&Node], unfilled: &mut Vec<String>) -> Result<Value> {
+    match layers {
+        [node] if !node.is_dir() => {
+            if node.text().is_some_and(has_template_code) {
+                unfilled.push(node.key().to_string());
+            }
+            node.text().and_then(scalar).map_or_else(|| text(node), Ok)
+        }
+        [list] if !is_map(list) => children(list).map(|item| typed(&[item], unfilled)).collect(),
+        maps => {
+            let mut pairs = Vec::new();
+            for (name, layers) in entries(maps.iter().copied()) {
+                pairs.push((name.into(), typed(&layers, unfilled)?));
+            }
+            Ok(if pairs.is_empty() { Value::from_object(EmptyDirectory) } else { DirectoryMap::value(pairs) })
+        }
     }
-    if node.children().next().is_none() {
-        return Ok(Value::from_object(EmptyDirectory));
-    }
-    if node.children().all(|child| item_rank(child.name()).is_some()) {
-        return children(node).map(typed).collect();
-    }
-    Ok(DirectoryMap::value(entries(node)?))
+}
+
+/// Returns true for a directory that is empty, or has a name that is not the number of a list item.
+fn is_map(node: &Node) -> bool {
+    let is_empty = node.children().next().is_none();
+    node.is_dir() && (is_empty || node.children().any(|child| item_rank(child.name()).is_none()))
+}
+
+fn has_template_code(text: &str) -> bool {
+    let has_tag = |open, close| text.split_once(open).is_some_and(|(_, rest)| rest.contains(close));
+    has_tag("{{", "}}") || has_tag("{%", "%}")
 }
 
 /// Returns the boolean or the whole number that prints exactly as `text`, if there is one.

@@ -1,0 +1,114 @@
+//! With `--vars`, a *switch* such as `off`, `no` or `False` is false in a condition, and is text everywhere else.
+//!
+//! The store does not record whether a file had the boolean `no` or the text `"no"`. Where a template suggests
+//! both readings, it gets a warning.
+
+use minijinja::value::{Rest, Value, ValueKind};
+use minijinja::{Environment, State, filters};
+
+use super::TemplateWarnings;
+use super::strict::{FilterInput, add_filter, attribute_filter, call_builtin, check_defined};
+use crate::settings::parse_bool;
+
+/// The template function `_condition(value)`, and the test of the same name.
+pub(super) const CONDITION: &str = "_condition";
+/// The template function `_printed_condition(value, line)`, for a condition that decides whether its own value is
+/// printed, as in `{% if a %}{{ a }}{% endif %}`.
+pub(super) const PRINTED_CONDITION: &str = "_printed_condition";
+/// The template function `_first_choice(value, line)`, for the left side of an `or` that selects a value. It returns
+/// `[value]`, because `{{ root_login or "yes" }}` must not turn a stored `no` into `yes`.
+pub(super) const FIRST_CHOICE: &str = "_first_choice";
+
+const REMEDY: &str = "write `| bool` for a switch, or test `!= \"\"` for text";
+
+/// Call this after `strict::install`, because it replaces some of those filters and tests.
+pub(super) fn install(environment: &mut Environment<'static>, warnings: &TemplateWarnings) {
+    environment.add_function(CONDITION, condition);
+    install_warnings(environment, warnings);
+    install_selections(environment);
+
+    for name in ["true", "false", "sameas"] {
+        environment.add_test(name, move |state: &State, Rest(mut operands): Rest<Value>| {
+            operands.iter().try_for_each(|operand| check_defined(state, operand))?;
+            if let [value, others @ ..] = &mut operands[..]
+                && others.iter().all(|other| other.kind() == ValueKind::Bool)
+                && let Some(switch) = value.as_str().and_then(parse_bool)
+            {
+                *value = switch.into();
+            }
+            call_builtin(state, |builtins| builtins.perform_test(name, &operands))
+        });
+    }
+}
+
+fn install_warnings(environment: &mut Environment<'static>, warnings: &TemplateWarnings) {
+    let warning = |what: &'static str| {
+        let warnings = warnings.clone();
+        move |value: &Value, line| {
+            if is_off(value) {
+                warnings.add(line, format!("text such as `no` or `off` {what}; {REMEDY}"));
+            }
+        }
+    };
+
+    let warn_if_off = warning("is false in this condition, so it is not printed");
+    environment.add_function(PRINTED_CONDITION, move |value: &Value, line: usize| {
+        warn_if_off(value, Some(line));
+        condition(value)
+    });
+
+    let warn_if_off = warning("is not replaced by an `or` outside of a condition");
+    environment.add_function(FIRST_CHOICE, move |state: &State, value: &Value, line: usize| {
+        warn_if_off(value, Some(line));
+        check_defined(state, value).map(|()| vec![value.clone()])
+    });
+
+    for name in ["default", "d"] {
+        let warn_if_off = warning("is not replaced by `default(…, true)`");
+        environment.add_filter(name, move |state: &State, value: &Value, arguments: Rest<Value>| {
+            if arguments.get(1).is_some_and(Value::is_true) {
+                warn_if_off(value, None);
+            }
+            filters::default(state, value, arguments)
+        });
+    }
+}
+
+/// Makes `select` and its relatives treat each item as a condition if the template names no test.
+fn install_selections(environment: &mut Environment<'static>) {
+    environment.add_test(CONDITION, |value: &Value| condition(value).is_true());
+    let with_test_at = |position: usize, filter: Value| {
+        Value::from_function(move |state: &mut State, Rest(mut arguments): Rest<Value>| {
+            if arguments.len() == position {
+                arguments.push(CONDITION.into());
+            }
+            filter.call(state, &arguments)
+        })
+    };
+
+    for (name, filter) in
+        [("select", Value::from_function(filters::select)), ("reject", Value::from_function(filters::reject))]
+    {
+        add_filter(environment, name, FilterInput::Container, with_test_at(1, filter));
+    }
+    for (name, filter) in [
+        ("selectattr", Value::from_function(filters::selectattr)),
+        ("rejectattr", Value::from_function(filters::rejectattr)),
+    ] {
+        add_filter(
+            environment,
+            name,
+            FilterInput::Container,
+            attribute_filter(name, with_test_at(2, filter)),
+        );
+    }
+}
+
+/// A value that is false anyway stays as it is, because `and` returns it, and a missing key must remain an error.
+fn condition(value: &Value) -> Value {
+    if value.is_true() { Value::from(!is_off(value)) } else { value.clone() }
+}
+
+fn is_off(value: &Value) -> bool {
+    value.as_str().and_then(parse_bool) == Some(false)
+}
