@@ -41,6 +41,12 @@ for (const [look, options] of Object.entries(LOOKS)) {
   });
 }
 
+test("the table of a directory shows a long name in full", async (t) => {
+  const page = await open(t, "keys/app");
+  const name = page.locator("td.name .label", { hasText: long });
+  assert.ok(await name.evaluate((label) => label.scrollWidth <= label.clientWidth));
+});
+
 test("URLs of keys, hex and indentation lose nothing", async (t) => {
   const page = await open(t, "cluster");
   const failures = await page.evaluate(async (url) => {
