@@ -63,6 +63,8 @@ impl ApiRouter {
         if is_unlisted {
             parts.extensions.remove::<CertificateUser>();
         }
+        // A v3 call can outlive this function, and copying the head would take several allocations.
+        let parts = Arc::new(parts);
 
         let Ok(path) = url::unescape(parts.uri.path().as_bytes(), false) else {
             return bad_path();
@@ -138,10 +140,11 @@ impl Handler for ApiRouter {
     }
 }
 
-/// Calls the handler of `route`.
+/// Calls the handler of `route`. Each handler's future is boxed, so that a request allocates and copies only the state
+/// of its own route.
 async fn dispatch(
     context: &Arc<ApiContext>,
-    parts: &Parts,
+    parts: &Arc<Parts>,
     route: Route<'_>,
     body: &mut Body,
     load: Load,
@@ -155,21 +158,20 @@ async fn dispatch(
         context.ensure_store_initialized().await;
     }
     match route {
-        Route::Keys(key) => keys::handle(context, parts, key, body, load).await,
-        Route::Members(rest) => members::handle(context, parts, rest, body).await,
+        Route::Keys(key) => Box::pin(keys::handle(context, parts, key, body, load)).await,
+        Route::Members(rest) => Box::pin(members::handle(context, parts, rest, body)).await,
         Route::Auth(rest) => Box::pin(auth::handle(context, parts, rest, body)).await,
-        Route::History(key) => keys::history::read(context, parts, key).await,
-        Route::Revert(key) => keys::history::revert(context, parts, key).await,
-        Route::Settings(directory) => settings::handle(context, parts, directory).await,
+        Route::History(key) => Box::pin(keys::history::read(context, parts, key)).await,
+        Route::Revert(key) => Box::pin(keys::history::revert(context, parts, key)).await,
+        Route::Settings(directory) => Box::pin(settings::handle(context, parts, directory)).await,
         Route::Verdict(key) => Box::pin(verdict::handle(context, parts, key)).await,
-        Route::Snapshot => snapshot::handle(context, parts).await,
-        Route::Transaction => transaction::handle(context, parts, body).await,
-        Route::Leader => members::transfer::handle(context, parts, body).await,
-        // Boxing the future of this rare route keeps the future of every other request small.
+        Route::Snapshot => Box::pin(snapshot::handle(context, parts)).await,
+        Route::Transaction => Box::pin(transaction::handle(context, parts, body)).await,
+        Route::Leader => Box::pin(members::transfer::handle(context, parts, body)).await,
         Route::Mirror => Box::pin(mirror::handle(context, parts)).await,
         // As in etcd, `/metrics` accepts every HTTP method.
-        Route::Metrics => store_metrics::handle(context).await,
-        Route::Status(report) => status::handle(context, parts, report).await,
+        Route::Metrics => Box::pin(store_metrics::handle(context)).await,
+        Route::Status(report) => Box::pin(status::handle(context, parts, report)).await,
         Route::Probe(probe, check) => {
             let member = probes::ProbedMember::Serving(context);
             Box::pin(probes::handle(member, &parts.method, &parts.uri, probe, check)).await

@@ -270,7 +270,11 @@ struct ClientHandler(Arc<StartupGate>);
 
 impl Handler for ClientHandler {
     fn handle(&self, request: Request<Body>, load: Load) -> HandlerFuture<'_, ApiResponse> {
-        Box::pin(self.0.handle(request, load))
+        match self.0.ready_router() {
+            // The gate's future is much larger than the router's.
+            Some(router) => router.handle(request, load),
+            None => Box::pin(self.0.handle(request, load)),
+        }
     }
 
     fn refuse_host(&self, request: &Request<Body>) -> Option<ApiResponse> {

@@ -93,6 +93,13 @@ pub(crate) struct Urgent;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Prepaid(Arc<Mutex<Option<Reservation>>>);
 
+#[cfg(feature = "v3")]
+impl Prepaid {
+    pub(crate) fn is_reserved(&self) -> bool {
+        self.0.lock().is_some()
+    }
+}
+
 /// A share of [`Limits::buffer_bytes`] from which requests reserve memory. Clones refer to the same pool.
 #[derive(Clone, Debug)]
 pub(crate) struct Pool {

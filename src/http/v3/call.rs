@@ -47,7 +47,7 @@ type MessageFuture = Pin<Box<dyn Future<Output = Result<Box<dyn Message>, Status
 #[derive(Clone)]
 pub(super) struct Call {
     pub(super) context: Arc<ApiContext>,
-    pub(super) parts: Parts,
+    pub(super) parts: Arc<Parts>,
     pub(super) load: Load,
     pub(super) token_age: TokenAge,
     /// The memory that the handler has reserved for its response.
@@ -176,7 +176,9 @@ impl IncomingCall {
             let prepaid = call.prepaid.clone();
             let message = handler(call, input).await?;
             let mut response = respond(&context, encoding, message).await?;
-            response.extensions_mut().insert(prepaid);
+            if prepaid.is_reserved() {
+                response.extensions_mut().insert(prepaid);
+            }
             Ok(response)
         })
     }

@@ -39,6 +39,7 @@ mod refused;
 mod watch;
 pub(crate) mod wire;
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -132,7 +133,7 @@ pub(super) fn unavailable(parts: &Parts, reason: &str) -> ApiResponse {
 /// Handles a v3 request: looks up the method by its path, and runs the method's handler.
 pub(super) async fn handle(
     context: &Arc<ApiContext>,
-    parts: &Parts,
+    parts: &Arc<Parts>,
     body: &mut Body,
     load: Load,
 ) -> ApiResponse {
@@ -161,12 +162,12 @@ pub(super) async fn handle(
 
     let call = Call {
         context: Arc::clone(context),
-        parts: parts.clone(),
+        parts: Arc::clone(parts),
         load,
         token_age: TokenAge::WithinLifetime,
         prepaid: Default::default(),
     };
-    let answer = call::within(wire::timeout(&parts.headers), async {
+    let response = pin!(async {
         if call.requires_leader() && !call.store().leader_and_version().0 {
             return Err(Status::NO_LEADER);
         }
@@ -179,7 +180,9 @@ pub(super) async fn handle(
         }
         serve(IncomingCall { call, encoding, body: std::mem::take(body), waits: false }).await
     });
-    answer.await.unwrap_or_else(|status| encoding.refusal(&status))
+    call::within(wire::timeout(&parts.headers), response)
+        .await
+        .unwrap_or_else(|status| encoding.refusal(&status))
 }
 
 #[cfg(test)]
