@@ -179,6 +179,21 @@ fn a_request_moves_on_with_its_password() {
 }
 
 #[test]
+fn a_proxy_skips_an_advertised_url_of_another_cluster() {
+    let production = Server::spinney(&[]);
+    let spare = Server::spinney(&["--advertise-client-urls", &production.url]);
+    good(&production, &["set", "/site", "production"]);
+    let mut proxy = launch_at(&spare.url, "proxy --listen-client-urls http://127.0.0.1:0");
+    let url = proxy.wait_for_url();
+    proxy.log_until("the members are at");
+
+    assert_eq!(run_at(&url, &spare, "set /site spare").0, 0);
+    proxy.log_until("does not report this cluster's id");
+    assert_eq!(good(&production, &["get", "/site"]), "production\n");
+    assert_eq!(good(&spare, &["get", "/site"]), "spare\n");
+}
+
+#[test]
 fn a_write_does_not_bypass_a_read_only_proxy() {
     let server = Server::spinney(&[]);
     good(&server, &["set", "/a", "1"]);

@@ -2,7 +2,8 @@
 //!
 //! A member may advertise a URL that does not work from the proxy's host. `http://localhost:2379` may even
 //! lead back to the proxy. So the configured endpoints are kept as a last resort, and a request that loops
-//! back counts as a failure of the member to which it was sent.
+//! back counts as a failure of the member to which it was sent. An advertised URL may also lead to another
+//! cluster, so the proxy compares the cluster id before it first uses one.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
@@ -22,7 +23,7 @@ use super::headers::Via;
 use super::upstream::{Upstream, UpstreamError};
 use crate::base::model::url::{UrlParts, split_port};
 use crate::http::shedding;
-use crate::http::transport::response::X_SPINNEY_LEFT_BEHIND;
+use crate::http::transport::response::{X_ETCD_CLUSTER_ID, X_SPINNEY_LEFT_BEHIND};
 use crate::tls::member_tls::ProxyTls;
 
 /// Until the member list has been fetched for the first time, the proxy retries at least this often.
@@ -55,6 +56,8 @@ pub(super) struct Members {
     /// order. To hold both locks, lock `upstreams` first.
     unlisted: Mutex<Vec<Arc<Upstream>>>,
     endpoints: Vec<String>,
+    /// The cluster id that came with the latest member list. A recovery changes it.
+    cluster_id: Mutex<Option<HeaderValue>>,
     /// The `Via` entry that this proxy adds to its requests to detect loops. Clients never see it, so they
     /// cannot forge a loop to make a member appear to have failed.
     pub(super) via_request: Via,
@@ -77,6 +80,7 @@ impl Members {
             upstreams: Mutex::default(),
             unlisted: Mutex::default(),
             endpoints: config.endpoints.clone(),
+            cluster_id: Mutex::default(),
             via_request: Via::new(),
             via_watch: Via::new(),
             update_now: Notify::new(),
@@ -91,7 +95,11 @@ impl Members {
     }
 
     fn upstream(&self, url: &str) -> Arc<Upstream> {
-        Arc::new(Upstream::new(url, self.dial_timeout, self.tls.clone()))
+        let upstream = Upstream::new(url, self.dial_timeout, self.tls.clone());
+        if self.endpoints.iter().any(|endpoint| endpoint == url) {
+            upstream.set_verified();
+        }
+        Arc::new(upstream)
     }
 
     /// Returns the total number of members, and the number that are suspended after a failure.
@@ -137,9 +145,41 @@ impl Members {
         self.update_now.notify_one();
     }
 
-    /// Sends a request to `member`. It is an error if the request loops back to a proxy, or the member sheds its
-    /// clients. Logs a message if the member has recovered from a failure.
+    /// Sends a request to `member`, if that belongs to the cluster. Logs a message if the member has recovered from a
+    /// failure.
     async fn ask(
+        &self,
+        member: &Arc<Upstream>,
+        request: Request<Full<Bytes>>,
+    ) -> Result<Response<Incoming>, UpstreamError> {
+        if !member.is_verified() {
+            Box::pin(self.verify(member))
+                .await
+                .map_err(|error| UpstreamError::before_sending(error.message))?;
+        }
+        let response = self.exchange(member, request).await?;
+        if member.set_failing(false) {
+            (self.log)(&format!("{} answers again", member.url()));
+        }
+        Ok(response)
+    }
+
+    /// Checks that an advertised URL leads to the cluster that has advertised it.
+    async fn verify(&self, member: &Arc<Upstream>) -> Result<(), UpstreamError> {
+        let Some(expected) = self.cluster_id.lock().clone() else { return Ok(()) };
+        let response = self.exchange(member, get("/v2/members")).await?;
+        if response.headers().get(X_ETCD_CLUSTER_ID) != Some(&expected) {
+            return Err(UpstreamError::before_sending(
+                "the server there does not report this cluster's id; check --advertise-client-urls of the members",
+            ));
+        }
+        member.set_verified();
+        Ok(())
+    }
+
+    /// Sends a request to `member`. It is an error if the request loops back to a proxy, or the member sheds its
+    /// clients.
+    async fn exchange(
         &self,
         member: &Arc<Upstream>,
         mut request: Request<Full<Bytes>>,
@@ -154,9 +194,6 @@ impl Members {
         }
         if response.headers().contains_key(X_SPINNEY_LEFT_BEHIND) {
             return Err(UpstreamError::before_sending(shedding::REASON));
-        }
-        if member.set_failing(false) {
-            (self.log)(&format!("{} answers again", member.url()));
         }
         Ok(response)
     }
@@ -263,6 +300,11 @@ impl Members {
                 self.update(&urls, is_first);
                 is_first = false;
                 interval = self.refresh_interval;
+
+                // Verify idle members too. One of them may be the only survivor of a recovery, and have a new id then.
+                for member in self.all().iter().filter(|member| !member.is_verified()) {
+                    let _ = tokio::time::timeout(self.dial_timeout, self.verify(member)).await;
+                }
             }
             tokio::select! {
                 () = tokio::time::sleep(interval) => {}
@@ -281,10 +323,12 @@ impl Members {
             if response.status() != StatusCode::OK {
                 continue;
             }
+            let cluster_id = response.headers().get(X_ETCD_CLUSTER_ID).cloned();
             let body = Limited::new(response.into_body(), LIST_BYTES_MAX).collect().await;
             let Ok(body) = body else { continue };
             let urls = client_urls(&body.to_bytes(), self.tls.is_some());
             if !urls.is_empty() {
+                *self.cluster_id.lock() = cluster_id;
                 return Some(urls);
             }
         }

@@ -36,6 +36,8 @@ pub(super) struct Upstream {
     is_suspended: AtomicBool,
     /// Whether the last request has failed.
     is_failing: AtomicBool,
+    /// Whether the URL is known to lead to the proxy's cluster.
+    is_verified: AtomicBool,
     dial_timeout: Duration,
     /// The TLS options for connecting to the member. `None` if its URL is plain `http`.
     tls: Option<ProxyTls>,
@@ -68,6 +70,7 @@ impl Upstream {
             idle: Mutex::default(),
             is_suspended: AtomicBool::new(false),
             is_failing: AtomicBool::new(false),
+            is_verified: AtomicBool::new(false),
             dial_timeout,
             tls: if url.starts_with("https://") { tls } else { None },
         }
@@ -79,6 +82,14 @@ impl Upstream {
 
     pub(super) fn is_suspended(&self) -> bool {
         self.is_suspended.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_verified(&self) -> bool {
+        self.is_verified.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_verified(&self) {
+        self.is_verified.store(true, Ordering::Relaxed);
     }
 
     /// Stores whether the last request has failed. Returns whether this is a change.
