@@ -184,10 +184,13 @@ fn a_proxy_skips_an_advertised_url_of_another_cluster() {
     let spare = Server::spinney(&["--advertise-client-urls", &production.url]);
     good(&production, &["set", "/site", "production"]);
     let mut proxy = launch_at(&spare.url, "proxy --listen-client-urls http://127.0.0.1:0");
-    let url = proxy.wait_for_url();
-    proxy.log_until("the members are at");
+    let log = proxy.log_until("serves clients on ");
+    let url = log.split_whitespace().last().unwrap();
+    if !log.contains("the members are at") {
+        proxy.log_until("the members are at");
+    }
 
-    assert_eq!(run_at(&url, &spare, "set /site spare").0, 0);
+    assert_eq!(run_at(url, &spare, "set /site spare").0, 0);
     proxy.log_until("does not report this cluster's id");
     assert_eq!(good(&production, &["get", "/site"]), "production\n");
     assert_eq!(good(&spare, &["get", "/site"]), "spare\n");
@@ -248,10 +251,10 @@ fn a_watch_that_moves_warns_if_its_start_has_left_the_history() {
         server.index();
     }
 
+    good(&server, &["set", "/a", "recent"]);
     let mut watch = launch_at(&member, "watch /a");
     watch.log_until("may have missed changes");
-    good(&server, &["set", "/a", "later"]);
-    assert_eq!(first_line(&mut watch), "later");
+    assert_eq!(first_line(&mut watch), "recent");
 
     let (code, _, err) = run_at(&member, &server, &format!("watch --after-index {index} /a"));
     assert!(code == 4 && err.contains("401"), "{err}");

@@ -153,8 +153,11 @@ fn a_write_that_may_have_arrived_is_not_sent_to_the_next_endpoint() {
     let server = Server::spinney(&[]);
     own::good(&server, &["set", "/a", "1"]);
     let endpoints = format!("{},{}", serve_without_results(), server.url);
-    let words = [&LONG_TIMEOUTS[..], &["--no-sync", "rm", "/a"]].concat();
-    assert_eq!(outcome(spinney(), &endpoints, &words).0, Some(4));
+    for line in ["rm /a", "mk --in-order /queue job", "set --swap-with-value 1 /a 2"] {
+        let words = [&LONG_TIMEOUTS[..], &["--no-sync"], &line.split(' ').collect::<Vec<_>>()].concat();
+        assert_eq!(outcome(spinney(), &endpoints, &words).0, Some(4), "{line}");
+    }
+    assert_eq!(own::good(&server, &["ls"]), "/a\n");
     assert_eq!(own::good(&server, &["get", "/a"]), "1\n");
 }
 
@@ -172,7 +175,6 @@ fn errors_are_reported_as_by_etcdctl() {
         (503, vec!["--no-sync", "set", "/x", "1"], 4, of_all(no_leader)),
         (500, vec!["--no-sync", "rm", "/x"], 4, format!("Error:  {no_leader}\n")),
         (500, vec!["--no-sync", "mkdir", "/x"], 4, format!("Error:  {no_leader}\n")),
-        (500, vec!["--no-sync", "mk", "--in-order", "/x", "1"], 4, of_all(no_leader)),
         (500, vec!["--no-sync", "watch", "/x"], 4, of_all(no_leader)),
         (500, vec!["--no-sync", "member", "list"], 1, in_short(no_leader)),
         (500, vec!["--no-sync", "user", "get", "x"], 1, in_short(no_leader)),

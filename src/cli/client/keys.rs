@@ -240,10 +240,13 @@ impl ClusterClient {
 
         if put.in_order {
             let request = Request::new("POST", path(put.key)).form(encode_form(&fields));
-            return self.ask(&request.edit(), deadline);
+            // A retry could add the value twice.
+            return self.ask(&request.once(true).edit(), deadline);
         }
 
         let mut query = conditions(put.prev_value, put.prev_index);
+        // If the first attempt succeeds, these conditions no longer hold, so a retry would report a failure.
+        let fails_if_repeated = !query.is_empty() || put.exist == Exist::No;
         match put.exist {
             Exist::Any => {}
             Exist::Yes => query.insert(0, "prevExist=true".to_owned()),
@@ -255,9 +258,7 @@ impl ClusterClient {
 
         let request = Request::new("PUT", path(put.key)).query(query.join("&")).form(encode_form(&fields));
         let request = if put.is_slow { request.wait() } else { request };
-        // Do not retry a write that requires the key to be missing. If the first attempt has created the key,
-        // the retry would fail.
-        self.ask(&request.once(put.exist == Exist::No).edit(), deadline)
+        self.ask(&request.once(fails_if_repeated).edit(), deadline)
     }
 
     pub(crate) fn remove(
@@ -314,7 +315,8 @@ impl<'a> Watcher<'a> {
                 Err(ClientError::EmptyBody) => {}
                 // The history no longer reaches back to the start of the watch, as is normal for a quiet key in
                 // a busy store. The user has asked for no particular index, so the watch continues.
-                Err(ClientError::Refused(Refusal { code: 401, index, .. })) if self.wait_index == 0 => {
+                Err(ClientError::Refused(refusal)) if refusal.code == 401 && self.wait_index == 0 => {
+                    let index = resume_index(&refusal);
                     eprintln!(
                         "spinney: warning: the watch has reconnected, and may have missed changes up to index {index}"
                     );
@@ -332,6 +334,14 @@ impl<'a> Watcher<'a> {
     fn request(&self, wait_index: u64) -> Request {
         Request::new("GET", path(self.key)).query(format!("recursive={}", self.recursive)).watch(wait_index)
     }
+}
+
+/// Returns the index after which a watch continues if its start has left the history. That is near the oldest change
+/// of the history, with a margin for the changes that leave it before the next request arrives.
+fn resume_index(refusal: &Refusal) -> u64 {
+    // The cause ends with `[oldest/requested]`.
+    let oldest = refusal.cause.split(['[', '/']).nth(1).and_then(|oldest| oldest.parse::<u64>().ok());
+    oldest.map_or(refusal.index, |oldest| oldest + refusal.index.saturating_sub(oldest) / 8)
 }
 
 /// Returns the query parameters for a compare-and-swap or a compare-and-delete.
