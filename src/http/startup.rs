@@ -177,6 +177,10 @@ impl StartupGate {
         router.handle_request(request, load).await
     }
 
+    fn is_left_behind(&self) -> bool {
+        self.router.get().is_some_and(ApiRouter::is_left_behind)
+    }
+
     fn ready_router(&self) -> Option<&ApiRouter> {
         if self.is_ready.load(Ordering::Acquire) { self.router.get() } else { None }
     }
@@ -208,8 +212,9 @@ impl StartupGate {
             Route::Members(_) if method == Method::GET && asks_for_roles(uri.query()) => {
                 self.opened_router().await
             }
-            // A member that has restarted on a full disk may never become ready.
-            _ if self.router.get().is_some_and(ApiRouter::is_left_behind) => Err(shedding::unavailable()),
+            // A member that has restarted on a full disk may never become ready. Its clients need the member list.
+            Route::Members(_) if method == Method::GET && self.is_left_behind() => self.opened_router().await,
+            _ if self.is_left_behind() => Err(shedding::unavailable()),
             _ => {
                 let _permit = self.waiting.try_acquire().map_err(|_| self.unavailable())?;
                 self.reached(StartupPhase::Ready).await;

@@ -38,7 +38,7 @@ pub struct StateMachine {
     tree_bytes: AtomicUsize,
     /// Number of nodes that have expired.
     pub(super) expired: AtomicU64,
-    is_applying: AtomicBool,
+    is_busy: AtomicBool,
     /// The watchers that have fallen behind. `None` until [`StateMachine::serve_watchers`] is first called.
     slow_watchers: Mutex<Option<SlowWatchers>>,
 }
@@ -52,7 +52,7 @@ impl StateMachine {
             revisions: Arc::default(),
             edits: Mutex::new(edits),
             expired: AtomicU64::new(0),
-            is_applying: AtomicBool::new(false),
+            is_busy: AtomicBool::new(false),
             slow_watchers: Mutex::new(None),
         }
     }
@@ -95,9 +95,13 @@ impl StateMachine {
         parts.into_iter().map(|bytes| bytes as u64).sum()
     }
 
-    /// Whether committed entries are being applied. That can take long, but never waits for the disk.
-    pub(crate) fn is_applying(&self) -> bool {
-        self.is_applying.load(Ordering::Relaxed)
+    /// Whether entries are being applied, timers sorted or the state captured. That can take long, but never waits for the disk.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.is_busy.load(Ordering::Relaxed)
+    }
+
+    fn set_busy(&self, is_busy: bool) {
+        self.is_busy.store(is_busy, Ordering::Relaxed);
     }
 
     pub(super) fn set_tree_bytes(&self, bytes: usize) {
@@ -184,7 +188,9 @@ impl StateMachine {
 
         // For a distant deadline, the timer wheel only gives an early estimate. Make it exact, and check
         // again.
+        self.set_busy(true);
         while self.tree.write_again().refine_timers(now, STEPS_PER_LOCK) {}
+        self.set_busy(false);
         self.tree().next_wake().is_some_and(|wake| wake <= now)
     }
 
@@ -194,6 +200,7 @@ impl StateMachine {
     /// The tree and the histories are read one after the other, so the caller must ensure that no command is
     /// being applied.
     pub(crate) fn capture(&self, applied_proposals: AppliedProposals, time: Timestamp) -> SnapshotContent {
+        self.set_busy(true);
         let tree = self.tree();
         let meta = SnapshotMeta { index: tree.index(), time: tree.time().max(time) };
         let root = tree.root().clone();
@@ -205,6 +212,8 @@ impl StateMachine {
         let edits = Some(self.edits().clone());
         let history = self.hub.history();
         let revisions = self.revisions.to_vec();
+        self.set_busy(false);
+
         let terms = TermHistory::default();
         SnapshotContent {
             meta,
@@ -297,9 +306,9 @@ impl AppliedState {
                 member: self.proposer(entry),
             })
         });
-        state.is_applying.store(true, Ordering::Relaxed);
+        state.set_busy(true);
         let applied = applier.apply_all(state, commands, observer);
-        state.is_applying.store(false, Ordering::Relaxed);
+        state.set_busy(false);
         self.applier = Some(applier);
         applied
     }

@@ -5,7 +5,7 @@
 //! leaves [keepalives](crate::consensus::raft::Raft::keepalives) here, and a thread sends them
 //! whenever the ticks stop.
 //!
-//! A driver that neither ticks nor applies entries is *blocked*, usually in a write to the disk. A blocked leader sends
+//! A driver that neither ticks nor works on the tree is *blocked*, usually in a write to the disk. A blocked leader sends
 //! no keepalives, so that it is replaced as quickly as a dead one. A blocked follower does, because a healthy leader
 //! would otherwise step down whenever its followers' disks pause together.
 
@@ -26,6 +26,9 @@ use crate::state::replica::StateMachine;
 
 /// For how long keepalives are sent at most. A driver that hangs must not keep its leadership.
 const BUSY_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// If the pulse thread wakes this late too, the whole process was paused or throttled, and the disk is not to blame.
+const PAUSE_MIN: Duration = Duration::from_millis(25);
 
 /// The driver's end of the thread `spinney-pulse`. Dropping it ends the thread.
 pub(crate) struct Pulse {
@@ -89,19 +92,22 @@ impl Pulse {
 
 impl PulseSender {
     pub(super) fn run(&self, network: &dyn Network, state: &StateMachine) {
+        let mut slept_at = Clock::instant();
         while self.closed.recv_timeout(self.interval) == Err(RecvTimeoutError::Timeout) {
-            self.step(network, state.is_applying());
+            let overslept = Clock::since(slept_at).saturating_sub(self.interval);
+            self.step(network, state.is_busy(), overslept);
+            slept_at = Clock::instant();
         }
     }
 
-    /// Stands in for the driver if its ticks have stopped. Call this once per interval.
-    pub(super) fn step(&self, network: &dyn Network, is_applying: bool) {
+    /// Stands in for the driver if its ticks have stopped. Call this once per interval. `overslept` says how late the call is.
+    pub(super) fn step(&self, network: &dyn Network, is_busy: bool, overslept: Duration) {
         let mut latest = self.latest.lock();
         if Clock::since(latest.last_tick) < self.interval {
             return;
         }
 
-        let is_blocked_leader = !is_applying && latest.role == Role::Leader;
+        let is_blocked_leader = !is_busy && latest.role == Role::Leader;
         if !is_blocked_leader && latest.budget >= self.interval {
             latest.budget -= self.interval;
             for envelope in &latest.envelopes {
@@ -110,7 +116,7 @@ impl PulseSender {
         }
         drop(latest);
 
-        if !is_applying {
+        if !is_busy && overslept < PAUSE_MIN {
             self.watchdog.driver_blocked(self.interval);
         }
     }

@@ -1,6 +1,7 @@
 //! [`SteppedMember`]: a member without threads, for simulations.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use super::Driver;
 use super::threads::{StartedMember, run_job, run_sync};
@@ -58,13 +59,13 @@ impl SteppedMember {
 
     /// Runs the keepalive thread of a member that is busy applying entries. Call this once per heartbeat interval.
     pub fn pulse(&self) {
-        self.0.pulse.step(&*self.0.network, true);
+        self.0.pulse.step(&*self.0.network, true, Duration::ZERO);
     }
 
     /// Like [`Self::pulse`], for a member whose driver is blocked in a write. That member polls its peers in tasks of
     /// its host.
     pub fn pulse_while_blocked(&self) {
-        self.0.pulse.step(&*self.0.network, false);
+        self.0.pulse.step(&*self.0.network, false, Duration::ZERO);
     }
 
     /// Whether the member sheds its clients.
