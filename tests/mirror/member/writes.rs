@@ -159,8 +159,8 @@ fn large_lists_of_edits_share_the_buffers_of_the_server() {
     member.store.set("/edited", vec![7_u8; 100 << 10]).unwrap();
     let mut slow = Wire::mirror(member.address, &[]);
     slow.submit(Ask::Node(super::key("/large")));
-    crate::support::wait_until("the answer takes all buffers for responses", || {
-        member.get("/metrics").text().contains("\nspinney_http_buffer_bytes 153600\n")
+    crate::support::wait_until("the answer takes the three quarters that one response may reserve", || {
+        member.get("/metrics").text().contains("\nspinney_http_buffer_bytes 115712\n")
     });
 
     let mut other = Wire::mirror(member.address, &[]);
