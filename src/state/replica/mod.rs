@@ -71,6 +71,8 @@ mod apply;
 mod background;
 mod clock;
 mod early_snapshots;
+#[cfg(feature = "testing")]
+mod inspection;
 mod lag_file;
 mod log_marks;
 mod log_space;

@@ -11,7 +11,7 @@ use crate::simulation::world::truth::Mark;
 use crate::simulation::world::{MACHINES, TICK_MS, World};
 
 /// Maximum jump of log time that the clocks' speeds do not explain. Clocks are read in whole milliseconds.
-const JUMP_MS_MAX: u64 = 5;
+pub(super) const JUMP_MS_MAX: u64 = 5;
 
 /// Log time of all leaders so far.
 #[derive(Default)]

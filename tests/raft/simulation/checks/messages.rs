@@ -34,6 +34,9 @@ impl World {
             overheard.push((at, peer, message.clone()));
         }
 
+        let committed = self.reference.committed_by(term);
+        self.machines[at].directory.promises.note_sent(envelope, committed);
+
         let timeout = self.election_ticks(at);
         let process = self.machines[at].process.as_mut().unwrap();
         match *message {

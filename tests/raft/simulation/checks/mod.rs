@@ -24,18 +24,21 @@
 //!     It runs once, survives the death of the leader, and does not run after it has failed.
 //! 14. With the option `voters`, votes move to running members, and only those that stay away for long are forgotten.
 //! 15. Raft's invariants hold, and a member keeps the promises in its messages, also after a restart.
-//! 16. All members apply the same entries with the same result. A watcher gets each change once, or a resync.
+//! 16. All members apply the same entries with the same result, and have the same state after a start or a snapshot.
+//!     A watcher gets each change once, or a resync.
 //! 17. No key expires early, or much too late.
 //! 18. A cluster at rest sends only heartbeats, and its members report its true state.
 
 pub(crate) mod calls;
 mod dedup_model;
+pub(crate) mod durable_promises;
 mod grace_laws;
 mod lineage;
 pub(crate) mod log_time;
 pub(crate) mod messages;
 pub(crate) mod raft;
 pub(crate) mod reference_log;
+mod replicated_state;
 mod rest;
 mod settling;
 mod status;

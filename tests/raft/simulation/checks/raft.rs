@@ -68,18 +68,25 @@ impl World {
             process.promises.answered_by.clear();
         }
 
+        self.check_durable_promises(at, is_new);
+
         let is_elected = now.is_leader && (!before.is_leader || before.term != now.term);
         self.check_log_time(at, is_elected);
         if is_new {
             let expected = self.machines[at].directory.last_before_damage.take();
             assert!(Some(now.last) >= expected, "rule 15: m{at} opens a damaged log, and drops entries");
             self.check_applied_at_start(at);
+        } else if now.last.index < before.last.index {
+            let dropped = self.reference.slot(now.last.index.next());
+            let was_committed = before.is_leader && dropped.is_some_and(|slot| slot.known_in <= before.term);
+            assert!(!was_committed, "rule 15: m{at} drops a committed entry");
         }
         applied.iter().for_each(|entry| self.check_applied(entry, now.term));
+        let has_skipped_entries = now.applied.get() > before.applied.get() + applied.len() as u64;
         if now.applied != before.applied {
-            let is_thorough = applied.is_empty() || self.is_time_for_slow_check();
+            let is_thorough = has_skipped_entries || self.is_time_for_slow_check();
             let process = self.machines[at].process.as_ref().unwrap();
-            process.replica(|replica| self.reference.compare(replica, is_thorough));
+            process.replica(|replica| self.reference.compare(replica, self.options.history, is_thorough));
             if is_thorough && let Some(store) = &process.store {
                 assert_eq!(
                     store.status().log.unwrap().applied,
@@ -96,7 +103,7 @@ impl World {
         for (mark, is_reached) in [
             (Mark::TruncatedLog, now.last.index < before.last.index),
             (Mark::TruncatedMembership, now.membership < before.membership),
-            (Mark::InstalledSnapshot, !is_new && now.applied > before.applied && applied.is_empty()),
+            (Mark::InstalledSnapshot, !is_new && has_skipped_entries),
         ] {
             if is_reached {
                 self.truth.reach(mark);

@@ -15,6 +15,7 @@ use spinney::{Change, Edit, Error, Index, LogIndex, MemberId, Node, Term, Timest
 
 use super::dedup_model::DedupModel;
 use super::grace_laws::GraceLaws;
+use super::replicated_state::ExpectedState;
 use crate::simulation::world::truth::{Mark, Truth};
 
 /// What a command has done.
@@ -48,11 +49,18 @@ pub(crate) struct ReferenceLog {
     members: Vec<MemberId>,
     proposals: DedupModel,
     grace_laws: GraceLaws,
+    state: ExpectedState,
 }
 
 impl ReferenceLog {
     pub(super) fn slot(&self, index: LogIndex) -> Option<&Slot> {
         self.slots.get(index.get().checked_sub(1)? as usize)
+    }
+
+    /// Returns the last entry that was known to be committed in `term` or earlier.
+    pub(super) fn committed_by(&self, term: Term) -> LogIndex {
+        let slot = self.slots.iter().rfind(|slot| slot.known_in <= term);
+        slot.map(|slot| slot.entry.id.index).unwrap_or_default()
     }
 
     /// Returns the earliest deadline of a key.
@@ -87,7 +95,10 @@ impl ReferenceLog {
         if command.is_none() && entry.proposal_id.is_some() {
             truth.reach(Mark::RepeatedProposal);
         }
+        let effects_before = self.effects.len();
         let result = command.map(|bytes| self.run(codec::decode(bytes).unwrap(), entry.time, truth));
+        self.tree.update_derived(usize::MAX);
+        self.state.push(entry, &self.tree, &self.effects[effects_before..]);
         self.slots.push(Slot {
             entry: entry.clone(),
             known_in,
@@ -120,8 +131,8 @@ impl ReferenceLog {
         result
     }
 
-    /// Compares the index of a member's tree, and if `is_thorough` also its content and its edits.
-    pub(super) fn compare(&mut self, replica: &Replica, is_thorough: bool) {
+    /// Compares the index of a member's tree, and if `is_thorough` all its replicated state.
+    pub(super) fn compare(&mut self, replica: &Replica, history_len: usize, is_thorough: bool) {
         let applied = replica.applied();
         let slot = self.slot(applied.index).filter(|slot| slot.entry.id == applied);
         let tree = replica.state().tree();
@@ -130,6 +141,7 @@ impl ReferenceLog {
             return;
         }
         assert!(*tree.root() == slot.unwrap().root, "rule 16: wrong tree after {applied:?}");
+        self.state.compare(replica, history_len);
 
         let log = replica.state().edits();
         let own: Vec<Edit> = log.edits(tree.index(), |_| true).collect();

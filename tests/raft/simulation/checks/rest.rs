@@ -80,7 +80,11 @@ impl World {
     }
 
     fn check_log(&mut self, at: usize) {
-        self.machines[at].process.as_ref().unwrap().replica(|replica| self.reference.compare(replica, true));
+        self.machines[at]
+            .process
+            .as_ref()
+            .unwrap()
+            .replica(|replica| self.reference.compare(replica, self.options.history, true));
         let status = self.store(at).unwrap().status();
         let log = status.log.unwrap();
         let applied = (log.applied.get() as usize, status.index);

@@ -11,12 +11,14 @@ use super::TICK_MS;
 use super::options::Options;
 use super::process::Process;
 use super::truth::Usage;
+use crate::simulation::checks::durable_promises::DurablePromises;
 
 /// A data directory, and the truth about it.
 #[derive(Clone, Default)]
 pub(crate) struct Directory {
     pub(crate) disk: SimulatedDisk,
     pub(crate) usage: Usage,
+    pub(crate) promises: DurablePromises,
     /// A reason for which no member may run with this directory again.
     pub(crate) final_stop: Option<StopKind>,
     /// Whether a fault has destroyed some of its data.

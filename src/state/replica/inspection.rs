@@ -1,0 +1,38 @@
+//! Shows a simulation the parts of the replicated state that no other caller reads.
+
+use std::sync::Arc;
+
+use super::Replica;
+use crate::base::model::codec;
+use crate::base::model::dedup::AppliedProposals;
+use crate::base::model::entry::Membership;
+use crate::base::model::event::Change;
+use crate::state::tree::Tree;
+
+impl Replica {
+    /// Returns the table that detects repeated proposals.
+    #[must_use]
+    pub fn applied_proposals(&self) -> &AppliedProposals {
+        &self.replicated.applied_proposals
+    }
+
+    /// Returns the membership that the next snapshot would store.
+    #[must_use]
+    pub fn applied_membership(&self) -> &Membership {
+        &self.replicated.membership
+    }
+
+    /// Returns the history from which watchers catch up, oldest first.
+    #[must_use]
+    pub fn recent_changes(&self) -> Vec<Arc<Change>> {
+        self.state.hub.history()
+    }
+}
+
+impl Tree {
+    /// Returns the state of grace periods as a snapshot stores it, or `None` if they are not enabled.
+    #[must_use]
+    pub fn encoded_grace(&self) -> Option<Vec<u8>> {
+        self.grace_image().map(|image| codec::encode(&image.sorted()))
+    }
+}

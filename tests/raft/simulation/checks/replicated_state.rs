@@ -1,0 +1,123 @@
+//! Compares the replicated state besides the nodes of the tree: a part of rule 16.
+//!
+//! A start and a snapshot rebuild each part separately. If one part is wrong, no call may show that for a long time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use spinney::internals::dedup::AppliedProposals;
+use spinney::internals::entry::{Entry, Membership, Payload};
+use spinney::internals::lineage::{EntryMark, Lineage};
+use spinney::internals::replica::{Replica, Revisions};
+use spinney::internals::tree::{Effect, Tree, v3};
+use spinney::{Change, Index, LogIndex};
+
+/// The state that a member must have after each committed entry.
+#[derive(Default)]
+pub(super) struct ExpectedState {
+    summaries: BTreeMap<LogIndex, Summary>,
+    memberships: BTreeMap<LogIndex, Membership>,
+    /// The table after the newest entry.
+    proposals: AppliedProposals,
+    term_starts: Vec<EntryMark>,
+    /// The histories of the two APIs, without the limit that members have.
+    changes: Vec<Arc<Change>>,
+    revisions: Arc<Revisions>,
+    /// The first lineage that a member has shown. It can depend on the cluster id, which no entry contains.
+    lineage: Option<Lineage>,
+}
+
+/// The parts that are small enough to keep for each entry.
+#[derive(Debug, PartialEq)]
+struct Summary {
+    files: usize,
+    bytes: usize,
+    timers: usize,
+    keys_by_lease: Vec<Vec<Vec<u8>>>,
+    grace: Option<Vec<u8>>,
+    proposals: AppliedProposals,
+}
+
+impl ExpectedState {
+    /// Records the next committed entry, which has had these `effects` on `tree`.
+    pub(super) fn push(&mut self, entry: &Entry, tree: &Tree, effects: &[Effect]) {
+        match &entry.payload {
+            Payload::Noop => {}
+            Payload::Membership(membership) => {
+                self.proposals.set_membership(membership);
+                self.memberships.insert(entry.id.index, Membership::clone(membership));
+            }
+            Payload::Command(_) => {
+                self.proposals.admit(entry.proposal_id);
+            }
+        }
+        if self.term_starts.last().is_none_or(|start| start.id.term < entry.id.term) {
+            self.term_starts.push(EntryMark::of(entry));
+        }
+
+        let changes = effects.iter().map(|effect| &effect.change);
+        self.changes.extend(changes.filter(|change| !change.refresh).cloned());
+        self.revisions.record(effects, tree.revision());
+        self.summaries.insert(entry.id.index, Summary::new(tree, &self.proposals));
+    }
+
+    /// Checks a member whose option `history` is `history_len`.
+    pub(super) fn compare(&mut self, replica: &Replica, history_len: usize) {
+        let applied = replica.applied().index;
+        let tree = replica.state().tree();
+        let summary = Summary::new(&tree, replica.applied_proposals());
+        assert_eq!(summary, self.summaries[&applied], "rule 16: wrong state after entry {applied}");
+
+        if let Some((_, membership)) = self.memberships.range(..=applied).next_back() {
+            assert_eq!(
+                replica.applied_membership(),
+                membership,
+                "rule 16: wrong members after entry {applied}"
+            );
+            if replica.raft().membership_index() <= applied {
+                assert_eq!(replica.raft().membership(), membership, "rule 16: Raft has wrong members");
+            }
+        }
+        if tree.index() != Index::default() {
+            let lineage = self.lineage.get_or_insert_with(|| tree.lineage());
+            assert_eq!(tree.lineage(), *lineage, "rule 16: wrong lineage after entry {applied}");
+        }
+
+        let is_applied = |start: &EntryMark| start.id.index <= applied;
+        let terms: Vec<_> = replica.term_history().iter().filter(is_applied).collect();
+        assert_eq!(terms, newest(&self.term_starts, usize::MAX, is_applied), "rule 16: wrong terms");
+
+        // The first changes of a new store do not count towards the limit.
+        let own_changes = replica.recent_changes();
+        let count = history_len.max(own_changes.len());
+        let changes = newest(&self.changes, count, |change| change.index() <= tree.index());
+        assert!(own_changes == changes, "rule 16: wrong history after entry {applied}");
+
+        // A member keeps its newest revision even without a history.
+        let revisions = self.revisions.to_vec();
+        let revisions = newest(&revisions, history_len.max(1), |revision| revision.number <= tree.revision());
+        assert!(
+            replica.state().revisions().to_vec() == revisions,
+            "rule 16: wrong v3 history after entry {applied}"
+        );
+    }
+}
+
+impl Summary {
+    fn new(tree: &Tree, proposals: &AppliedProposals) -> Self {
+        Self {
+            files: tree.file_count(),
+            bytes: tree.bytes(),
+            timers: tree.timer_count(),
+            keys_by_lease: v3::leases(tree.root()).map(|lease| tree.lease_keys(lease.id)).collect(),
+            grace: tree.encoded_grace(),
+            proposals: proposals.clone(),
+        }
+    }
+}
+
+/// Returns the last `count` of the applied items, which must come before all others.
+fn newest<T>(items: &[T], count: usize, is_applied: impl Fn(&T) -> bool) -> &[T] {
+    let end = items.partition_point(is_applied);
+    &items[end.saturating_sub(count)..end]
+}
