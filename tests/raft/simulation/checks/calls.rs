@@ -52,6 +52,8 @@ pub(crate) struct Read {
     /// The time of the call, in ticks of the world and of its process.
     began: u64,
     process_ticks: u64,
+    /// The step of the world that has made the call.
+    step: u64,
     /// The greatest index that any member had then.
     committed: Index,
 }
@@ -209,6 +211,7 @@ impl World {
     pub(crate) fn read(&mut self, at: usize) {
         let Some(store) = self.store(at) else { return };
         let began = self.truth.now;
+        let step = self.truth.steps + 1;
         let committed = self.reference.tree.index();
         self.step(at, |process| {
             if process.open_reads.len() < OPEN_CALLS_MAX {
@@ -216,6 +219,7 @@ impl World {
                     view: store.latest(),
                     began,
                     process_ticks: process.ticks,
+                    step,
                     committed,
                 });
             }
@@ -225,7 +229,7 @@ impl World {
     /// Checks the reads that a step has answered, before a later step can make their data current.
     pub(crate) fn check_reads(&mut self, at: usize) {
         let process = self.machines[at].process.as_mut().unwrap();
-        process.open_reads.retain_mut(|Read { view, began, committed, .. }| {
+        process.open_reads.retain_mut(|Read { view, began, step, committed, .. }| {
             let Poll::Ready(result) = Pin::new(view).poll(&mut Context::from_waker(Waker::noop())) else {
                 return true;
             };
@@ -233,6 +237,10 @@ impl World {
                 assert!(
                     self.truth.has_tampered || view.index() >= *committed,
                     "rule 13: a read of tick {began} at m{at} is stale"
+                );
+                assert!(
+                    process.read_proof.confirmed_step() >= *step,
+                    "rule 13: no quorum has confirmed the read of tick {began} at m{at}"
                 );
                 process.answered_read = process.answered_read.max(Some(*began));
             }

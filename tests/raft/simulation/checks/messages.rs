@@ -27,6 +27,7 @@ impl World {
     /// Checks a message that the last step of the machine `at` has sent to the machine `peer`.
     pub(crate) fn check_message(&mut self, at: usize, peer: usize, envelope: &Envelope) {
         let Envelope { from, to, term, ref message } = *envelope;
+        self.machines[at].process.as_mut().unwrap().read_proof.note_sent(envelope, self.truth.steps);
         if self.truth.has_tampered {
             return;
         }

@@ -21,7 +21,8 @@
 //! 11. A member through which all writes fail is unhealthy. After the faults it is healthy, without a write.
 //! 12. A recovery by the manual keeps each acknowledged write that one of the survivors has.
 //! 13. Calls keep their word: `open` returns current data, reads and writes are linearizable, and a write returns in time.
-//!     It runs once, survives the death of the leader, and does not run after it has failed.
+//!     It runs once, survives the death of the leader, and does not run after it has failed. A read is answered only
+//!     after a quorum has confirmed the leader, or under a quorum's leases.
 //! 14. With the option `voters`, votes move to running members, and only those that stay away for long are forgotten.
 //! 15. Raft's invariants hold, and a member keeps the promises in its messages, also after a restart.
 //! 16. All members apply the same entries with the same result, and have the same state after a start or a snapshot.
@@ -37,6 +38,7 @@ mod lineage;
 pub(crate) mod log_time;
 pub(crate) mod messages;
 pub(crate) mod raft;
+pub(crate) mod read_proofs;
 pub(crate) mod reference_log;
 mod replicated_state;
 mod rest;

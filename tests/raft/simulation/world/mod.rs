@@ -147,6 +147,7 @@ impl World {
         let result = work(self.machines[at].process.as_mut()?);
         self.truth.steps += 1;
 
+        self.update_read_proof(at);
         self.check_reads(at);
         self.note_removals(at);
         let is_critical = !self.truth.has_tampered && self.check_raft(at);

@@ -22,6 +22,7 @@ use super::truth::Facts;
 use crate::simulation::checks::calls::Read;
 use crate::simulation::checks::messages::Promises;
 use crate::simulation::checks::raft::RaftState;
+use crate::simulation::checks::read_proofs::ReadProof;
 use crate::simulation::checks::reference_log::Ran;
 use crate::simulation::checks::watchers::Watcher;
 
@@ -56,6 +57,7 @@ pub(crate) struct Process {
     pub(crate) facts: Facts,
     pub(crate) raft: RaftState,
     pub(crate) promises: Promises,
+    pub(crate) read_proof: ReadProof,
     /// Its membership after its last step as a leader.
     pub(crate) leads_with: Membership,
     /// The longest that its log has been, and the value of `ticks` when a leader has made it so long.

@@ -81,6 +81,8 @@ pub(crate) struct Parcel {
     pub(crate) sent: Sent,
     pub(crate) arrives_at: u64,
     pub(crate) content: Content,
+    /// The step up to which its sender was entitled to answer reads.
+    pub(crate) confirmed_step: u64,
 }
 
 #[derive(Clone)]

@@ -196,10 +196,13 @@ impl World {
         true
     }
 
-    fn deliver(&mut self, at: usize, from: MemberId, Parcel { sent, content, .. }: Parcel) {
+    fn deliver(&mut self, at: usize, from: MemberId, Parcel { sent, content, confirmed_step, .. }: Parcel) {
         let frames = Frames::simulated(sent.priority, sent.bytes);
         let event = Event::Messages { from, session: SessionId(sent.session), frames };
         let process = self.machines[at].process.as_mut().unwrap();
+        if let Content::Raft(envelope) = &content {
+            process.read_proof.note_received(envelope, confirmed_step);
+        }
         match content {
             Content::Greeting(states) => states.into_iter().for_each(|facts| self.hear(at, facts)),
             Content::Report => {}
@@ -243,7 +246,8 @@ impl World {
                 Content::Raft(envelope)
             };
             let delay = self.random.exponential(self.plan.latency_ticks) + self.machines[sent.to].delay_ticks;
-            self.post(Parcel { sent, content, arrives_at: self.truth.now + delay });
+            let confirmed_step = self.process(at).read_proof.confirmed_step();
+            self.post(Parcel { sent, content, confirmed_step, arrives_at: self.truth.now + delay });
         }
     }
 
