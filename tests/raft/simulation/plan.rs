@@ -58,7 +58,7 @@ faults! {
     Upheaval = "upheaval" in "process",
     /// Clocks differ in their speed.
     Drift = "drift" in "clock",
-    /// Wall clocks differ, and are set.
+    /// Wall clocks are set.
     WallStep = "wall" in "clock",
     /// Machines are paused, and their monotonic clocks stop meanwhile.
     Suspend = "suspend" in "clock",

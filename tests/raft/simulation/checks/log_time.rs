@@ -16,16 +16,22 @@ pub(super) const JUMP_MS_MAX: u64 = 5;
 /// Log time of all leaders so far.
 #[derive(Default)]
 pub(crate) struct LogTimes {
-    /// Greatest difference between a leader's log time and true time.
-    ahead_ms: Option<u64>,
+    /// Greatest difference between a leader's log time and true time, up to each term.
+    ahead_ms: BTreeMap<Term, u64>,
     /// Tick at which a leader has appended the entries up to this one.
     appended: BTreeMap<EntryId, u64>,
     /// Newest term whose leader had got no other leader's entry since its start, so that its wall clock still counted.
     restarted: Term,
-    /// Whether a wall clock was set ahead. One that is always wrong by the same time is no excuse for a jump.
-    pub(crate) was_clock_set_ahead: bool,
+    /// How far wall clocks were set ahead in total. One that is always wrong by the same time is no excuse for a jump.
+    set_ahead_ms: u64,
     /// Log time and tick of the committed entry that was least ahead, since log time was last allowed to jump.
     least: Option<(u64, u64)>,
+}
+
+impl LogTimes {
+    pub(crate) fn note_wall_step(&mut self, step_ms: i64) {
+        self.set_ahead_ms += step_ms.max(0).unsigned_abs();
+    }
 }
 
 impl World {
@@ -49,8 +55,8 @@ impl World {
         }
 
         let ahead_ms = process.member(SteppedMember::log_time).unwrap().get() - self.truth.now * TICK_MS;
-        let before = self.log_times.ahead_ms.unwrap_or(ahead_ms);
-        self.log_times.ahead_ms = Some(before.max(ahead_ms));
+        let before = self.log_times.ahead_ms.last_key_value().map_or(ahead_ms, |(_, before)| *before);
+        self.log_times.ahead_ms.insert(raft.term, before.max(ahead_ms));
         if ahead_ms > before + JUMP_MS_MAX {
             assert!(
                 !self.is_log_time_known(at),
@@ -74,9 +80,7 @@ impl World {
     pub(super) fn check_entry_time(&mut self, entry: &Entry) {
         let term_before = self.reference.slots.last().map(|slot| slot.entry.id.term).unwrap_or_default();
         let follows_restart = term_before < entry.id.term && term_before < self.log_times.restarted;
-        if follows_restart
-            && (self.log_times.was_clock_set_ahead || self.reference.first_deadline().is_none())
-        {
+        if follows_restart && self.reference.first_deadline().is_none() {
             self.log_times.least = None;
         }
 
@@ -85,19 +89,29 @@ impl World {
         let passed_ms = entry.time.get().saturating_sub(least_ms);
         let mut allowed_ms = (tick - least_tick) * TICK_MS + self.drift_ms(tick - least_tick);
         if follows_restart {
-            // A member whose wall clock is behind log time records no lag. After a restart it may take the time of a peer
-            // that was cut off, which is wrong by at most as much as the clocks are.
-            let walls = (0..MACHINES).map(|at| self.wall(at).get());
-            allowed_ms += self.drift_ms(tick) + walls.clone().max().unwrap() - walls.min().unwrap();
+            allowed_ms += self.restart_jump_ms_max(entry.id.term, least_ms - least_tick * TICK_MS);
         }
         assert!(
             passed_ms <= allowed_ms + JUMP_MS_MAX,
             "rule 17: {:?} is {passed_ms} ms after the entry of tick {least_tick}",
             entry.id
         );
-        if passed_ms < allowed_ms {
+        if passed_ms < allowed_ms || follows_restart {
             self.log_times.least = Some((entry.time.get(), tick));
         }
+    }
+
+    /// Returns how far log time may jump with the leader of `term`, which has just restarted. Before that, log time was
+    /// `ahead_ms` ahead of true time.
+    fn restart_jump_ms_max(&self, term: Term, ahead_ms: u64) -> u64 {
+        let jump_ms = self.drift_ms(self.truth.now) + self.log_times.set_ahead_ms;
+
+        // A member whose wall clock is behind log time records no lag. After a restart, it may take the time of a peer
+        // that was cut off. That time comes from an earlier leader, and is wrong by at most as much as the clocks are.
+        let walls = (0..MACHINES).map(|at| self.wall(at).get());
+        let spread_ms = walls.clone().max().unwrap() - walls.min().unwrap();
+        let earlier_ms = self.log_times.ahead_ms.range(..term).next_back().map_or(0, |(_, earlier)| *earlier);
+        jump_ms + spread_ms.min(earlier_ms.saturating_sub(ahead_ms))
     }
 
     /// Checks that `entry` was appended by the tick `limit`, on a clock that may have drifted or stopped.

@@ -81,6 +81,7 @@ impl World {
             // Leases assume that no clock stops.
             plan.faults.retain(|fault| *fault != Fault::Suspend);
         }
+        let wall_spread_ms = *random.pick(&[200, 200, 5_000, 7_200_000]);
         for (at, machine) in machines.iter_mut().enumerate() {
             machine.is_installed = at < options.founders;
             machine.options = Options::joining_at(at, Vec::new());
@@ -91,8 +92,7 @@ impl World {
                 truth.count(Fault::Drift);
                 machine.clock.slowness = random.below(90);
             }
-            machine.clock.wall_error_ms =
-                random.below(if plan.has(Fault::WallStep) { 7_200_000 } else { 200 }) as i64;
+            machine.clock.wall_error_ms = random.below(wall_spread_ms) as i64;
         }
     }
 
@@ -173,7 +173,7 @@ impl World {
             Fault::WallStep => {
                 let step_ms = random.exponential(10_000) as i64 * random.pick(&[-1, 1]);
                 machine.clock.wall_error_ms += step_ms;
-                self.log_times.was_clock_set_ahead |= step_ms > 0;
+                self.log_times.note_wall_step(step_ms);
             }
             Fault::FailedSync => {
                 machine.directory.disk.fail_sync(random.below(4));
