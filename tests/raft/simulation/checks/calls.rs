@@ -30,6 +30,8 @@ pub(crate) struct Writes {
     unique: HashMap<Arc<[u8]>, usize>,
     /// For each machine, the last of these that has run.
     last_run: [Option<usize>; MACHINES],
+    /// The first write that began under the present reference log.
+    first_checked: usize,
 }
 
 #[derive(Default)]
@@ -61,6 +63,11 @@ pub(crate) struct Read {
 impl Writes {
     pub(crate) fn count(&self) -> usize {
         self.all.len()
+    }
+
+    /// Call this when a new reference log begins, because that log cannot explain the writes so far.
+    pub(super) fn stop_checking_earlier(&mut self) {
+        self.first_checked = self.count();
     }
 }
 
@@ -124,6 +131,9 @@ impl World {
     /// Checks a command that runs for the first time on any member.
     pub(super) fn check_command(&mut self, entry: &Entry, command: &[u8]) {
         let Some(&number) = self.writes.unique.get(command) else { return };
+        if number < self.writes.first_checked {
+            return;
+        }
         let write = &mut self.writes.all[number];
         assert!(
             !write.has_run && !write.is_refused,
@@ -163,7 +173,7 @@ impl World {
                         "rule 10: a sound majority took no write for {gap} ticks"
                     );
                 }
-                if !self.truth.has_tampered {
+                if self.scope.contains(at) && number >= self.writes.first_checked {
                     let payload = Payload::Command(Arc::clone(&write.command));
                     let mut slots = self.reference.slots[write.entries_before..].iter_mut();
                     let slot = slots
@@ -197,7 +207,7 @@ impl World {
     pub(crate) fn check_opened(&self, at: usize) {
         let process = self.process(at);
         let Some((began, committed)) = process.began else { return };
-        if self.truth.has_tampered || process.stop.is_some() || process.facts.index >= committed {
+        if !self.scope.contains(at) || process.stop.is_some() || process.facts.index >= committed {
             return;
         }
         let is_receiving = process.received_at.is_some_and(|tick| (1..10).contains(&(process.ticks - tick)));
@@ -235,7 +245,7 @@ impl World {
             };
             if let Ok(view) = result {
                 assert!(
-                    self.truth.has_tampered || view.index() >= *committed,
+                    !self.scope.contains(at) || view.index() >= *committed,
                     "rule 13: a read of tick {began} at m{at} is stale"
                 );
                 assert!(

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use spinney::MemberId;
 use spinney::internals::entry::{Entry, Payload};
+use spinney::internals::replica::Replica;
 
 /// Applied proposals of each member.
 #[derive(Debug, Default)]
@@ -14,6 +15,18 @@ pub(crate) struct DedupModel {
 }
 
 impl DedupModel {
+    /// Begins with the proposals that a member has applied.
+    pub(crate) fn starting_at(replica: &Replica) -> Self {
+        let proposals = replica.applied_proposals();
+        let mut model = Self::default();
+        for member in replica.applied_membership().members() {
+            let boot = proposals.newest_boot(member);
+            let applied = (1..=proposals.applied(member, boot)).collect();
+            model.members.insert(member, [(boot.get(), applied)].into());
+        }
+        model
+    }
+
     /// Returns the command of `entry` if it is to run.
     pub(crate) fn admit<'a>(&mut self, entry: &'a Entry) -> Option<&'a [u8]> {
         match &entry.payload {

@@ -59,7 +59,7 @@ impl World {
         }
         assert!(facts.writes.starts_with(&before.writes), "rule 4: {before:?} has become {facts:?}");
         let sockets = process.sockets.0.lock();
-        assert!(self.truth.has_tampered || sockets.bad_message.is_none(), "{:?}", sockets.bad_message);
+        assert!(!self.scope.contains(at) || sockets.bad_message.is_none(), "{:?}", sockets.bad_message);
         process.facts = facts.clone();
         drop(sockets);
 

@@ -45,6 +45,9 @@ impl World {
             process.has_leader_entry |= follows && raft.last.term == raft.term;
             return;
         }
+        if !self.scope.contains(at) {
+            return;
+        }
         self.log_times.appended.entry(raft.last).or_insert(self.truth.now);
         // A candidate can win after a later term has got its leader. It commits nothing.
         if self.truth.leaders.last_key_value().is_some_and(|(newest, _)| raft.term < *newest) {
@@ -70,7 +73,7 @@ impl World {
     /// Whether a new leader, or a majority of the voters, has followed a leader since its start.
     fn is_log_time_known(&self, at: usize) -> bool {
         let voters = self.membership(at).voters;
-        let processes = self.machines.iter().flat_map(|machine| &machine.process);
+        let processes = self.machines_in_scope().flat_map(|machine| &machine.process);
         let knowing = processes.filter(|process| process.has_followed && voters.contains(&process.raft.id));
         self.process(at).has_followed || 2 * knowing.count() > voters.len()
     }

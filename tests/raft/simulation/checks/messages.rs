@@ -28,14 +28,13 @@ impl World {
     pub(crate) fn check_message(&mut self, at: usize, peer: usize, envelope: &Envelope) {
         let Envelope { from, to, term, ref message } = *envelope;
         self.machines[at].process.as_mut().unwrap().read_proof.note_sent(envelope, self.truth.steps);
-        if self.truth.has_tampered {
-            return;
-        }
+        self.scope.note_message(at, peer, message);
         if let Some(overheard) = &mut self.overheard {
             overheard.push((at, peer, message.clone()));
         }
 
-        let committed = self.reference.committed_by(term);
+        let committed =
+            if self.scope.contains(at) { self.reference.committed_by(term) } else { LogIndex::default() };
         self.machines[at].directory.promises.note_sent(envelope, committed);
 
         let timeout = self.election_ticks(at);
@@ -88,6 +87,15 @@ impl World {
     }
 
     fn check_vote(&mut self, at: usize, term: Term, candidate: MemberId) {
+        if let Some(log) = self.machines[at].durable_log() {
+            let stored = log.hard_state().unwrap_or_default();
+            let is_stored = stored.term > term || (stored.term, stored.vote) == (term, Some(candidate));
+            assert!(is_stored, "rule 15: m{at} sends a vote that it has not stored");
+        }
+        if !self.scope.contains(at) {
+            return;
+        }
+
         let voter = self.process(at).raft.id;
         let earlier = self.truth.votes.insert((voter, term), candidate);
         // A member that has lost its disk may forget a vote for itself, because the process that counted it is gone.
@@ -96,12 +104,6 @@ impl World {
             is_void || earlier.is_none_or(|it| it == candidate),
             "rule 15: m{at} votes twice in term {term}"
         );
-
-        if let Some(log) = self.machines[at].durable_log() {
-            let stored = log.hard_state().unwrap_or_default();
-            let is_stored = stored.term > term || (stored.term, stored.vote) == (term, Some(candidate));
-            assert!(is_stored, "rule 15: m{at} sends a vote that it has not stored");
-        }
     }
 
     /// Checks that a log is durable up to `index`, unless the leader of a later term may have truncated it.

@@ -29,6 +29,9 @@
 //!     A watcher gets each change once, or a resync.
 //! 17. No key expires early, or much too late.
 //! 18. A cluster at rest sends only heartbeats, and its members report its true state.
+//!
+//! After tampering, rules 13 and 15 to 17 still hold for the machines that `scope` selects. What a member promises by
+//! itself, such as its vote, is checked on all machines.
 
 pub(crate) mod calls;
 mod dedup_model;
@@ -42,6 +45,7 @@ pub(crate) mod read_proofs;
 pub(crate) mod reference_log;
 mod replicated_state;
 mod rest;
+pub(crate) mod scope;
 mod settling;
 mod status;
 pub(crate) mod watchers;

@@ -72,6 +72,15 @@ impl World {
 
         let is_elected = now.is_leader && (!before.is_leader || before.term != now.term);
         self.check_log_time(at, is_elected);
+        if self.scope.contains(at) {
+            self.check_against_reference(at, &before, &applied);
+        }
+        now.is_leader && self.check_leader_step(at, &before, is_elected)
+    }
+
+    fn check_against_reference(&mut self, at: usize, before: &RaftState, applied: &[Entry]) {
+        let now = self.process(at).raft;
+        let is_new = now.id != before.id;
         if is_new {
             let expected = self.machines[at].directory.last_before_damage.take();
             assert!(Some(now.last) >= expected, "rule 15: m{at} opens a damaged log, and drops entries");
@@ -109,7 +118,6 @@ impl World {
                 self.truth.reach(mark);
             }
         }
-        now.is_leader && self.check_leader_step(at, &before, is_elected)
     }
 
     /// Reading disks and comparing whole trees takes long, so only some steps do it.
@@ -120,7 +128,7 @@ impl World {
     /// A sole voter applies its whole log while it opens, with entries that no earlier process has come to apply.
     fn check_applied_at_start(&mut self, at: usize) {
         let RaftState { term, applied, .. } = self.process(at).raft;
-        let first = LogIndex::new(self.reference.slots.len() as u64 + 1);
+        let first = self.reference.last_index().next();
         if applied < first {
             return;
         }
@@ -134,6 +142,9 @@ impl World {
     }
 
     fn check_applied(&mut self, entry: &Entry, term: Term) {
+        if entry.id.index <= self.reference.base() {
+            return;
+        }
         if let Some(slot) = self.reference.slot(entry.id.index) {
             assert!(
                 slot.entry == *entry,
@@ -151,10 +162,12 @@ impl World {
 
     fn check_leader_step(&mut self, at: usize, before: &RaftState, is_elected: bool) -> bool {
         let now = self.process(at).raft;
-        if is_elected {
-            self.check_election(at);
-        } else if now.committed > before.committed {
-            self.check_commit(at);
+        if self.scope.contains(at) {
+            if is_elected {
+                self.check_election(at);
+            } else if now.committed > before.committed {
+                self.check_commit(at);
+            }
         }
         if !is_elected && now.membership <= before.membership {
             return false;
@@ -203,8 +216,7 @@ impl World {
 
         // A disk that is damaged or gone may have had the entry.
         let logs = self
-            .machines
-            .iter()
+            .machines_in_scope()
             .filter(|machine| !machine.directory.is_damaged)
             .filter_map(Machine::durable_log);
         let lacking = logs.filter(|log| log.last() < EntryId { term, index: committed });

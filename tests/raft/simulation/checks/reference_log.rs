@@ -10,7 +10,7 @@ use std::sync::Arc;
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, Payload};
 use spinney::internals::replica::Replica;
-use spinney::internals::tree::{Command, Effect, Tree, v3};
+use spinney::internals::tree::{Command, Effect, Loader, NodeImages, Tree, v3};
 use spinney::{Change, Edit, Error, Index, LogIndex, MemberId, Node, Term, Timestamp};
 
 use super::dedup_model::DedupModel;
@@ -40,9 +40,11 @@ pub(super) struct Slot {
 
 #[derive(Default)]
 pub(crate) struct ReferenceLog {
+    /// The entry with whose state the log has begun, or 0 if it has all entries. Its slot lacks the payload.
+    base: LogIndex,
     pub(super) slots: Vec<Slot>,
     pub(crate) tree: Tree,
-    /// All changes, ordered by index from 1.
+    /// All changes after the base, ordered by index.
     pub(super) effects: Vec<Effect>,
     /// All edits that any member has shown.
     edits: BTreeMap<Index, Edit>,
@@ -53,8 +55,46 @@ pub(crate) struct ReferenceLog {
 }
 
 impl ReferenceLog {
+    /// Begins a log with the applied state of a member, which must not use v3 or grace periods.
+    pub(super) fn starting_at(replica: &Replica) -> Self {
+        let original = replica.state().tree();
+        assert!(original.revision() == 0 && original.encoded_grace().is_none());
+        let mut loader = Loader::new();
+        for chunk in NodeImages::new(original.root(), 0) {
+            loader.chunk(&chunk[1..]).unwrap();
+        }
+        let tree = loader.finish(original.index(), original.time());
+
+        let id = replica.applied();
+        let entry = Entry { id, time: tree.time(), proposal_id: None, payload: Payload::Noop };
+        Self {
+            base: id.index,
+            slots: vec![Slot {
+                entry,
+                known_in: id.term,
+                index: tree.index(),
+                root: tree.root().clone(),
+                result: None,
+            }],
+            members: replica.applied_membership().members().collect(),
+            proposals: DedupModel::starting_at(replica),
+            state: ExpectedState::starting_at(replica, &tree),
+            tree,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn base(&self) -> LogIndex {
+        self.base
+    }
+
+    pub(super) fn last_index(&self) -> LogIndex {
+        self.slots.last().map(|slot| slot.entry.id.index).unwrap_or_default()
+    }
+
     pub(super) fn slot(&self, index: LogIndex) -> Option<&Slot> {
-        self.slots.get(index.get().checked_sub(1)? as usize)
+        let first = self.slots.first()?.entry.id.index;
+        self.slots.get(index.get().checked_sub(first.get())? as usize)
     }
 
     /// Returns the last entry that was known to be committed in `term` or earlier.
@@ -134,6 +174,9 @@ impl ReferenceLog {
     /// Compares the index of a member's tree, and if `is_thorough` all its replicated state.
     pub(super) fn compare(&mut self, replica: &Replica, history_len: usize, is_thorough: bool) {
         let applied = replica.applied();
+        if applied.index < self.base {
+            return;
+        }
         let slot = self.slot(applied.index).filter(|slot| slot.entry.id == applied);
         let tree = replica.state().tree();
         assert_eq!(Some(tree.index()), slot.map(|slot| slot.index), "rule 16: wrong index after {applied:?}");

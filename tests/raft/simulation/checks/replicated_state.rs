@@ -39,6 +39,19 @@ struct Summary {
 }
 
 impl ExpectedState {
+    /// Begins with the applied state of a member. `tree` is a copy of its tree.
+    pub(super) fn starting_at(replica: &Replica, tree: &Tree) -> Self {
+        let applied = replica.applied().index;
+        Self {
+            summaries: [(applied, Summary::new(tree, replica.applied_proposals()))].into(),
+            memberships: [(applied, replica.applied_membership().clone())].into(),
+            proposals: replica.applied_proposals().clone(),
+            term_starts: replica.term_history().iter().collect(),
+            changes: replica.recent_changes(),
+            ..Self::default()
+        }
+    }
+
     /// Records the next committed entry, which has had these `effects` on `tree`.
     pub(super) fn push(&mut self, entry: &Entry, tree: &Tree, effects: &[Effect]) {
         match &entry.payload {

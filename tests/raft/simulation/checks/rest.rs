@@ -87,10 +87,10 @@ impl World {
             .replica(|replica| self.reference.compare(replica, self.options.history, true));
         let status = self.store(at).unwrap().status();
         let log = status.log.unwrap();
-        let applied = (log.applied.get() as usize, status.index);
+        let applied = (log.applied, status.index);
         assert_eq!(
             applied,
-            (self.reference.slots.len(), self.reference.tree.index()),
+            (self.reference.last_index(), self.reference.tree.index()),
             "rule 18: m{at} is behind"
         );
         assert!(

@@ -50,6 +50,7 @@ pub(super) fn play(world: &mut World) {
 
     if world.options.waits_for_peers && singles < 2 {
         world.check_all_vote(&servers);
+        world.settle_and_resume_checks();
         world.lengthen_list();
     }
 }

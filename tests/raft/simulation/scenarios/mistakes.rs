@@ -42,7 +42,7 @@ pub(super) const MISTAKES: &[Mistake] = &[
     Mistake::Stranger,
 ];
 
-pub(super) const MARKS: &[Mark] = &[Mark::RefusedRestore, Mark::ReportedSecondCluster];
+pub(super) const MARKS: &[Mark] = &[Mark::RefusedRestore, Mark::ReportedSecondCluster, Mark::ResumedChecks];
 
 pub(super) fn play(world: &mut World) {
     let victim = world.seed as usize % INITIAL_MEMBERS;
@@ -66,7 +66,7 @@ pub(super) fn play(world: &mut World) {
         world.make_mistake(mistake, victim);
         let ticks = *world.random.pick(&[60, 60, 200]);
         world.pass(ticks);
-        world.settle();
+        world.settle_and_resume_checks();
 
         if world.random.one_in(2) {
             let restarted = *world.random.pick(&world.truth.healthy);

@@ -256,7 +256,7 @@ impl World {
         }
 
         self.truth.healthy.clone_from(&survivors);
-        self.settle();
+        self.settle_and_resume_checks();
         for at in survivors {
             let writes = self.facts(at).writes;
             assert!(expected.iter().all(|write| writes.contains(write)), "rule 12: m{at} has lost a write");

@@ -29,6 +29,7 @@ pub(super) const MARKS: &[Mark] = &[
     Mark::Stopped(StopKind::RunsElsewhere),
     Mark::StayedOut,
     Mark::Revived,
+    Mark::ResumedChecks,
     Mark::ReportedLoss,
     Mark::Rejoined,
 ];
@@ -44,6 +45,7 @@ pub(super) fn play(world: &mut World) {
         }
         world.settle();
         world.replace_stopped_members();
+        world.settle_and_resume_checks();
     }
 }
 
@@ -107,6 +109,6 @@ impl World {
                 self.install_anew(at);
             }
         }
-        self.pass(60);
+        self.pass(30);
     }
 }

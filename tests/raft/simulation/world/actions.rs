@@ -146,6 +146,9 @@ impl World {
     }
 
     pub(crate) fn replace_directory(&mut self, at: usize, directory: Directory) {
+        if self.truth.has_tampered {
+            self.scope.exclude(at);
+        }
         self.machines[at].directory = directory;
         self.machines[at].is_off = false;
         self.kill(at);

@@ -25,6 +25,7 @@ use spinney::{MemberId, Store, Timestamp};
 use super::checks::calls::Writes;
 use super::checks::log_time::LogTimes;
 use super::checks::reference_log::ReferenceLog;
+use super::checks::scope::Scope;
 use super::plan::{Fault, Plan};
 use super::random::Random;
 pub(crate) use machine::{Directory, Exit, Machine};
@@ -81,6 +82,7 @@ pub(crate) struct World {
 
     pub(crate) truth: Truth,
     pub(crate) reference: ReferenceLog,
+    pub(crate) scope: Scope,
     pub(crate) writes: Writes,
     pub(crate) log_times: LogTimes,
     /// The messages of Raft with their two machines, while a check listens.
@@ -117,6 +119,7 @@ impl World {
             is_chaotic: false,
             truth: Truth::default(),
             reference: ReferenceLog::default(),
+            scope: Scope::default(),
             writes: Writes::default(),
             log_times: LogTimes::default(),
             overheard: None,
@@ -150,7 +153,7 @@ impl World {
         self.update_read_proof(at);
         self.check_reads(at);
         self.note_removals(at);
-        let is_critical = !self.truth.has_tampered && self.check_raft(at);
+        let is_critical = self.check_raft(at);
         // The process was killed in the middle of the step, so nothing else that it has done comes out.
         if self.machines[at].directory.disk.has_stopped() {
             self.machines[at].process.as_mut()?.is_dead = true;

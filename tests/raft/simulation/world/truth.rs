@@ -79,6 +79,8 @@ pub(crate) enum Mark {
     ReportedSecondCluster,
     /// A member that had given way was brought back.
     Revived,
+    /// A cluster is compared with a reference log again after tampering.
+    ResumedChecks,
     Joined,
     JoinedWithLongerList,
     RefusedJoin,
