@@ -52,7 +52,7 @@ faults! {
     PowerLoss = "power" in "process",
     /// All machines lose power at once.
     Blackout = "blackout" in "process",
-    /// Processes are paused, or too busy for anything but keepalives.
+    /// Processes are paused, or their drivers hang in a long entry or in a write.
     Pause = "pause" in "process",
     /// A leader is killed, cut off or paused right after its election or during a membership change.
     Upheaval = "upheaval" in "process",

@@ -11,7 +11,7 @@ use crate::simulation::world::options::Limits;
 use crate::simulation::world::process::Outcome;
 use crate::simulation::world::truth::Mark;
 use crate::simulation::world::workload::Workload;
-use crate::simulation::world::{Exit, MACHINES, Options, World};
+use crate::simulation::world::{Exit, MACHINES, Options, Pause, World};
 
 const ROUNDS: usize = 2;
 
@@ -162,23 +162,15 @@ impl World {
             // Rare, because no other fault can happen while all machines are down.
             Fault::Blackout if random.one_in(3) => (0..MACHINES).for_each(|at| self.lose_power(at)),
             Fault::Pause => {
-                machine.is_frozen = true;
-                machine.is_busy = random.one_in(2);
+                machine.pause = Some(*random.pick(&[Pause::Process, Pause::LongApply, Pause::BlockedWrite]))
             }
             // Often so briefly that no election follows.
             Fault::Suspend => {
                 let mean = *random.pick(&[5, 100]);
                 machine.clock.stops_for_ticks = random.exponential(mean);
             }
-            Fault::WallStep => {
-                let step_ms = random.exponential(10_000) as i64 * random.pick(&[-1, 1]);
-                machine.clock.wall_error_ms += step_ms;
-                self.log_times.note_wall_step(step_ms);
-            }
-            Fault::FailedSync => {
-                machine.directory.disk.fail_sync(random.below(4));
-                machine.has_bad_sync = true;
-            }
+            Fault::WallStep => self.step_wall_clock(at),
+            Fault::FailedSync => machine.fail_sync(random.below(4)),
             Fault::FullDisk => machine.fill_disk(random.below(self.options.limits.segment_bytes() * 5 / 2)),
             Fault::Transfer => {
                 let to = self.awake(other).and_then(|process| process.replica(|it| it.raft().id()));

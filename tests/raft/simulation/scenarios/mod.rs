@@ -16,6 +16,7 @@ use std::fmt::{self, Debug};
 use super::plan::Fault;
 use super::random::Random;
 use super::world::World;
+use super::world::ailments::Ailment;
 
 /// The module of the same name describes each scenario.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -65,7 +66,7 @@ impl Scenario {
             Tampering => [names(&tampering::TAMPERING.concat()), names(tampering::MARKS)].concat(),
             Mistakes => [names(mistakes::MISTAKES), names(mistakes::MARKS)].concat(),
             Procedures => [names(&procedures::PROCEDURES.concat()), names(procedures::MARKS)].concat(),
-            Outages => [names(outages::AILMENTS), names(outages::MARKS)].concat(),
+            Outages => [names(&Ailment::all()), names(outages::MARKS)].concat(),
             Space => names(space::MARKS),
             Applicants => names(applicants::MARKS),
             Growth => names(growth::MARKS),

@@ -4,6 +4,7 @@ use spinney::ClusterRecovery;
 use spinney::internals::member;
 
 use crate::simulation::world::actions::Action;
+use crate::simulation::world::ailments::Ailment;
 use crate::simulation::world::process::Outcome;
 use crate::simulation::world::truth::{Mark, Service};
 use crate::simulation::world::{Directory, MACHINES, Options, World};
@@ -25,26 +26,6 @@ const HEALTH_TICKS: u64 = 600;
 
 /// Number of periods of [`HEALTH_TICKS`] after which a sound majority has to serve.
 const PERIODS_MAX: usize = 5;
-
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Ailment {
-    StalledDisk,
-    /// Syncs take about as long as a write may, or twice that.
-    SlowDisk,
-    FullDisk,
-    CutOff,
-    CutOffInPart,
-    Down,
-}
-
-pub(super) const AILMENTS: &[Ailment] = &[
-    Ailment::StalledDisk,
-    Ailment::SlowDisk,
-    Ailment::FullDisk,
-    Ailment::CutOff,
-    Ailment::CutOffInPart,
-    Ailment::Down,
-];
 
 pub(super) const MARKS: &[Mark] = &[Mark::Unhealthy, Mark::RecoveredByTerm];
 
@@ -79,7 +60,7 @@ impl World {
         }
         for at in ailing {
             for _ in 0..self.random.between(1, 2) {
-                let ailment = *self.random.pick(AILMENTS);
+                let ailment = *self.random.pick(&Ailment::all());
                 self.afflict(at, ailment);
             }
         }
@@ -111,19 +92,6 @@ impl World {
 
     pub(crate) fn voters(&self, serving: &[usize]) -> Vec<usize> {
         serving.iter().copied().filter(|at| self.membership(*at).is_voter(self.member_at(*at))).collect()
-    }
-
-    fn afflict(&mut self, at: usize, ailment: Ailment) {
-        self.truth.note_action(ailment, format!("m{at}"));
-        let machine = &mut self.machines[at];
-        match ailment {
-            Ailment::StalledDisk => machine.sync_ticks = u64::MAX,
-            Ailment::SlowDisk => machine.sync_ticks = *self.random.pick(&[300, 1_000]),
-            Ailment::FullDisk => machine.fill_disk(0),
-            Ailment::CutOffInPart => self.cut_some_links(at),
-            Ailment::CutOff => machine.side = 1 + at as u64,
-            Ailment::Down => self.carry_out(Action::SwitchOff, &[at]),
-        }
     }
 
     /// Keeps writing through each member, and checks that those are unhealthy at which all writes fail. Returns the

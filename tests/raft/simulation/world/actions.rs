@@ -8,7 +8,7 @@ use spinney::{ClusterId, Error};
 
 use super::process::Outcome;
 use super::truth::{History, Mark, Usage};
-use super::{Directory, MACHINES, Options, SEGMENT_BYTES, SPARE, World};
+use super::{Directory, MACHINES, Options, Pause, SEGMENT_BYTES, SPARE, World};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
@@ -47,10 +47,7 @@ impl World {
                     self.lose_power(at);
                     self.machines[at].is_off = true;
                 }
-                Freeze => {
-                    self.machines[at].is_frozen = true;
-                    self.machines[at].is_busy = false;
-                }
+                Freeze => self.machines[at].pause = Some(Pause::Process),
                 Partition => self.machines[at].side = self.truth.events.len() as u64,
                 Heal => self.heal(at),
                 Compact => self.fill_log(at),
@@ -74,7 +71,8 @@ impl World {
     pub(crate) fn heal(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         machine.is_off = machine.is_parked;
-        machine.is_frozen = false;
+        machine.pause = None;
+        machine.ailments.clear();
         machine.side = 0;
         machine.sync_ticks = 0;
         machine.delay_ticks = 0;
@@ -137,6 +135,12 @@ impl World {
             }
             Outcome::Ignored
         });
+    }
+
+    pub(crate) fn step_wall_clock(&mut self, at: usize) {
+        let step_ms = self.random.exponential(10_000) as i64 * self.random.pick(&[-1, 1]);
+        self.machines[at].clock.wall_error_ms += step_ms;
+        self.log_times.note_wall_step(step_ms);
     }
 
     pub(crate) fn lose_power(&mut self, at: usize) {

@@ -8,6 +8,7 @@ use spinney::internals::lineage::StopKind;
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk};
 
 use super::TICK_MS;
+use super::ailments::Ailment;
 use super::options::Options;
 use super::process::Process;
 use super::truth::Usage;
@@ -52,6 +53,17 @@ pub(crate) enum Exit {
     Failed(String),
 }
 
+/// Why a member's driver does not run.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Pause {
+    /// All threads are stopped.
+    Process,
+    /// The driver applies a long entry. The keepalive thread runs.
+    LongApply,
+    /// The driver is blocked in a write to the disk. The keepalive thread and its tasks run.
+    BlockedWrite,
+}
+
 #[derive(Default)]
 pub(crate) struct Machine {
     pub(crate) options: Options,
@@ -78,9 +90,8 @@ pub(crate) struct Machine {
     pub(super) restart_at: u64,
 
     pub(crate) is_off: bool,
-    pub(crate) is_frozen: bool,
-    /// Whether it sends keepalives while it is frozen.
-    pub(crate) is_busy: bool,
+    pub(crate) pause: Option<Pause>,
+    pub(crate) ailments: Vec<Ailment>,
     /// Number of messages that its process still sends before it is killed.
     pub(crate) dies_after_messages: Option<u64>,
     /// Machines reach each other if they are on the same side of the partition.
@@ -100,6 +111,12 @@ impl Machine {
     pub(crate) fn fill_disk(&mut self, free_bytes: u64) {
         self.capacity = Some(self.directory.disk.bytes() + free_bytes);
         self.directory.disk.set_capacity(self.capacity);
+    }
+
+    /// Lets `after` more syncs succeed, and makes the next one fail.
+    pub(crate) fn fail_sync(&mut self, after: u64) {
+        self.directory.disk.fail_sync(after);
+        self.has_bad_sync = true;
     }
 
     /// Returns the part of the log that would survive any loss of power, or `None` if it is damaged.

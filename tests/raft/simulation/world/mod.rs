@@ -1,6 +1,7 @@
 //! The machines of a run, with their supervisor and their clients. All machines tick together.
 
 pub(crate) mod actions;
+pub(crate) mod ailments;
 mod disk_work;
 mod machine;
 pub(crate) mod options;
@@ -28,7 +29,7 @@ use super::checks::reference_log::ReferenceLog;
 use super::checks::scope::Scope;
 use super::plan::{Fault, Plan};
 use super::random::Random;
-pub(crate) use machine::{Directory, Exit, Machine};
+pub(crate) use machine::{Directory, Exit, Machine, Pause};
 use options::ClusterOptions;
 pub(crate) use options::Options;
 use process::{Outcome, Process};
@@ -177,11 +178,11 @@ impl World {
     /// Returns the process on a machine, if it can take a step.
     pub(crate) fn awake(&self, at: usize) -> Option<&Process> {
         let machine = &self.machines[at];
-        let is_paused = machine.is_frozen || machine.clock.stops_for_ticks > 0;
+        let is_paused = machine.pause.is_some() || machine.clock.stops_for_ticks > 0;
         machine.process.as_ref().filter(|process| !is_paused && !process.is_dead)
     }
 
-    /// Returns the store on a machine, if that is open and not frozen.
+    /// Returns the store on a machine, if that is open and not paused.
     pub(crate) fn store(&self, at: usize) -> Option<Store> {
         self.awake(at)?.store.clone()
     }
@@ -223,6 +224,7 @@ impl World {
         for _ in 0..ticks {
             self.truth.now += 1;
             for at in 0..MACHINES {
+                self.relapse(at);
                 self.supervise(at);
                 if self.awake(at).is_some() {
                     self.run_process(at);
@@ -252,11 +254,27 @@ impl World {
         if machine.clock.stops_for_ticks > 0 {
             machine.clock.stops_for_ticks -= 1;
             machine.clock.stopped_ticks += 1;
-        } else if machine.is_frozen && machine.is_busy && is_pulse_due {
-            machine.is_frozen = false;
-            self.step(at, |process| process.member(SteppedMember::pulse));
-            self.machines[at].is_frozen = true;
+            return;
         }
+
+        // Only a machine that is awake can take steps.
+        let pause = machine.pause.take();
+        match pause {
+            Some(Pause::LongApply) if is_pulse_due => {
+                self.step(at, |process| process.member(SteppedMember::pulse));
+            }
+            Some(Pause::BlockedWrite) => {
+                self.continue_questions(at);
+                if is_pulse_due {
+                    self.step(at, |process| {
+                        process.member(SteppedMember::pulse_while_blocked);
+                        process.poll_tasks();
+                    });
+                }
+            }
+            _ => {}
+        }
+        self.machines[at].pause = pause;
     }
 
     fn run_process(&mut self, at: usize) {
@@ -313,7 +331,7 @@ impl World {
             self.truth.log(format!("m{at} dies"));
             return if self.strikes(Fault::PowerLoss, 500) { self.lose_power(at) } else { self.kill(at) };
         }
-        if machine.is_off || machine.is_frozen {
+        if machine.is_off || machine.pause.is_some() {
             return;
         }
         if let Some(process) = &machine.process {
@@ -354,7 +372,7 @@ impl World {
         let machine = &mut self.machines[at];
         machine.process = None;
         machine.exit = None;
-        machine.is_frozen = false;
+        machine.pause = None;
         machine.has_bad_sync = false;
         machine.dies_after_messages = None;
         machine.directory.disk.restart();

@@ -140,10 +140,9 @@ impl Process {
 
     /// Lets the tasks and the calls continue. Returns the outcomes of the calls that have ended.
     pub(crate) fn poll(&mut self) -> Vec<Outcome> {
-        let context = &mut Context::from_waker(Waker::noop());
-        self.tasks.append(&mut self.sockets.0.lock().new_tasks);
-        self.tasks.retain_mut(|task| task.as_mut().poll(context).is_pending());
+        self.poll_tasks();
 
+        let context = &mut Context::from_waker(Waker::noop());
         let mut outcomes = std::mem::take(&mut self.outcomes);
         self.requests.retain_mut(|request| {
             let Poll::Ready(outcome) = request.as_mut().poll(context) else { return true };
@@ -151,6 +150,12 @@ impl Process {
             false
         });
         outcomes
+    }
+
+    pub(super) fn poll_tasks(&mut self) {
+        let context = &mut Context::from_waker(Waker::noop());
+        self.tasks.append(&mut self.sockets.0.lock().new_tasks);
+        self.tasks.retain_mut(|task| task.as_mut().poll(context).is_pending());
     }
 
     /// Returns false if the member is ready to close.

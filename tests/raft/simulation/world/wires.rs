@@ -185,7 +185,8 @@ impl World {
         let mut left = if is_late { self.random.below(3) } else { u64::MAX };
         while self.awake(at).is_some() && left > 0 {
             left -= 1;
-            let is_slow = self.is_chaotic || self.machines[at].delay_ticks > 0;
+            let is_slow =
+                self.is_chaotic || self.machines[at].delay_ticks > 0 || self.is_unordered([from, at]);
             let is_due = |parcel: &Parcel| parcel.arrives_at <= self.truth.now || !is_slow;
             let next = self.end(at, session, |end| {
                 if end.inbox.front().is_some_and(is_due) { end.inbox.pop_front() } else { None }
@@ -247,27 +248,27 @@ impl World {
             };
             let delay = self.random.exponential(self.plan.latency_ticks) + self.machines[sent.to].delay_ticks;
             let confirmed_step = self.process(at).read_proof.confirmed_step();
-            self.post(Parcel { sent, content, confirmed_step, arrives_at: self.truth.now + delay });
+            self.post(at, Parcel { sent, content, confirmed_step, arrives_at: self.truth.now + delay });
         }
     }
 
-    fn post(&mut self, mut parcel: Parcel) {
+    fn post(&mut self, from: usize, mut parcel: Parcel) {
         if !matches!(parcel.content, Content::Raft(_)) {
             return self.enqueue(parcel, false);
         }
-        if self.strikes(Fault::Loss, self.plan.loss) {
+        let link = [from, parcel.sent.to];
+        if self.strikes_link(link, Fault::Loss, self.plan.loss) {
             return;
         }
-        if self.strikes(Fault::Reordering, 100) {
+        if self.strikes_link(link, Fault::Reordering, 100) {
             parcel.arrives_at += self.random.exponential(5);
         }
-        if self.strikes(Fault::Duplication, self.plan.duplication) {
+        if self.strikes_link(link, Fault::Duplication, self.plan.duplication) {
             let mean = *self.random.pick(&[3, 3, 3, 200]);
             let arrives_at = parcel.arrives_at + self.random.exponential(mean);
             self.enqueue(Parcel { arrives_at, ..parcel.clone() }, true);
         }
-        let is_unordered = self.plan.has(Fault::Reordering) || self.plan.has(Fault::Duplication);
-        self.enqueue(parcel, self.is_chaotic && is_unordered);
+        self.enqueue(parcel, self.is_unordered(link));
     }
 
     fn enqueue(&self, parcel: Parcel, is_unordered: bool) {
