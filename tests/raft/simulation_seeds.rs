@@ -33,6 +33,7 @@ long_sweeps! {
     mistakes: Mistakes, 40;
     procedures: Procedures, 120;
     outages: Outages, 60;
+    failover: Failover, 60;
     space: Space, 30;
     deploys: Deploys, 30;
     applicants: Applicants, 60;

@@ -39,6 +39,7 @@ pub(crate) struct Report {
     survived: BTreeMap<String, u64>,
     /// How often each rare situation has come about.
     reached: BTreeMap<String, u64>,
+    longest_waits: BTreeMap<String, u64>,
     /// What the scenarios should have done or reached, but no seed has.
     pub(crate) missing: Vec<String>,
     pub(crate) violations: usize,
@@ -147,6 +148,10 @@ impl Report {
         for (action, count) in truth.actions {
             *self.survived.entry(action).or_default() += count;
         }
+        for (kind, ticks) in truth.longest_waits {
+            let longest = self.longest_waits.entry(kind).or_default();
+            *longest = ticks.max(*longest);
+        }
         for (mark, count) in truth.reached {
             *self.reached.entry(format!("{mark:?}")).or_default() += count;
         }
@@ -155,11 +160,26 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seeds, ticks, steps, major_actions, survived, reached, missing, violations } = self;
+        let Self {
+            seeds,
+            ticks,
+            steps,
+            major_actions,
+            survived,
+            reached,
+            longest_waits,
+            missing,
+            violations,
+        } = self;
         if *violations > 0 {
             return write!(f, "{violations} of {seeds} seeds have failed");
         }
-        for (title, counts) in [("survived", survived), ("reached", reached)] {
+        for (title, counts) in
+            [("survived", survived), ("reached", reached), ("longest waits in ticks", longest_waits)]
+        {
+            if counts.is_empty() {
+                continue;
+            }
             let counts: Vec<_> = counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
             writeln!(f, "{title}: {}\n", counts.join(", "))?;
         }

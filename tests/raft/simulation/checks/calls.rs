@@ -65,6 +65,10 @@ impl Writes {
         self.all.len()
     }
 
+    pub(super) fn is_acknowledged(&self, number: usize) -> bool {
+        self.all[number].is_acknowledged
+    }
+
     /// Call this when a new reference log begins, because that log cannot explain the writes so far.
     pub(super) fn stop_checking_earlier(&mut self) {
         self.first_checked = self.count();

@@ -29,11 +29,15 @@
 //!     A watcher gets each change once, or a resync.
 //! 17. No key expires early, or much too late.
 //! 18. A cluster at rest sends only heartbeats, and its members report its true state.
+//! 19. Whatever happens to one member's disk, a client that knows all members is served again within 10 s, misses no
+//!     event, and keeps a lease of 15 s.
+//! 20. Only a member with a faulty disk sheds its clients. It stops soon after its recovery, or once there is no leader.
 //!
 //! After tampering, rules 13 and 15 to 17 still hold for the machines that `scope` selects. What a member promises by
 //! itself, such as its vote, is checked on all machines.
 
 pub(crate) mod calls;
+pub(crate) mod clients;
 mod dedup_model;
 pub(crate) mod durable_promises;
 mod grace_laws;
@@ -47,5 +51,6 @@ mod replicated_state;
 mod rest;
 pub(crate) mod scope;
 mod settling;
+pub(crate) mod shedding;
 mod status;
 pub(crate) mod watchers;

@@ -51,7 +51,7 @@ pub(crate) struct ReferenceLog {
     members: Vec<MemberId>,
     proposals: DedupModel,
     grace_laws: GraceLaws,
-    state: ExpectedState,
+    pub(super) state: ExpectedState,
 }
 
 impl ReferenceLog {

@@ -74,6 +74,10 @@ impl ExpectedState {
         self.summaries.insert(entry.id.index, Summary::new(tree, &self.proposals));
     }
 
+    pub(super) fn revisions(&self) -> &Arc<Revisions> {
+        &self.revisions
+    }
+
     /// Checks a member whose option `history` is `history_len`.
     pub(super) fn compare(&mut self, replica: &Replica, history_len: usize) {
         let applied = replica.applied().index;

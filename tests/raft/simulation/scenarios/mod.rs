@@ -4,6 +4,7 @@ mod applicants;
 mod chaos;
 mod damage;
 mod deploys;
+mod failover;
 mod growth;
 mod mistakes;
 mod outages;
@@ -26,6 +27,7 @@ pub(crate) enum Scenario {
     Mistakes,
     Procedures,
     Outages,
+    Failover,
     Space,
     Deploys,
     Applicants,
@@ -35,8 +37,8 @@ pub(crate) enum Scenario {
 use Scenario::*;
 
 impl Scenario {
-    pub(crate) const ALL: [Self; 9] =
-        [Chaos, Tampering, Mistakes, Procedures, Outages, Space, Deploys, Applicants, Growth];
+    pub(crate) const ALL: [Self; 10] =
+        [Chaos, Tampering, Mistakes, Procedures, Outages, Failover, Space, Deploys, Applicants, Growth];
 
     /// Draws a scenario. Those with the most different runs come more often.
     pub(crate) fn of(seed: u64) -> Self {
@@ -52,6 +54,7 @@ impl Scenario {
             Mistakes => mistakes::play(world),
             Procedures => procedures::play(world),
             Outages => outages::play(world),
+            Failover => failover::play(world),
             Space => space::play(world),
             Deploys => deploys::play(world),
             Applicants => applicants::play(world),
@@ -67,6 +70,7 @@ impl Scenario {
             Mistakes => [names(mistakes::MISTAKES), names(mistakes::MARKS)].concat(),
             Procedures => [names(&procedures::PROCEDURES.concat()), names(procedures::MARKS)].concat(),
             Outages => [names(&Ailment::all()), names(outages::MARKS)].concat(),
+            Failover => [names(failover::AILMENTS), names(failover::MARKS)].concat(),
             Space => names(space::MARKS),
             Applicants => names(applicants::MARKS),
             Growth => names(growth::MARKS),

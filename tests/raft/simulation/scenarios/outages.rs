@@ -7,14 +7,12 @@ use crate::simulation::world::actions::Action;
 use crate::simulation::world::ailments::Ailment;
 use crate::simulation::world::process::Outcome;
 use crate::simulation::world::truth::{Mark, Service};
-use crate::simulation::world::{Directory, MACHINES, Options, World};
+use crate::simulation::world::{Directory, MACHINES, Options, SYNC_TICKS_MAX, World};
 
 const OUTAGES_PER_RUN: usize = 2;
 
-/// The slowest sync of a sound disk. This and the following times are those of `docs/reference/guarantees.md`.
-const SYNC_TICKS_MAX: u64 = 150;
-
-/// Number of ticks within which a sound majority takes a write, with quick disks and with the slowest.
+/// Number of ticks within which a sound majority takes a write, with quick disks and with the slowest. These and the
+/// following times are those of `docs/reference/guarantees.md`.
 const GAP_TICKS_MAX: u64 = 1_000;
 const SLOW_GAP_TICKS_MAX: u64 = 3_000;
 

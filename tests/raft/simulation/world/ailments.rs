@@ -11,7 +11,7 @@ use crate::simulation::plan::Fault;
 const RELAPSE_TICKS: u64 = 150;
 
 /// A driver that hangs repeatedly runs for the first few ticks of each period. No single hang reaches a time limit.
-const HANG_PERIOD_TICKS: u64 = 300;
+const HANG_PERIOD_TICKS: [u64; 3] = [25, 100, 300];
 const RUNNING_TICKS: u64 = 3;
 
 /// A fault of one machine that lasts until the machine is healed.
@@ -32,7 +32,7 @@ pub(crate) enum Ailment {
     JumpingClock,
     Suspended,
     StalledDisk,
-    /// Syncs take about as long as a write may, or twice that.
+    /// Syncs take from nearly the limit of a sound disk to twice as long as a write may.
     SlowDisk,
     FailingDisk,
     FullDisk,
@@ -90,7 +90,7 @@ impl World {
             Paused(pause) => machine.pause = Some(pause),
             Suspended => machine.clock.stops_for_ticks = u64::MAX,
             StalledDisk => machine.sync_ticks = u64::MAX,
-            SlowDisk => machine.sync_ticks = *self.random.pick(&[300, 1_000]),
+            SlowDisk => machine.sync_ticks = *self.random.pick(&[140, 200, 250, 300, 340, 400, 1_000]),
             FullDisk => machine.fill_disk(0),
             // The others come with a message or a tick.
             _ => {}
@@ -109,7 +109,8 @@ impl World {
                 CrashAsLeader if self.is_leader(at) => self.kill(at),
                 JumpingClock if self.random.one_in(RELAPSE_TICKS) => self.step_wall_clock(at),
                 RepeatedPauses(pause) => {
-                    let is_running = self.truth.now % HANG_PERIOD_TICKS < RUNNING_TICKS;
+                    let period = HANG_PERIOD_TICKS[self.seed as usize % HANG_PERIOD_TICKS.len()];
+                    let is_running = self.truth.now % period < RUNNING_TICKS;
                     self.machines[at].pause = if is_running { None } else { Some(pause) };
                 }
                 FailingDisk => self.machines[at].fail_sync(0),

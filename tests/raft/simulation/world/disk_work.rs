@@ -3,7 +3,8 @@
 use spinney::internals::member::SteppedMember;
 use spinney::internals::replica::{BackgroundJob, SyncJob};
 
-use super::World;
+use super::process::Process;
+use super::{SYNC_TICKS_MAX, World};
 use crate::simulation::plan::Fault;
 
 /// A member runs this many jobs at a time.
@@ -20,6 +21,20 @@ enum WorkKind {
     /// With the number of writes to the disk at its start. It makes no later ones durable.
     Sync(SyncJob, u64),
     Job(BackgroundJob),
+}
+
+impl DiskWork {
+    fn syncs(&self) -> u64 {
+        // A job syncs up to three times: a file twice, and the directory.
+        if matches!(self.kind, WorkKind::Job(_)) { 3 } else { 1 }
+    }
+}
+
+impl Process {
+    /// Whether a sync or a job has taken longer than it would on a sound disk.
+    pub(crate) fn has_overdue_disk_work(&self, now: u64) -> bool {
+        self.disk_work.iter().any(|work| now - work.began > SYNC_TICKS_MAX * work.syncs())
+    }
 }
 
 impl World {
@@ -64,8 +79,7 @@ impl World {
     }
 
     fn is_due(&self, at: usize, work: &DiskWork) -> bool {
-        // A job syncs up to three times: a file twice, and the directory.
-        let syncs = if matches!(work.kind, WorkKind::Job(_)) { 3 } else { 1 };
+        let syncs = work.syncs();
         let ticks = if self.is_chaotic { work.ticks } else { work.ticks.min(syncs) };
         self.truth.now - work.began >= ticks.max(self.machines[at].sync_ticks.saturating_mul(syncs))
     }

@@ -47,6 +47,9 @@ pub(crate) const FORGET_TICKS: u64 = 300;
 /// Longer than any timeout of a member, and than any TTL with its grace period.
 pub(crate) const WAIT_TICKS_MAX: u64 = 2_000;
 
+/// The slowest sync of a sound disk, as `docs/reference/guarantees.md` states it.
+pub(crate) const SYNC_TICKS_MAX: u64 = 150;
+
 pub(crate) const TICK_MS: u64 = 10;
 pub(crate) const TICK: Duration = Duration::from_millis(TICK_MS);
 pub(crate) const SEGMENT_BYTES: u32 = 64 << 10;
@@ -231,6 +234,7 @@ impl World {
                 } else {
                     self.stay_paused(at);
                 }
+                self.check_shedding(at);
             }
             if self.random.one_in(12) && !self.are_clients_idle {
                 let at = self.any_machine();

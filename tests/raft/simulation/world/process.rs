@@ -24,6 +24,7 @@ use crate::simulation::checks::messages::Promises;
 use crate::simulation::checks::raft::RaftState;
 use crate::simulation::checks::read_proofs::ReadProof;
 use crate::simulation::checks::reference_log::Ran;
+use crate::simulation::checks::shedding::Shedding;
 use crate::simulation::checks::watchers::Watcher;
 
 /// How a call of the program has ended.
@@ -58,6 +59,7 @@ pub(crate) struct Process {
     pub(crate) raft: RaftState,
     pub(crate) promises: Promises,
     pub(crate) read_proof: ReadProof,
+    pub(crate) shedding: Shedding,
     /// Its membership after its last step as a leader.
     pub(crate) leads_with: Membership,
     /// The longest that its log has been, and the value of `ticks` when a leader has made it so long.

@@ -117,6 +117,12 @@ pub(crate) enum Mark {
     Resync,
     GracePeriod,
     LogTimeFromWallClock,
+    ShedClients,
+    /// A member was shedding its clients when its cluster lost the majority.
+    LostMajorityWhileShedding,
+    /// A client has reopened a stream that had ended.
+    MovedWatch,
+    MovedRenewals,
 }
 
 /// Machines of which one has to take a write every so often.
@@ -158,6 +164,8 @@ pub(crate) struct Truth {
     pub(crate) actions: BTreeMap<String, u64>,
     /// Their sum, without the faults of single messages and syncs.
     pub(crate) major_actions: u64,
+    /// The longest wait of each kind, in ticks.
+    pub(crate) longest_waits: BTreeMap<String, u64>,
     /// Number of times that a process has run.
     pub(crate) steps: u64,
     pub(crate) events: Vec<String>,
@@ -200,6 +208,11 @@ impl Truth {
         self.count(&action);
         self.major_actions += 1;
         self.log(format!("{action:?} {details}"));
+    }
+
+    pub(crate) fn note_wait(&mut self, kind: String, ticks: u64) {
+        let longest = self.longest_waits.entry(kind).or_default();
+        *longest = ticks.max(*longest);
     }
 
     pub(crate) fn log(&mut self, event: String) {

@@ -203,6 +203,7 @@ impl World {
         let process = self.machines[at].process.as_mut().unwrap();
         if let Content::Raft(envelope) = &content {
             process.read_proof.note_received(envelope, confirmed_step);
+            process.shedding.note_received(&envelope.message, self.truth.now);
         }
         match content {
             Content::Greeting(states) => states.into_iter().for_each(|facts| self.hear(at, facts)),

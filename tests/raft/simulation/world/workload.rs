@@ -65,7 +65,7 @@ impl Workload {
             }
             9..12 => Command::Put(self.put()),
             12..18 => self.registration(),
-            _ => Command::V3(Box::new(self.v3_action().into())),
+            _ => v3_command(self.v3_action()),
         }
     }
 
@@ -145,6 +145,10 @@ pub(crate) fn put(key: &str, number: usize) -> Put {
 /// Returns a write of about `bytes` bytes that needs nothing but space to succeed.
 pub(crate) fn filler(number: usize, bytes: usize) -> Command {
     Command::Put(Put { value: value(number, bytes), ..put("/filler", 0) })
+}
+
+pub(crate) fn v3_command(action: Action) -> Command {
+    Command::V3(Box::new(action.into()))
 }
 
 pub(crate) fn delete(key: &str) -> Command {
