@@ -94,9 +94,8 @@ impl World {
         let has_skipped_entries = now.applied.get() > before.applied.get() + applied.len() as u64;
         if now.applied != before.applied {
             let is_thorough = has_skipped_entries || self.is_time_for_slow_check();
-            let process = self.machines[at].process.as_ref().unwrap();
-            process.replica(|replica| self.reference.compare(replica, self.options.history, is_thorough));
-            if is_thorough && let Some(store) = &process.store {
+            self.check_state(at, is_thorough);
+            if is_thorough && let Some(store) = &self.process(at).store {
                 assert_eq!(
                     store.status().log.unwrap().applied,
                     now.applied,

@@ -172,7 +172,7 @@ impl ReferenceLog {
     }
 
     /// Compares the index of a member's tree, and if `is_thorough` all its replicated state.
-    pub(super) fn compare(&mut self, replica: &Replica, history_len: usize, is_thorough: bool) {
+    pub(super) fn compare(&mut self, replica: &Replica, history_len: Option<usize>, is_thorough: bool) {
         let applied = replica.applied();
         if applied.index < self.base {
             return;

@@ -12,6 +12,8 @@ use spinney::internals::replica::{Replica, Revisions};
 use spinney::internals::tree::{Effect, Tree, v3};
 use spinney::{Change, Index, LogIndex};
 
+use crate::simulation::world::World;
+
 /// The state that a member must have after each committed entry.
 #[derive(Default)]
 pub(super) struct ExpectedState {
@@ -36,6 +38,16 @@ struct Summary {
     keys_by_lease: Vec<Vec<Vec<u8>>>,
     grace: Option<Vec<u8>>,
     proposals: AppliedProposals,
+}
+
+impl World {
+    /// Compares the index of a member's tree, and if `is_thorough` all its replicated state.
+    pub(super) fn check_state(&mut self, at: usize, is_thorough: bool) {
+        let was_any_full = self.machines.iter().any(|machine| machine.was_ever_full);
+        let history_len = if was_any_full { None } else { Some(self.options.history) };
+        let process = self.machines[at].process.as_ref().unwrap();
+        process.replica(|replica| self.reference.compare(replica, history_len, is_thorough));
+    }
 }
 
 impl ExpectedState {
@@ -78,8 +90,9 @@ impl ExpectedState {
         &self.revisions
     }
 
-    /// Checks a member whose option `history` is `history_len`.
-    pub(super) fn compare(&mut self, replica: &Replica, history_len: usize) {
+    /// Checks a member whose option `history` is `history_len`. That is `None` once a disk has been full, because a
+    /// snapshot that does not fit is written without the histories.
+    pub(super) fn compare(&mut self, replica: &Replica, history_len: Option<usize>) {
         let applied = replica.applied().index;
         let tree = replica.state().tree();
         let summary = Summary::new(&tree, replica.applied_proposals());
@@ -104,19 +117,31 @@ impl ExpectedState {
         let terms: Vec<_> = replica.term_history().iter().filter(is_applied).collect();
         assert_eq!(terms, newest(&self.term_starts, usize::MAX, is_applied), "rule 16: wrong terms");
 
-        // The first changes of a new store do not count towards the limit.
-        let own_changes = replica.recent_changes();
-        let count = history_len.max(own_changes.len());
-        let changes = newest(&self.changes, count, |change| change.index() <= tree.index());
-        assert!(own_changes == changes, "rule 16: wrong history after entry {applied}");
+        self.compare_changes(replica, tree.index(), history_len);
+        self.compare_revisions(replica, tree.revision(), history_len);
+    }
 
-        // A member keeps its newest revision even without a history.
-        let revisions = self.revisions.to_vec();
-        let revisions = newest(&revisions, history_len.max(1), |revision| revision.number <= tree.revision());
-        assert!(
-            replica.state().revisions().to_vec() == revisions,
-            "rule 16: wrong v3 history after entry {applied}"
-        );
+    fn compare_changes(&self, replica: &Replica, last: Index, history_len: Option<usize>) {
+        let own = replica.recent_changes();
+        // The first changes of a new store do not count towards the limit.
+        let count = own.len().max(history_len.unwrap_or(0));
+        let expected = newest(&self.changes, count, |change| change.index() <= last);
+        assert!(own == expected, "rule 16: wrong history up to index {last}");
+    }
+
+    fn compare_revisions(&self, replica: &Replica, last: v3::Revision, history_len: Option<usize>) {
+        let own = replica.state().revisions().to_vec();
+        // A member always keeps its newest revision, but on a full disk without the previous values.
+        let count = history_len.unwrap_or(own.len()).max(1);
+        let mut expected =
+            newest(&self.revisions.to_vec(), count, |revision| revision.number <= last).to_vec();
+        if history_len.is_none()
+            && own.first() != expected.first()
+            && let Some(oldest) = expected.first_mut()
+        {
+            *oldest = oldest.without_previous();
+        }
+        assert!(own == expected, "rule 16: wrong v3 history up to revision {last}");
     }
 }
 

@@ -80,11 +80,7 @@ impl World {
     }
 
     fn check_log(&mut self, at: usize) {
-        self.machines[at]
-            .process
-            .as_ref()
-            .unwrap()
-            .replica(|replica| self.reference.compare(replica, self.options.history, true));
+        self.check_state(at, true);
         let status = self.store(at).unwrap().status();
         let log = status.log.unwrap();
         let applied = (log.applied, status.index);

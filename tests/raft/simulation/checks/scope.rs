@@ -91,9 +91,8 @@ impl World {
         self.truth.summaries.clear();
 
         for &at in members {
-            let process = self.machines[at].process.as_ref().unwrap();
-            process.replica(|replica| self.reference.compare(replica, self.options.history, true));
-            process.sockets.0.lock().bad_message = None;
+            self.check_state(at, true);
+            self.process(at).sockets.0.lock().bad_message = None;
         }
     }
 }

@@ -102,6 +102,7 @@ pub(crate) struct Machine {
     pub(crate) sync_ticks: u64,
     /// The size of its disk, while that is too small.
     pub(crate) capacity: Option<u64>,
+    pub(crate) was_ever_full: bool,
     /// Whether a sync was made to fail since its last process ended.
     pub(crate) has_bad_sync: bool,
 }
@@ -109,6 +110,7 @@ pub(crate) struct Machine {
 impl Machine {
     /// Leaves this much space on the disk, until the machine is healed.
     pub(crate) fn fill_disk(&mut self, free_bytes: u64) {
+        self.was_ever_full = true;
         self.capacity = Some(self.directory.disk.bytes() + free_bytes);
         self.directory.disk.set_capacity(self.capacity);
     }
