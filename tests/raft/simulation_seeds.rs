@@ -32,7 +32,7 @@ long_sweeps! {
     tampering: Tampering, 200;
     mistakes: Mistakes, 40;
     procedures: Procedures, 120;
-    outages: Outages, 60;
+    outages: Outages, 100;
     failover: Failover, 60;
     space: Space, 30;
     deploys: Deploys, 30;

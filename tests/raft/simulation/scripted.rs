@@ -1,6 +1,7 @@
 //! Cases that few seeds reach. They are written out, because a seed leads to another run as soon as the simulator changes.
 
-use super::world::{Options, World};
+use super::world::ailments::Ailment;
+use super::world::{Options, Pause, World};
 
 #[test]
 fn a_member_that_has_no_address_to_ask_says_what_it_waits_for() {
@@ -56,4 +57,17 @@ fn a_write_does_not_wait_in_the_queue_for_a_very_slow_sync() {
     world.write(follower);
     world.pass(30);
     assert!(world.facts(leader).writes.contains(&write));
+}
+
+#[test]
+fn a_leader_that_applies_an_endless_entry_is_replaced_after_five_seconds() {
+    let mut world = World::new(1, &[]);
+    world.options.has_default_timeouts = true;
+    world.settle();
+    world.afflict(world.leader().unwrap(), Ailment::Paused(Pause::LongApply));
+
+    world.pass(490);
+    assert_eq!(world.leader(), None);
+    world.pass(200);
+    assert!(world.leader().is_some());
 }

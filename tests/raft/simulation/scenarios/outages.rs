@@ -7,7 +7,7 @@ use crate::simulation::world::actions::Action;
 use crate::simulation::world::ailments::Ailment;
 use crate::simulation::world::process::Outcome;
 use crate::simulation::world::truth::{Mark, Service};
-use crate::simulation::world::{Directory, MACHINES, Options, SYNC_TICKS_MAX, World};
+use crate::simulation::world::{Directory, MACHINES, Options, Pause, SYNC_TICKS_MAX, World};
 
 const OUTAGES_PER_RUN: usize = 2;
 
@@ -24,6 +24,15 @@ const HEALTH_TICKS: u64 = 600;
 
 /// Number of periods of [`HEALTH_TICKS`] after which a sound majority has to serve.
 const PERIODS_MAX: usize = 5;
+
+/// These are drawn more often, because a leader with one of them is useless, but still holds off elections.
+const FREQUENT_AILMENTS: &[Ailment] = &[
+    Ailment::StalledDisk,
+    Ailment::SlowDisk,
+    Ailment::FullDisk,
+    Ailment::CutOffInPart,
+    Ailment::Paused(Pause::LongApply),
+];
 
 pub(super) const MARKS: &[Mark] = &[Mark::Unhealthy, Mark::RecoveredByTerm];
 
@@ -58,7 +67,8 @@ impl World {
         }
         for at in ailing {
             for _ in 0..self.random.between(1, 2) {
-                let ailment = *self.random.pick(&Ailment::all());
+                let choices = if self.random.one_in(2) { FREQUENT_AILMENTS } else { &Ailment::all() };
+                let ailment = *self.random.pick(choices);
                 self.afflict(at, ailment);
             }
         }
@@ -116,9 +126,13 @@ impl World {
             self.pass(HEALTH_TICKS);
         }
 
-        let (writers, failing): (Vec<_>, Vec<_>) =
+        let (writers, failing): (Vec<usize>, Vec<usize>) =
             members.iter().partition(|at| self.has_written_since(**at, began));
         for at in failing {
+            // No process lives to see that its writes fail.
+            if self.machines[at].ailments.contains(&Ailment::CrashLoop) {
+                continue;
+            }
             assert!(
                 !healthy.contains(&at),
                 "rule 11: m{at} is healthy, but takes no write\n{}",
