@@ -1,5 +1,8 @@
 //! Cases that few seeds reach. They are written out, because a seed leads to another run as soon as the simulator changes.
 
+use spinney::internals::raft::is_initial_member;
+
+use super::world::actions::Action;
 use super::world::ailments::Ailment;
 use super::world::{Options, Pause, World};
 
@@ -36,6 +39,26 @@ fn a_member_that_gets_its_id_again_counts_its_starts_on() {
         let start = world.process(3).replica(|it| (it.raft().id(), it.raft().boot())).unwrap();
         world.kill(3);
         world.machines[3].clock.wall_error_ms -= 60_000;
+        start
+    });
+    assert!(second.0 == first.0 && second.1 > first.1, "{first:?}, then {second:?}");
+}
+
+#[test]
+fn a_member_that_joins_through_its_list_of_peers_counts_its_starts_on() {
+    let mut world = World::new(1, &[]);
+    world.options.waits_for_peers = true;
+    world.uninstall(3);
+    world.settle();
+    world.carry_out(Action::Wipe, &[2]);
+
+    let [first, second] = [(); 2].map(|()| {
+        let has_joined =
+            |world: &World| world.process(2).has_started && !is_initial_member(world.member_at(2));
+        world.pass_until("it joins", |world| world.awake(2).is_some() && has_joined(world));
+        let start = world.process(2).replica(|it| (it.raft().id(), it.raft().boot())).unwrap();
+        world.carry_out(Action::Crash, &[0, 1, 2]);
+        world.machines[2].clock.wall_error_ms -= 60_000;
         start
     });
     assert!(second.0 == first.0 && second.1 > first.1, "{first:?}, then {second:?}");

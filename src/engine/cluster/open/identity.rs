@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::addresses::configured_addresses;
 use crate::base::model::entry::{EntryId, HardState, MemberAddresses, Membership};
-use crate::base::model::ids::{ClusterId, MemberId, Term};
+use crate::base::model::ids::{BootId, ClusterId, MemberId, Term};
 use crate::base::options::DIR;
 use crate::consensus::raft::is_initial_member;
 use crate::consensus::wal::{Disk, Identity, Recovery};
@@ -20,9 +20,12 @@ const CLUSTER_ID_CONTEXT: &str = "spinney cluster id, version 1";
 
 /// Returns the identity of the member that owns the directory, or `None` if the directory is to be treated as
 /// new. A leftover log without entries is then deleted, here or after the join.
+///
+/// If this deletes the log of a member that may get its id again, it stores that log's boot id in `discarded_boot`.
 pub(super) fn existing_member(
     disk: &Arc<dyn Disk>,
     cluster: &ClusterConfig,
+    discarded_boot: &mut BootId,
 ) -> Result<Option<Identity>, Error> {
     let recovery = Recovery::scan(Arc::clone(disk))?;
     let Some(existing) = recovery.identity() else { return Ok(None) };
@@ -35,6 +38,7 @@ pub(super) fn existing_member(
     if has_joined && may_join && recovery.has_no_entries() {
         // With `join`, the log stays until the cluster has answered, because the member may get the same id again.
         if cluster.join.is_empty() {
+            *discarded_boot = recovery.hard_state().unwrap_or_default().boot;
             recovery.discard_replaced()?;
         }
         return Ok(None);

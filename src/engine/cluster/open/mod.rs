@@ -32,6 +32,7 @@ use super::standing::Standing;
 use super::status::ClusterStatus;
 use super::wait::sleep;
 use crate::base::model::entry::MemberAddresses;
+use crate::base::model::ids::BootId;
 use crate::base::options::DIR;
 use crate::consensus::raft::is_initial_member;
 use crate::consensus::wal::{Disk, Identity, Recovery};
@@ -69,7 +70,16 @@ impl ClusterEngine {
         };
 
         let deadline = Clock::deadline(cluster.retries_for().unwrap_or_default());
-        let mut opener = MemberOpener { host, run, disk, config, cluster, deadline, cluster_known_at: None };
+        let mut opener = MemberOpener {
+            host,
+            run,
+            disk,
+            config,
+            cluster,
+            deadline,
+            cluster_known_at: None,
+            discarded_boot: BootId::default(),
+        };
         loop {
             let reason = match opener.attempt().await? {
                 OpenAttempt::Started(engine) => return Ok(engine),
@@ -98,6 +108,9 @@ struct MemberOpener<'a> {
     /// the member that said so. The next attempt asks there too, because the address may not be in the
     /// config.
     cluster_known_at: Option<String>,
+    /// The boot id of an empty log that an attempt has deleted. A new log counts on from it, because peers refuse a
+    /// boot id that goes back.
+    discarded_boot: BootId,
 }
 
 enum OpenAttempt {
@@ -114,7 +127,7 @@ impl MemberOpener<'_> {
 
     async fn attempt(&mut self) -> Result<OpenAttempt, Error> {
         let cluster = self.cluster;
-        let existing = existing_member(&self.disk, cluster)?;
+        let existing = existing_member(&self.disk, cluster, &mut self.discarded_boot)?;
         if existing.is_some() {
             self.check_stop_reason()?;
         } else {
@@ -266,7 +279,8 @@ impl MemberOpener<'_> {
 
     /// Reads the directory without changing it.
     fn read(&self, identity: Identity, mode: StartMode) -> Result<(UnopenedReplica, Standing), Error> {
-        let config = replica_config(&self.config, self.cluster);
+        let mut config = replica_config(&self.config, self.cluster);
+        config.boot_id_base = config.boot_id_base.max(self.discarded_boot);
         let unopened = UnopenedReplica::read(Arc::clone(&self.disk), config, identity, mode, random());
         let unopened = unopened.map_err(|error| match error {
             OpenError::Log(error) => Error::from(error),

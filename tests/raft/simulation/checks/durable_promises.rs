@@ -92,6 +92,10 @@ impl DurablePromises {
         }
     }
 
+    pub(crate) fn forget_boot(&mut self) {
+        self.boot = BootId::default();
+    }
+
     fn note_vote(&mut self, term: Term, candidate: MemberId) {
         self.term = self.term.max(term);
         self.vote = self.vote.max(Some((term, candidate)));

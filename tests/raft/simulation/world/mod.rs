@@ -357,6 +357,10 @@ impl World {
             if has_data {
                 process.promises.lease_at = Some(0);
             }
+            // A process may die after it has deleted an empty log. Its boot id is then lost, as with a lost disk.
+            if !has_data && machine.directory.log().is_some_and(|log| log.hard_state().is_none()) {
+                self.machines[at].directory.promises.forget_boot();
+            }
             self.machines[at].process = Some(process);
         }
     }
