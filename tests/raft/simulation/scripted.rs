@@ -4,6 +4,7 @@ use spinney::internals::raft::is_initial_member;
 
 use super::world::actions::Action;
 use super::world::ailments::Ailment;
+use super::world::truth::Mark;
 use super::world::{Options, Pause, World};
 
 #[test]
@@ -93,4 +94,24 @@ fn a_leader_that_applies_an_endless_entry_is_replaced_after_five_seconds() {
     assert_eq!(world.leader(), None);
     world.pass(200);
     assert!(world.leader().is_some());
+}
+
+/// The member waits for a segment, a snapshot and several syncs, of which none stalls.
+#[test]
+fn a_slow_disk_sheds_clients_only_while_it_is_far_behind() {
+    let mut world = World::new(1, &[]);
+    world.options.has_default_timeouts = true;
+    world.settle();
+    let leader = world.leader().unwrap();
+    let follower = (leader + 1) % 3;
+    world.machines[follower].sync_ticks = 140;
+    world.pass(800);
+    assert!(!world.truth.reached.contains_key(&Mark::ShedClients));
+
+    world.carry_out(Action::Compact, &[leader; 2]);
+    world.pass(700);
+    assert!(world.process(follower).shedding.is_on());
+
+    world.machines[follower].sync_ticks = 70;
+    world.pass_until("it takes clients again", |world| !world.process(follower).shedding.is_on());
 }

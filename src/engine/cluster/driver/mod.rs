@@ -305,7 +305,7 @@ impl Driver {
             self.local.requests.resume();
         }
         self.note_progress();
-        self.watchdog.tick(&self.local.replica);
+        self.watchdog.tick(&self.local.replica, self.local.health.was_last_sync_slow());
         self.finish_catching_up();
 
         self.local.endpoint.require_version(self.local.required_version());

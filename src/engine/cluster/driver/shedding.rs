@@ -26,6 +26,17 @@ pub(super) struct LeaderReport {
     pub(super) is_fit: bool,
 }
 
+/// How well a member's log works.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum LogCondition {
+    #[default]
+    Working,
+    /// Syncs are slow, but do not stall.
+    Slow,
+    /// The log is full, stalled or failed.
+    Faulty,
+}
+
 /// Whether a member is left behind, and the timers that decide it.
 #[derive(Default)]
 pub(super) struct SheddingRule {
@@ -45,7 +56,7 @@ pub(super) struct SheddingRule {
     /// Time for which `applied` has been below `target`.
     lag: Duration,
 
-    is_log_faulty: bool,
+    log: LogCondition,
     /// Time for which the driver has been blocked. Each tick takes off only its own length, so that a series of slow
     /// writes adds up.
     blocked: Duration,
@@ -71,10 +82,10 @@ impl SheddingRule {
         self.leader_silence = Duration::ZERO;
     }
 
-    /// Advances by one tick of a running driver. `is_log_faulty` says whether the log is full, stalled or failed.
-    pub(super) fn tick(&mut self, applied: LogIndex, is_log_faulty: bool) {
+    /// Advances by one tick of a running driver.
+    pub(super) fn tick(&mut self, applied: LogIndex, log: LogCondition) {
         self.applied = applied;
-        self.is_log_faulty = is_log_faulty;
+        self.log = log;
         self.blocked = self.blocked.saturating_sub(TICK);
         self.advance(TICK);
     }
@@ -86,7 +97,16 @@ impl SheddingRule {
     }
 
     fn advance(&mut self, elapsed: Duration) {
-        let is_disk_faulty = self.is_log_faulty || self.blocked >= self.stall_timeout;
+        let is_log_faulty = match self.log {
+            LogCondition::Working => false,
+            // Catching up can take a segment, a snapshot and several syncs, of which none stalls by itself. Slow syncs
+            // only begin the shedding, because such a member may never reach the newest entry.
+            LogCondition::Slow => {
+                !self.is_left_behind && self.is_leader_fit && self.lag > self.stall_timeout + LAG_MIN
+            }
+            LogCondition::Faulty => true,
+        };
+        let is_disk_faulty = is_log_faulty || self.blocked >= self.stall_timeout;
         let is_behind = self.applied < self.target;
         self.lag = if is_behind { self.lag + elapsed } else { Duration::ZERO };
         if is_disk_faulty || !is_behind {
@@ -109,8 +129,8 @@ mod tests {
     use super::*;
 
     const STALL_TIMEOUT: Duration = Duration::from_millis(3500);
-    const FAULTY: bool = true;
-    const WORKING: bool = false;
+    const FAULTY: LogCondition = LogCondition::Faulty;
+    const WORKING: LogCondition = LogCondition::Working;
 
     fn leader(committed: u64, is_fit: bool) -> Option<LeaderReport> {
         Some(LeaderReport { committed: LogIndex::new(committed), is_fit })
@@ -122,7 +142,7 @@ mod tests {
         ticks: u32,
         leader: Option<LeaderReport>,
         applied: u64,
-        log: bool,
+        log: LogCondition,
     ) -> bool {
         for _ in 0..ticks {
             if let Some(report) = leader {

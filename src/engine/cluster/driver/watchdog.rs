@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::shedding::{LeaderReport, SheddingRule};
+use super::shedding::{LeaderReport, LogCondition, SheddingRule};
 use crate::base::model::ids::{ClusterId, LogIndex};
 use crate::consensus::raft::{Envelope, Message, Raft, Role};
 use crate::engine::cluster::asker::Asker;
@@ -61,15 +61,22 @@ impl Watchdog {
         self.state.lock().rule.hear_leader(LeaderReport { committed, is_fit });
     }
 
-    pub(super) fn tick(&self, replica: &Replica) {
+    pub(super) fn tick(&self, replica: &Replica, is_disk_slow: bool) {
         let raft = replica.raft();
         if raft.role() == Role::Leader {
             // A leader has no healthier leader to send its clients to.
             self.hear_leader(raft.committed(), false);
         }
 
+        let log = if replica.is_log_faulty() {
+            LogCondition::Faulty
+        } else if is_disk_slow {
+            LogCondition::Slow
+        } else {
+            LogCondition::Working
+        };
         let mut state = self.state.lock();
-        state.rule.tick(replica.applied().index, replica.is_log_faulty());
+        state.rule.tick(replica.applied().index, log);
         self.status.set_left_behind(state.rule.is_left_behind());
     }
 

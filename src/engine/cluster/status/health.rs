@@ -71,6 +71,10 @@ impl Health {
         self.sync_start.map_or(Duration::ZERO, |began| now.saturating_sub(began)).max(self.last_sync_time)
     }
 
+    pub(crate) fn was_last_sync_slow(&self) -> bool {
+        self.last_sync_time >= SLOW_SYNC_MIN
+    }
+
     /// Compares the time in a message from the leader with this member's clock when the message arrived.
     pub(crate) fn note_clocks(&mut self, leader: Timestamp, own: ClockReading) {
         self.clocks = Some((leader, own.wall));

@@ -21,7 +21,7 @@ pub(crate) struct RaftState {
     pub(super) is_leader: bool,
     pub(super) last: EntryId,
     committed: LogIndex,
-    applied: LogIndex,
+    pub(super) applied: LogIndex,
     membership: LogIndex,
     is_checking_voters: bool,
 }

@@ -31,6 +31,8 @@ pub(super) struct Slot {
     pub(super) entry: Entry,
     /// The first term in which a member knew of the commit. Leaders of later terms must have the entry.
     pub(super) known_in: Term,
+    /// The tick at which a member first applied it.
+    pub(super) applied_at: u64,
     /// The tree after the entry.
     pub(super) index: Index,
     pub(super) root: Node,
@@ -72,6 +74,7 @@ impl ReferenceLog {
             slots: vec![Slot {
                 entry,
                 known_in: id.term,
+                applied_at: 0,
                 index: tree.index(),
                 root: tree.root().clone(),
                 result: None,
@@ -142,6 +145,7 @@ impl ReferenceLog {
         self.slots.push(Slot {
             entry: entry.clone(),
             known_in,
+            applied_at: truth.now,
             index: self.tree.index(),
             root: self.tree.root().clone(),
             result,

@@ -12,6 +12,10 @@ const NOTICE_TICKS_MAX: u64 = 200;
 /// Number of ticks within which a member has to stop shedding, after its recovery or the loss of the last leader.
 const RETURN_TICKS_MAX: u64 = 700;
 
+/// A disk whose syncs take this long counts as faulty once the member has lacked a committed entry for that long.
+const SLOW_SYNC_TICKS: u64 = 10;
+const SLOW_LAG_TICKS: u64 = 400;
+
 /// Whether a process sheds its clients, and the last ticks at which it had a reason to.
 #[derive(Default)]
 pub(crate) struct Shedding {
@@ -84,5 +88,13 @@ impl World {
             || machine.directory.is_damaged
             || machine.pause == Some(Pause::BlockedWrite)
             || self.process(at).has_overdue_disk_work(self.truth.now)
+            || self.lags_on_slow_disk(at)
+    }
+
+    fn lags_on_slow_disk(&self, at: usize) -> bool {
+        let process = self.process(at);
+        let missing = self.reference.slot(process.raft.applied.next());
+        process.last_sync_ticks >= SLOW_SYNC_TICKS
+            && missing.is_some_and(|slot| self.truth.now - slot.applied_at >= SLOW_LAG_TICKS)
     }
 }

@@ -68,12 +68,19 @@ impl World {
             self.awake(at).and_then(|it| it.disk_work.iter().position(|work| self.is_due(at, work)))
         {
             let disk = self.machines[at].directory.disk.clone();
-            self.step(at, |process| match process.disk_work.remove(due).kind {
-                WorkKind::Job(job) => process.member(|member| member.finish_job(job)),
-                WorkKind::Sync(sync, writes) => process.member(|member| {
-                    disk.end_sync(writes, || member.finish_sync(sync));
-                    member.turn();
-                }),
+            let now = self.truth.now;
+            self.step(at, |process| {
+                let work = process.disk_work.remove(due);
+                match work.kind {
+                    WorkKind::Job(job) => process.member(|member| member.finish_job(job)),
+                    WorkKind::Sync(sync, writes) => {
+                        process.last_sync_ticks = now - work.began;
+                        process.member(|member| {
+                            disk.end_sync(writes, || member.finish_sync(sync));
+                            member.turn();
+                        })
+                    }
+                }
             });
         }
     }

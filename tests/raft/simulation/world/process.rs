@@ -44,6 +44,7 @@ pub(crate) struct Process {
     pub(crate) sockets: Sockets,
     pub(super) questions: Vec<OpenQuestion>,
     pub(super) disk_work: Vec<DiskWork>,
+    pub(crate) last_sync_ticks: u64,
     tasks: Vec<Task<'static, ()>>,
     requests: Vec<Pin<Box<dyn Future<Output = Outcome>>>>,
     /// The outcomes of the calls that have ended since the last poll.
