@@ -126,6 +126,13 @@ impl Replica {
             Some(why) => Availability::Full(why),
             None => self.space(needed.max(DATA_BYTES), WriteClass::Ordinary),
         };
+        // Room for a small write is of no use while all writes queue behind a large one. A slow disk needs seconds for
+        // the next segment, so another member should lead.
+        let space = match space {
+            Availability::Ready if self.is_blocked() && self.raft.is_disk_slow() => Availability::NotYet,
+            space => space,
+        };
+
         let election_ticks = self.config.raft.election_ticks_max;
         let log_bytes = self.log_bytes();
         let watch = &mut self.space_watch;

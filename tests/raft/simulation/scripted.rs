@@ -115,3 +115,20 @@ fn a_slow_disk_sheds_clients_only_while_it_is_far_behind() {
     world.machines[follower].sync_ticks = 70;
     world.pass_until("it takes clients again", |world| !world.process(follower).shedding.is_on());
 }
+
+#[test]
+fn a_slow_leader_is_replaced_if_a_large_write_holds_up_all_others() {
+    let mut world = World::new(1, &[]);
+    world.options.has_default_timeouts = true;
+    world.are_clients_idle = true;
+    world.settle();
+    let leader = world.leader().unwrap();
+    let follower = (leader + 1) % 3;
+    world.machines[leader].sync_ticks = 200;
+
+    // Each value leaves room for small writes in its segment, but not for the next value.
+    for _ in 0..4 {
+        assert!(world.fill(follower, 35 << 10));
+    }
+    assert!(!world.is_leader(leader));
+}
