@@ -108,14 +108,28 @@ impl World {
                 CrashLoop if self.random.one_in(RELAPSE_TICKS) => self.lose_power(at),
                 CrashAsLeader if self.is_leader(at) => self.kill(at),
                 JumpingClock if self.random.one_in(RELAPSE_TICKS) => self.step_wall_clock(at),
-                RepeatedPauses(pause) => {
-                    let period = HANG_PERIOD_TICKS[self.seed as usize % HANG_PERIOD_TICKS.len()];
-                    let is_running = self.truth.now % period < RUNNING_TICKS;
-                    self.machines[at].pause = if is_running { None } else { Some(pause) };
-                }
+                RepeatedPauses(pause) => self.pause_again(at, pause),
                 FailingDisk => self.machines[at].fail_sync(0),
                 _ => {}
             }
+        }
+    }
+
+    /// A driver hangs again only once it has appended or applied another entry.
+    fn pause_again(&mut self, at: usize, pause: Pause) {
+        let period = HANG_PERIOD_TICKS[self.seed as usize % HANG_PERIOD_TICKS.len()];
+        let machine = &mut self.machines[at];
+        if self.truth.now % period < RUNNING_TICKS {
+            machine.pause = None;
+            return;
+        }
+
+        let Some(process) = &mut machine.process else { return };
+        let position =
+            process.replica(|it| if pause == Pause::LongApply { it.applied() } else { it.raft().last() });
+        if position > process.paused_at {
+            process.paused_at = position;
+            machine.pause = Some(pause);
         }
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
-use spinney::internals::entry::Membership;
+use spinney::internals::entry::{EntryId, Membership};
 use spinney::internals::lineage::{StopKind, WaitReason};
 use spinney::internals::member::{self, SteppedMember, Task};
 use spinney::internals::replica::Replica;
@@ -54,6 +54,8 @@ pub(crate) struct Process {
     has_reported_wait: Arc<AtomicBool>,
     /// Whether it was killed during its last step.
     pub(super) is_dead: bool,
+    /// The entry that has caused the last of its repeated pauses.
+    pub(super) paused_at: Option<EntryId>,
 
     /// The true state of its member after its last step.
     pub(crate) facts: Facts,
