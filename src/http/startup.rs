@@ -244,6 +244,7 @@ impl StartupGate {
     fn why_not_ready(&self) -> String {
         let phase = match *self.phase.borrow() {
             StartupPhase::Opening => "this member is opening its data directory, or joining its cluster",
+            StartupPhase::CatchingUp if self.is_left_behind() => shedding::REASON,
             StartupPhase::CatchingUp | StartupPhase::Ready => {
                 "this member has not caught up with a leader since its start"
             }

@@ -52,6 +52,8 @@ pub enum WaitReason {
     /// A member with data has no leader, and cannot resolve the host name of a voter. That voter may well be
     /// running, so a recovery is not advised. Lists the absent voters, each with its error.
     UnresolvedVoters(Vec<String>),
+    /// The same, but a voter is running, and the connection fails because of a certificate, a secret or a version.
+    IncompatibleVoters(Vec<String>),
     /// This member waits for another reason, and cannot dial some voters.
     Unreachable {
         /// What the member waits for.
@@ -113,6 +115,11 @@ impl fmt::Display for WaitReason {
             Self::UnresolvedVoters(peers) => write!(
                 f,
                 "waiting for a majority of the voters: cannot connect to {}; check DNS, and that these members run",
+                peers.join(" and ")
+            ),
+            Self::IncompatibleVoters(peers) => write!(
+                f,
+                "waiting for a majority of the voters: cannot connect to {}; correct that cause, and the members reconnect",
                 peers.join(" and ")
             ),
             Self::Unreachable { reason, peers } => write!(f, "{reason}; cannot connect to {}", peers.join(" and ")),

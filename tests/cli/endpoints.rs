@@ -209,7 +209,7 @@ fn a_write_does_not_bypass_a_read_only_proxy() {
 
     for line in ["set /a 2", "rm /a", "import --yes /app -"] {
         let (code, _, err) = run_at(&url, &server, line);
-        assert!(code == 4 && err.contains("Not Implemented") && !err.contains("may have"), "{line}: {err}");
+        assert!(code == 4 && err.contains("read-only proxy") && !err.contains("may have"), "{line}: {err}");
     }
     assert_eq!(good(&server, &["get", "/a"]), "1\n");
 

@@ -190,6 +190,10 @@ impl fmt::Display for ClientError {
             Self::Server { endpoint, status: 500 | 503, .. } => {
                 write!(f, "client: etcd member {endpoint} has no leader")
             }
+            Self::Server { endpoint, status: 501, .. } => write!(
+                f,
+                "client: etcd member {endpoint} returns server error [Not Implemented], as a read-only proxy does for a write"
+            ),
             Self::Server { endpoint, status, .. } => {
                 let reason = hyper::StatusCode::from_u16(*status).ok();
                 let reason = reason.and_then(|status| status.canonical_reason()).unwrap_or_default();

@@ -173,6 +173,14 @@ impl Refusal {
         matches!(self, Self::OldSession | Self::Busy)
     }
 
+    /// Returns whether two members of one cluster refuse each other for this reason until their configurations match.
+    pub(crate) const fn is_misconfiguration(self) -> bool {
+        matches!(
+            self,
+            Self::Version | Self::SecretMissing | Self::SecretDiffers | Self::TlsMissing | Self::Tls
+        )
+    }
+
     /// Decodes a refusal from its number in the protocol. Returns `None` for an unknown number.
     pub(super) fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().chain([Self::TlsMissing, Self::Tls]).find(|&refusal| refusal as u8 == number)

@@ -33,7 +33,9 @@ impl Replica {
         if !self.raft.are_writes_late() {
             return None;
         }
-        Some(if self.raft.is_disk_slow() {
+        Some(if self.lacks_leaders_data() && self.lacks_space() {
+            format!("the log of member {} is full", self.name_of(self.identity.member))
+        } else if self.raft.is_disk_slow() {
             format!("the disk of member {} is too slow", self.name_of(self.identity.member))
         } else {
             format!("the leader {} commits too slowly, because of slow disks or links", self.name_of(leader))

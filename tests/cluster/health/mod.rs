@@ -127,6 +127,19 @@ fn a_member_says_why_it_cannot_dial_a_voter_and_advises_no_recovery_without_dns(
     assert!(waiting.contains("check DNS") && !waiting.contains("recover"), "{waiting}");
 }
 
+#[test]
+#[ignore = "long"]
+fn a_member_that_a_running_voter_refuses_advises_no_recovery() {
+    let mut pair = Members::start(2);
+    for store in pair.running() {
+        store.set("/a", "1").unwrap();
+    }
+    pair.stores[1] = None;
+    let refused = pair.builder(1).secret("not the secret of the other member").open().unwrap();
+    let waiting = problem_with(&refused, "cannot connect to n1 (");
+    assert!(waiting.contains("secret") && !waiting.contains("recover"), "{waiting}");
+}
+
 /// A leader gets no heartbeats, so no later message would end such a report.
 #[test]
 #[ignore = "long"]

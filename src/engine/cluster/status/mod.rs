@@ -141,6 +141,7 @@ impl ClusterStatus {
     fn with_dial_errors(&self, reason: WaitReason) -> WaitReason {
         let mut peers = Vec::new();
         let mut is_unresolved = false;
+        let mut is_incompatible = false;
         for peer in &self.peers {
             let Some(error) = &peer.dial_error else { continue };
             // `awaited_founders` has already named the refusals of initial members.
@@ -148,16 +149,19 @@ impl ClusterStatus {
             if self.membership.is_voter(peer.member) && !is_explained {
                 peers.push(format!("{} ({})", self.name_of(peer.member), error.message));
                 is_unresolved |= error.is_unresolved;
+                is_incompatible |=
+                    peer.refused.as_ref().is_some_and(|refused| refused.refusal.is_misconfiguration());
             }
         }
 
         if peers.is_empty() {
             return reason;
         }
-        if is_unresolved && matches!(reason, WaitReason::NoMajority { .. }) {
-            return WaitReason::UnresolvedVoters(peers);
+        match reason {
+            WaitReason::NoMajority { .. } if is_unresolved => WaitReason::UnresolvedVoters(peers),
+            WaitReason::NoMajority { .. } if is_incompatible => WaitReason::IncompatibleVoters(peers),
+            _ => WaitReason::Unreachable { reason: Box::new(reason), peers },
         }
-        WaitReason::Unreachable { reason: Box::new(reason), peers }
     }
 
     /// Returns a problem if this status is old. The member's event loop publishes one at every tick, so it
