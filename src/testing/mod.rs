@@ -30,6 +30,7 @@ mod links;
 mod mirrors;
 
 use std::fmt;
+use std::net::UdpSocket;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,6 +99,8 @@ struct MemberProcess {
 impl Cluster {
     /// Starts `members` members with default options, and waits until they are connected and have a leader.
     ///
+    /// A cluster needs dozens of sockets, so this raises the process's soft limit on open files to 10,240.
+    ///
     /// # Errors
     ///
     /// Fails for the same reasons as [`Builder::open`], and with [`Error::TimedOut`] if the members do not
@@ -123,6 +126,9 @@ impl Cluster {
         members: usize,
         configure: impl Fn(Builder) -> Builder + Send + Sync + 'static,
     ) -> Result<Self, Error> {
+        #[cfg(unix)]
+        crate::base::os::calls::raise_open_file_limit();
+
         let directory = tempfile::Builder::new().prefix("spinney-").tempdir();
         let directory = directory.map_err(|source| WalError::io("create", std::env::temp_dir(), source))?;
         let links = Links::start(members)
@@ -388,10 +394,22 @@ impl Cluster {
 
 /// Waits until `condition` holds for the status of a member.
 fn wait_for(store: &Store, condition: impl Fn(&ClusterStatus) -> bool) -> Result<(), Error> {
-    match store.engine().cluster() {
-        Some(engine) => crate::engine::run_blocking(engine.wait_for(START_TIMEOUT, condition)),
-        None => Ok(()),
+    let Some(engine) = store.engine().cluster() else { return Ok(()) };
+    let waited = crate::engine::run_blocking(engine.wait_for(START_TIMEOUT, condition));
+    if waited.is_err() {
+        check_spare_sockets()?;
     }
+    waited
+}
+
+/// Fails if the process has run out of file descriptors. Members that cannot connect for this reason only time out.
+fn check_spare_sockets() -> Result<(), NetError> {
+    const SPARE_SOCKETS_MIN: usize = 16;
+    const ACTION: &str =
+        "open enough sockets for a test cluster (raise `ulimit -n`, or lower `--test-threads`)";
+
+    let sockets: Result<Vec<_>, _> = (0..SPARE_SOCKETS_MIN).map(|_| UdpSocket::bind("127.0.0.1:0")).collect();
+    sockets.map(drop).map_err(|source| NetError::Io { action: ACTION, source })
 }
 
 /// Waits until a new member has finished joining: it is part of the committed membership, and it has been

@@ -19,6 +19,8 @@ mod members;
 mod membership;
 mod net;
 mod old_directory;
+#[cfg(all(target_os = "linux", target_env = "gnu", feature = "testing"))]
+mod portability;
 mod recover;
 mod settings;
 mod slow_links;

@@ -1,7 +1,9 @@
 //! Loopback addresses that no other test can take. Each cluster gets its own IP address in 127.0.0.0/8, so a member
-//! that restarts finds its ports still free.
+//! that restarts finds its ports still free. macOS has only 127.0.0.1, so there each process claims blocks of ports.
 
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 
@@ -19,19 +21,32 @@ const PROCESS_DISTANCE: u32 = 64;
 /// Greatest value of each of the lower three bytes of an address.
 const ADDRESS_BYTE_MAX: u32 = 254;
 
-/// Returns a loopback address that no other cluster uses, in any process, while this process lives.
+/// The host of all clusters if the system has no other loopback address.
+const SHARED_HOST: &str = "127.0.0.1";
+
+/// Number of ports of [`SHARED_HOST`] that a process claims at once. The first one acts as the lock on the others.
+const BLOCK_PORTS: u16 = 128;
+
+/// The listeners by which this process holds its addresses and blocks.
+static CLAIMS: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
+
+/// Returns a loopback address that no other cluster uses, in any process, while this process lives. Falls back to
+/// [`SHARED_HOST`].
 pub(crate) fn unique_host() -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
-    static CLAIMS: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
     let first = std::process::id().wrapping_mul(PROCESS_DISTANCE);
     for _ in 0..1_000 {
         let place = first.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
         let number = |power: u32| (place / ADDRESS_BYTE_MAX.pow(power) % ADDRESS_BYTE_MAX + 1) as u8;
         let host = Ipv4Addr::new(127, number(2), number(1), number(0));
         // There are more process ids than addresses, so two processes can get the same one.
-        if let Ok(claim) = TcpListener::bind((host, LOCK_PORT)) {
-            CLAIMS.lock().unwrap().push(claim);
-            return host.to_string();
+        match TcpListener::bind((host, LOCK_PORT)) {
+            Ok(claim) => {
+                CLAIMS.lock().unwrap().push(claim);
+                return host.to_string();
+            }
+            Err(error) if error.kind() == ErrorKind::AddrNotAvailable => return SHARED_HOST.to_owned(),
+            Err(_) => {}
         }
     }
     panic!("port {LOCK_PORT} is taken on all loopback addresses");
@@ -41,13 +56,28 @@ pub(crate) fn unique_host() -> String {
 pub(crate) fn free_address(host: &str) -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(LOCK_PORT + 1);
     loop {
-        let port = NEXT.fetch_add(1, Ordering::Relaxed);
+        let port = if host == SHARED_HOST { claimed_port() } else { NEXT.fetch_add(1, Ordering::Relaxed) };
         assert!((LOCK_PORT + 1..FIRST_EPHEMERAL_PORT).contains(&port), "all ports are given away");
         let address = SocketAddr::new(host.parse().unwrap(), port);
         if is_free(address) {
             return address;
         }
     }
+}
+
+/// Returns a port of [`SHARED_HOST`] that no other test gets, in any process, while this process lives.
+fn claimed_port() -> u16 {
+    static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
+    let mut unused = UNUSED.lock().unwrap();
+    if unused.is_empty() {
+        let mut lock_ports = (LOCK_PORT..FIRST_EPHEMERAL_PORT - BLOCK_PORTS).step_by(BLOCK_PORTS.into());
+        let claim = lock_ports.find_map(|port| TcpListener::bind((SHARED_HOST, port)).ok());
+        let claim = claim.expect("a block of ports is free");
+        let lock_port = claim.local_addr().unwrap().port();
+        CLAIMS.lock().unwrap().push(claim);
+        *unused = lock_port + 1..lock_port + BLOCK_PORTS;
+    }
+    unused.next().expect("the block has ports")
 }
 
 /// Whether a server can listen at `address`.

@@ -218,6 +218,22 @@ pub(crate) fn connect_unix(
         .and_then(|stream| stream.set_write_timeout(Some(timeout)).map(|()| stream));
 }
 
+/// Raises the soft limit on open files, which is only 256 on macOS, as far as every system allows.
+#[cfg(all(unix, feature = "testing"))]
+pub(crate) fn raise_open_file_limit() {
+    /// macOS can refuse a higher soft limit, even if the hard limit is infinite.
+    const OPEN_MAX: libc::rlim_t = 10_240;
+
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: The structure outlives both calls.
+    unsafe {
+        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) == 0 && limit.rlim_cur < OPEN_MAX {
+            limit.rlim_cur = limit.rlim_max.min(OPEN_MAX);
+            libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit);
+        }
+    }
+}
+
 /// Returns the name of this machine, or `None` if the system does not tell it.
 #[cfg(unix)]
 pub(crate) fn host_name() -> Option<String> {
@@ -395,10 +411,18 @@ mod linux {
         let mut found = std::mem::MaybeUninit::<libc::statx>::zeroed();
         let path = c"".as_ptr();
         let mask = libc::STATX_NLINK;
+        // glibc before 2.28 has no function `statx`, so a program that called it would not link there.
         // SAFETY: The path is a C string, and the structure outlives the call that fills it. It contains only
         // numbers, so all zeros are valid.
         let found = unsafe {
-            let result = libc::statx(file.as_raw_fd(), path, libc::AT_EMPTY_PATH, mask, found.as_mut_ptr());
+            let result = libc::syscall(
+                libc::SYS_statx,
+                file.as_raw_fd(),
+                path,
+                libc::AT_EMPTY_PATH,
+                mask,
+                found.as_mut_ptr(),
+            );
             if result != 0 {
                 return None;
             }

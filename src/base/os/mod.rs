@@ -1,9 +1,12 @@
 //! Thin wrappers around the operating system.
 //!
 //! `calls` provides the system calls that the standard library lacks, mostly for files, and is the only
-//! module that may use `unsafe`. `names` caches the addresses of host names, and `threads` starts named threads.
+//! module that may use `unsafe`. `names` caches the addresses of host names, `sockets` hides a quirk of macOS,
+//! and `threads` starts named threads.
 
 pub(crate) mod calls;
 #[cfg(feature = "cluster")]
 pub(crate) mod names;
+#[cfg(any(feature = "cluster", feature = "connect"))]
+pub(crate) mod sockets;
 pub(crate) mod threads;

@@ -14,6 +14,7 @@ use super::handshake::{
 use super::peer::SessionOrder;
 use super::secret::{FrameMac, Secret, Side, Transcript};
 use crate::base::model::ids::{BootId, ClusterId, MemberId};
+use crate::base::os::sockets::unless_reset;
 
 /// How many received bytes are read and discarded before a refused connection is closed. This is enough for
 /// the first message of a TLS handshake.
@@ -112,14 +113,14 @@ impl<'a> DeadlineStream<'a> {
         timeout: Duration,
         clock: fn() -> Instant,
     ) -> Result<Self, HandshakeError> {
-        connection.socket().set_nodelay(true)?;
-        connection.socket().set_write_timeout(Some(timeout))?;
+        unless_reset(connection.socket().set_nodelay(true))?;
+        unless_reset(connection.socket().set_write_timeout(Some(timeout)))?;
         Ok(Self { connection, deadline: clock() + timeout, clock })
     }
 
     /// Sets a new deadline, `timeout` from now.
     pub(super) fn extend(&mut self, timeout: Duration) -> Result<(), HandshakeError> {
-        self.connection.socket().set_write_timeout(Some(timeout))?;
+        unless_reset(self.connection.socket().set_write_timeout(Some(timeout)))?;
         self.deadline = (self.clock)() + timeout;
         Ok(())
     }
@@ -143,7 +144,7 @@ impl<'a> DeadlineStream<'a> {
             if left.is_zero() {
                 return Err(HandshakeError::TimedOut);
             }
-            self.connection.socket().set_read_timeout(Some(left))?;
+            unless_reset(self.connection.socket().set_read_timeout(Some(left)))?;
             match read(self.connection) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 result => return Ok(result?),

@@ -12,6 +12,7 @@ use super::{Address, Attempt, ConnectError, Greeting};
 use crate::base::collections::sort;
 use crate::base::model::redact::Redacted;
 use crate::base::options::USER;
+use crate::base::os::sockets::unless_reset;
 use crate::engine::Clock;
 use crate::engine::mirror::protocol::{
     self, HELLO_BYTES_MAX, PATH, PROGRESS_TIMEOUT, ToMember, ToMirror, UPGRADE, UPGRADE_1,
@@ -243,7 +244,7 @@ impl Connection {
         if left.is_zero() {
             return Err(io::Error::from(ErrorKind::TimedOut).into());
         }
-        with_raw!(&self.socket, raw => raw.set_read_timeout(Some(left)))?;
+        with_raw!(&self.socket, raw => unless_reset(raw.set_read_timeout(Some(left))))?;
         self.receive()
     }
 }
