@@ -126,9 +126,9 @@ fn a_slow_leader_is_replaced_if_a_large_write_holds_up_all_others() {
     let follower = (leader + 1) % 3;
     world.machines[leader].sync_ticks = 200;
 
-    // Each value leaves room for small writes in its segment, but not for the next value.
+    // Three values leave room for small writes in the segment, but not for the fourth.
     for _ in 0..4 {
-        assert!(world.fill(follower, 35 << 10));
+        assert!(world.fill(follower, 20 << 10));
     }
     assert!(!world.is_leader(leader));
 }
