@@ -1,6 +1,7 @@
 //! Runs for rule 7: the operator does anything to one member's machine, the *victim*, and to copies on the spare
 //! machine. The other members are only restarted, one at a time.
 
+use super::tampering::RESTORE_LISTEN_TICKS;
 use crate::simulation::world::actions::Action::{self, *};
 use crate::simulation::world::truth::Mark;
 use crate::simulation::world::{Directory, INITIAL_MEMBERS, Options, SPARE, World};
@@ -64,7 +65,7 @@ pub(super) fn play(world: &mut World) {
         }
         let mistake = *world.random.pick(MISTAKES);
         world.make_mistake(mistake, victim);
-        let ticks = *world.random.pick(&[60, 60, 200]);
+        let ticks = *world.random.pick(&[60, 60, RESTORE_LISTEN_TICKS + 200]);
         world.pass(ticks);
         world.settle_and_resume_checks();
 

@@ -9,6 +9,9 @@ use crate::simulation::world::{Exit, INITIAL_MEMBERS, MACHINES, SPARE, World};
 /// Number of periods of faults in a run. After each, the cluster has to settle.
 const PERIODS: usize = 4;
 
+/// A restored or recovered member listens for its former cluster for this long before it serves.
+pub(super) const RESTORE_LISTEN_TICKS: u64 = 200;
+
 const ORDINARY: &[Action] = &[Crash, Close, LosePower, SwitchOff, Freeze, Partition, Heal, Compact, Remove];
 
 /// Each seed uses one of these lists. If all seeds mixed all actions, few clusters would live long enough to diverge.
@@ -73,6 +76,8 @@ impl World {
                 self.carry_out(action, &[at]);
                 if self.random.one_in(3) {
                     self.interrupt_start(at);
+                } else if matches!(action, Restore | Recover) {
+                    ticks += RESTORE_LISTEN_TICKS;
                 }
             }
             action => self.carry_out(action, &chosen),
