@@ -15,8 +15,13 @@ const FSYNC_MIN: Duration = Duration::from_millis(2);
 /// A delay lasts for half an fsync, and at most this long.
 const DELAY_MAX: Duration = Duration::from_millis(10);
 
-/// Number of fsyncs without a delay after a quarter of the callers has missed the deadline. Callers that are far
-/// away, or write only once, thus lose only a few percent.
+/// A batch that lacks over a quarter of the callers adds this much to the penalty, and any other takes one off. So
+/// the end of a burst does not reach [`PENALTY_MAX`], but a miss in every second batch does.
+const MISS_PENALTY: u32 = 3;
+const PENALTY_MAX: u32 = 9;
+
+/// Number of fsyncs without a delay once the penalty is at its maximum. Callers that are far away, or write only once,
+/// thus lose only a few percent.
 const BACKOFF_FSYNCS: u32 = 32;
 
 /// All times are those of the member's monotonic clock.
@@ -27,6 +32,7 @@ pub(in crate::engine::cluster) struct CommitDelay {
     /// End of the time in which writes may be delayed. Set from the end of an fsync until the next batch.
     deadline: Option<Duration>,
     is_delaying: bool,
+    penalty: u32,
     fsyncs_to_skip: u32,
 }
 
@@ -54,7 +60,13 @@ impl CommitDelay {
             self.is_delaying = true;
             return true;
         }
+
         if 4 * queued < 3 * self.callers {
+            self.penalty = PENALTY_MAX.min(self.penalty + MISS_PENALTY);
+        } else {
+            self.penalty = self.penalty.saturating_sub(1);
+        }
+        if self.penalty == PENALTY_MAX {
             self.fsyncs_to_skip = BACKOFF_FSYNCS;
         }
         false
@@ -62,7 +74,9 @@ impl CommitDelay {
 
     /// Records that a batch has begun. `pending` includes its writes.
     pub(super) fn batch_began(&mut self, pending: usize) {
-        *self = Self { callers: pending, fsyncs_to_skip: self.fsyncs_to_skip, ..Self::default() };
+        self.callers = pending;
+        self.deadline = None;
+        self.is_delaying = false;
     }
 
     /// Returns the time until the current delay ends, if there is one.
@@ -121,6 +135,20 @@ mod tests {
             let share = writes_per_fsync(16, away);
             assert!(share > 0.47, "{share} instead of 0.5 with {away} steps");
         }
+    }
+
+    #[test]
+    fn the_end_of_one_burst_does_not_slow_down_the_next() {
+        let (fsync_time, pause) = (FSYNC_STEPS * STEP, Duration::from_secs(1));
+        let mut delay = CommitDelay::default();
+        delay.batch_began(64);
+        delay.fsync_ended(fsync_time, fsync_time);
+
+        assert!(!delay.should_delay(pause, 1));
+        delay.batch_began(1);
+        delay.count_pending(64);
+        delay.fsync_ended(pause + fsync_time, fsync_time);
+        assert!(delay.should_delay(pause + fsync_time, 63));
     }
 
     #[test]
