@@ -163,7 +163,8 @@ impl<'a> Reader<'a> {
             }
             ["spinney", "serve", ..] => {
                 let server = Serving::start(&words[1..], self.directory, &self.variables, self.started);
-                wait_until("the member is open", || server.said().contains("and serves members on"));
+                let is_open = becomes_true(|| server.said().contains("and serves members on"));
+                assert!(is_open, "{command}: {}", server.said());
                 self.servers.push(server);
                 self.started += 1;
                 self.unchecked.push(printed.clone());

@@ -15,6 +15,8 @@ mod founder_memory;
 mod older_versions;
 mod prober;
 
+use std::time::{Duration, Instant};
+
 use crossbeam_channel::{Receiver, TryRecvError};
 
 use super::config::ClusterConfig;
@@ -40,7 +42,7 @@ const PAUSE_TICKS: u32 = 50;
 
 /// A restored member listens for this long before its first term. It may know no address of its former cluster, but
 /// those members dial it twice per second, and then refuse the restore.
-const RESTORE_LISTEN_TICKS: u32 = 200;
+const RESTORE_LISTEN_TIME: Duration = Duration::from_secs(2);
 
 /// A member without a leader asks at most this many non-voting members (standbys) where the cluster's current
 /// members are. If every member probed all the others, a large cluster would flood itself with connections.
@@ -61,7 +63,7 @@ pub(super) struct Discovery {
     /// its replies arrive, and the replies received so far.
     round: Option<(Receiver<Reply>, Vec<Reply>)>,
     ticks_until_round: u32,
-    restore_listen_ticks: u32,
+    restore_listens_until: Instant,
     bootstrap_pause_ticks: u32,
     ticks_without_leader: u32,
     election_ticks: u32,
@@ -77,7 +79,7 @@ impl Discovery {
             founders,
             round: None,
             ticks_until_round: 0,
-            restore_listen_ticks: RESTORE_LISTEN_TICKS,
+            restore_listens_until: Clock::deadline(RESTORE_LISTEN_TIME),
             bootstrap_pause_ticks: BOOTSTRAP_PAUSE_TICKS_MIN,
             ticks_without_leader: 0,
             election_ticks: cluster.raft().election_ticks_max,
@@ -109,8 +111,12 @@ impl Discovery {
             self.round = None;
             return local.finish_starting();
         }
-        if local.standing.may_be_refused() && self.restore_listen_ticks > 0 {
-            self.restore_listen_ticks -= 1;
+        if local.standing.may_be_refused() && Clock::instant() < self.restore_listens_until {
+            // Ask the peers meanwhile. A server that waits to join does not reply, and could give up if both waits
+            // added up.
+            if self.round.is_none() && !self.targets(local).is_empty() {
+                self.begin_round(local);
+            }
             return;
         }
 
