@@ -208,13 +208,9 @@ pub(crate) fn now() -> Instant {
 const OWN_PROCESS_VARIABLE: &str = "SPINNEY_ALONE";
 
 /// Variables for a process whose memory is measured. By default, glibc keeps the freed memory of each thread and of
-/// large buffers, which varies by megabytes from run to run. The program's mimalloc returns memory after a delay.
-pub(crate) const MALLOC_VARIABLES: [(&str, &str); 4] = [
-    ("MALLOC_ARENA_MAX", "1"),
-    ("MALLOC_MMAP_THRESHOLD_", "131072"),
-    ("MALLOC_TRIM_THRESHOLD_", "131072"),
-    ("MIMALLOC_PURGE_DELAY", "0"),
-];
+/// large buffers, which varies by megabytes from run to run.
+pub(crate) const MALLOC_VARIABLES: [(&str, &str); 3] =
+    [("MALLOC_ARENA_MAX", "1"), ("MALLOC_MMAP_THRESHOLD_", "131072"), ("MALLOC_TRIM_THRESHOLD_", "131072")];
 
 /// Runs the calling test again in a process of its own, so that it can count threads, files or memory. Returns true in
 /// the new process. In the original process, it waits until the test has passed there, and returns false.
