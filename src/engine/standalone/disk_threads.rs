@@ -70,6 +70,10 @@ impl StandaloneEngine {
     }
 
     fn run_jobs(&self, jobs: &Receiver<BackgroundJob>) {
+        // Let the opening thread finish its writes. If a snapshot's fsync failed in between, `open` would report a
+        // poisoned log instead of the disk's error.
+        drop(self.queue.lock_writer());
+
         for job in jobs {
             let done = job.run();
             self.step(&mut self.queue.lock_writer(), ReplicaInput::Done(done));
