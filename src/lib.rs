@@ -320,6 +320,8 @@ pub mod traffic {
 pub mod internals {
     /// Map of members.
     pub use crate::base::collections::SmallMap;
+    /// Seeded random numbers.
+    pub use crate::base::model::random::Random;
     /// Encoding of stored and sent data.
     pub mod codec {
         pub use crate::base::model::codec::*;

@@ -38,7 +38,7 @@ pub(super) fn surroundings() -> Option<Surroundings> {
 /// Returns the next random number of the simulation, or `None` if there is no simulation.
 pub(super) fn random() -> Option<u64> {
     let surroundings = surroundings()?;
-    let seed = Random::new(surroundings.seed).next();
+    let seed = Random::new(surroundings.seed).next_u64();
     SURROUNDINGS.set(Some(Surroundings { seed, ..surroundings }));
     Some(seed)
 }

@@ -292,7 +292,7 @@ fn no_error_shows_a_part_of_a_password() {
     let first = variable("SPINNEY_SEED").unwrap_or(0);
     for seed in first..first + variable("SPINNEY_SEEDS").unwrap_or(2000) {
         let mut random = Random::new(seed);
-        let mut pick = |all: &[&'static str]| all[random.next() as usize % all.len()];
+        let mut pick = |all: &[&'static str]| all[random.next_u64() as usize % all.len()];
         let password = [MARK, pick(SEPARATORS), MARK, pick(SEPARATORS), MARK].concat();
         let place = pick(PLACES).replace("URL", pick(URLS));
         let (before, after) = place.rsplit_once("PASS").unwrap();

@@ -3,14 +3,16 @@
 
 /// Generator SplitMix64 (Steele, Lea and Flood, "Fast Splittable Pseudorandom Number Generators", 2014).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Random(u64);
+pub struct Random(u64);
 
 impl Random {
-    pub(crate) const fn new(seed: u64) -> Self {
+    /// Creates a generator. A seed gives the same numbers in all versions.
+    pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    pub(crate) const fn next(&mut self) -> u64 {
+    /// Returns the next 64 bits.
+    pub const fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -18,9 +20,38 @@ impl Random {
     }
 
     /// Returns a number from `low` to `high`, both included.
-    pub(crate) const fn between(&mut self, low: u32, high: u32) -> u32 {
+    pub const fn between(&mut self, low: u32, high: u32) -> u32 {
         let count = (high - low) as u64 + 1;
-        low + (((self.next() >> 32) * count) >> 32) as u32
+        low + (((self.next_u64() >> 32) * count) >> 32) as u32
+    }
+
+    /// Returns a number below `bound`, which must not be 0.
+    pub const fn below(&mut self, bound: u64) -> u64 {
+        self.next_u64() % bound
+    }
+
+    /// Returns an index into a list of `length` items, which must not be empty.
+    pub const fn index(&mut self, length: usize) -> usize {
+        self.below(length as u64) as usize
+    }
+
+    /// Returns `true` once in `count` calls on average, and never if `count` is 0.
+    pub const fn one_in(&mut self, count: u64) -> bool {
+        count > 0 && self.below(count) == 0
+    }
+
+    /// Returns one of `items`, which must not be empty.
+    pub const fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.index(items.len())]
+    }
+
+    /// Returns `items` in random order.
+    pub fn shuffled<T: Clone>(&mut self, items: &[T]) -> Vec<T> {
+        let mut shuffled = items.to_vec();
+        for last in (1..shuffled.len()).rev() {
+            shuffled.swap(last, self.index(last + 1));
+        }
+        shuffled
     }
 }
 

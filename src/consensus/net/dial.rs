@@ -63,7 +63,7 @@ impl Backoff {
         let whole = doubled.min(self.max);
         let half = whole / 2;
         let nanos = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX).saturating_add(1);
-        half + Duration::from_nanos(self.random.next() % nanos)
+        half + Duration::from_nanos(self.random.next_u64() % nanos)
     }
 }
 

@@ -193,7 +193,7 @@ impl Search {
         let (position, _) = self.start_times(urgency).find(|(_, time)| *time <= now)?;
         let endpoint = self.endpoints.remove(position);
         let attempt = RunningAttempt {
-            id: ConnectionId(u128::from(self.random.next()) << 64 | u128::from(self.random.next())),
+            id: ConnectionId(u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64())),
             address: endpoint.address.clone(),
             timeout: endpoint.doubled(TIMEOUT_MIN, TIMEOUT_MAX),
             started_at: now,
@@ -383,11 +383,11 @@ impl Search {
     }
 
     fn shuffle(&mut self) {
-        self.endpoints.sort_by_cached_key(|endpoint| (!endpoint.is_configured, self.random.next()));
+        self.endpoints.sort_by_cached_key(|endpoint| (!endpoint.is_configured, self.random.next_u64()));
     }
 
     /// Returns a random number between 0 and 1.
     fn random_share(&mut self) -> f64 {
-        f64::from(self.random.next() as u32) / f64::from(u32::MAX)
+        f64::from(self.random.next_u64() as u32) / f64::from(u32::MAX)
     }
 }
