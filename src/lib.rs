@@ -386,7 +386,7 @@ pub mod internals {
     pub mod member {
         pub use crate::engine::host::*;
         #[cfg(feature = "testing")]
-        pub use crate::engine::{SteppedMember, Surroundings, simulate};
+        pub use crate::engine::{SimulatedEnvironment, SteppedMember, simulate};
         #[cfg(feature = "testing")]
         pub use crate::store::stepped::*;
     }

@@ -1,15 +1,16 @@
 //! The clock of an engine. Stores and engines read the system's clocks only through this file, and a lint
 //! enforces that.
+//!
+//! Time comes from the system, or in a test from the fake clock in [`simulated`]. A member of a `testing::Cluster` runs real
+//! threads, so it keeps the system's time, and [`ClockFaults`] only adds offsets and pauses.
 #![allow(clippy::disallowed_methods, reason = "all other files read the clock by this one")]
 
 #[cfg(feature = "testing")]
 mod faults;
-#[cfg(test)]
-pub(super) mod stepping;
+pub(super) mod simulated;
 
 use std::time::{Duration, Instant, SystemTime};
 
-use super::simulated::surroundings;
 #[cfg(feature = "cluster")]
 use crate::base::model::ids::BootId;
 use crate::base::model::ids::{Timestamp, millis};
@@ -78,8 +79,8 @@ impl Clock {
     }
 
     fn wall() -> Timestamp {
-        if let Some(simulated) = surroundings() {
-            return simulated.wall;
+        if let Some(environment) = simulated::environment() {
+            return environment.wall;
         }
         let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
         Timestamp::default().after(wall)
@@ -104,10 +105,6 @@ impl Clock {
     /// Reads this member's monotonic clock, including any faults that a test has injected. Request deadlines
     /// are measured by this clock.
     pub(crate) fn monotonic(&self) -> Instant {
-        #[cfg(test)]
-        if let Some(instant) = stepping::read() {
-            return instant;
-        }
         self.faults.instant(Self::instant)
     }
 
@@ -147,7 +144,7 @@ impl Clock {
 
     /// Reads the system's monotonic clock, which [`ClockFaults`] neither skew nor freeze.
     pub(crate) fn instant() -> Instant {
-        surroundings().map_or_else(Instant::now, |simulated| simulated.monotonic)
+        simulated::instant().unwrap_or_else(Instant::now)
     }
 
     /// The instant at which a timeout that begins now is over.

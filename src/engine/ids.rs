@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use super::simulated;
+use super::clock::simulated;
 use crate::base::model::ids::{ClusterId, MemberId};
 
 /// Id of the member that starts a cluster alone.

@@ -37,11 +37,12 @@ pub(crate) mod mirror;
 mod offline;
 mod result;
 mod shared;
-mod simulated;
 mod standalone;
 mod stats;
 mod sync_primitives;
 
+#[cfg(feature = "testing")]
+pub use clock::simulated::{SimulatedEnvironment, simulate};
 pub(crate) use clock::{Clock, Moment};
 #[cfg(feature = "testing")]
 pub(crate) use clock::{ClockControl, ClockFaults};
@@ -70,8 +71,6 @@ pub(crate) use result::oneshot::Oneshot;
 pub(crate) use result::pending::sealed::FromWriteResult;
 pub use result::pending::{Outcome, Pending};
 pub(crate) use shared::Deadline;
-#[cfg(feature = "testing")]
-pub use simulated::{Surroundings, simulate};
 pub(crate) use standalone::StandaloneEngine;
 pub(crate) use stats::{LogStats, SyncTimes};
 

@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError};
 
-use crate::engine::clock::Clock;
-use crate::engine::simulated::surroundings;
+use crate::engine::clock::{Clock, simulated};
 
 /// Runs `steps` to their end, and blocks this thread while they wait.
 pub(crate) fn run_blocking<T>(steps: impl Future<Output = T>) -> T {
@@ -26,7 +25,7 @@ pub(crate) fn run_blocking<T>(steps: impl Future<Output = T>) -> T {
 /// Waits up to `timeout` for a result of `attempt`, which must block for as long as it is told unless it has one.
 pub(super) async fn wait<T>(timeout: Duration, mut attempt: impl FnMut(Duration) -> Option<T>) -> Option<T> {
     let deadline = Clock::deadline(timeout);
-    if surroundings().is_none() {
+    if simulated::environment().is_none() {
         return attempt(Clock::until(deadline));
     }
     poll_fn(|_| match attempt(Duration::ZERO) {

@@ -8,7 +8,8 @@ use std::time::Duration;
 use crate::base::model::ids::{Timestamp, millis};
 use crate::base::model::key::Key;
 use crate::consensus::wal::{LAG_FILE, SimulatedDisk};
-use crate::engine::clock::{Clock, stepping};
+use crate::engine::clock::Clock;
+use crate::engine::clock::simulated::{SimulatedEnvironment, simulate};
 use crate::engine::{StandaloneEngine, StoreConfig};
 use crate::state::tree::{Command, PutCommand, PutMode, Value};
 
@@ -18,7 +19,7 @@ const STEP: Duration = Duration::from_secs(3600);
 #[test]
 fn keys_that_become_due_during_an_expiry_are_not_postponed() {
     let engine = StandaloneEngine::open_on(Arc::new(SimulatedDisk::new()), StoreConfig::default()).unwrap();
-    for number in 1..=30 {
+    for number in 1..=60 {
         let put = PutCommand {
             key: Key::parse(&format!("/{number}")).unwrap(),
             mode: PutMode::Set,
@@ -31,7 +32,14 @@ fn keys_that_become_due_during_an_expiry_are_not_postponed() {
     }
 
     // Each time the engine reads the clock, one more key is due.
-    stepping::run(STEP, || engine.expire(&mut engine.queue.lock_writer()));
+    simulate(Some(SimulatedEnvironment {
+        monotonic: Clock::instant(),
+        wall: engine.now(),
+        step: STEP,
+        seed: 0,
+    }));
+    engine.expire(&mut engine.queue.lock_writer());
+    simulate(None);
 
     assert!(engine.tree().get("/1").is_err(), "the first key has expired");
     let next_timer = engine.tree().next_wake().unwrap();
