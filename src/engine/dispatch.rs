@@ -24,7 +24,7 @@ use super::result::alarms::Alarms;
 #[cfg(feature = "connect")]
 use super::result::pending;
 use super::result::pending::{Outcome, Pending, WriteAnswer};
-use super::shared::{CallerWork, Deadline, Shared};
+use super::shared::{Deadline, Shared, SubmitMode};
 use super::{BackupSummary, LogStats, StandaloneEngine, StoreConfig};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::ids::{LogIndex, Term};
@@ -290,7 +290,7 @@ impl Engine {
         }
         if self.knows_version(VERSION_WITH_GRACE) {
             // Nobody waits for the result. If the command fails, the next renewal queues it again.
-            drop(self.post::<()>(Command::EnableGrace));
+            drop(self.submit_with::<()>(Command::EnableGrace, self.deadline(), SubmitMode::Background));
         }
     }
 
@@ -317,49 +317,18 @@ impl Engine {
         }
     }
 
+    /// Queues a write without waiting for the result.
     pub(crate) fn submit<T: Outcome>(&self, command: Command) -> Pending<T> {
-        self.submit_until(command, self.deadline())
+        self.submit_with(command, self.deadline(), SubmitMode::Normal)
     }
 
-    /// Queues a write, with the `deadline` of a larger request that it is part of.
-    pub(crate) fn submit_until<T: Outcome>(&self, command: Command, deadline: Deadline) -> Pending<T> {
-        self.submit_with(command, deadline, CallerWork::Driver)
-    }
-
-    /// Queues one of several writes that should share a sync. With [`Engine::submit_until`], an idle member
-    /// would replicate the first write alone, and the others would have to wait for it.
-    ///
-    /// Call [`Engine::start_deferred`] after the last one. Otherwise they may wait until the member's next tick.
-    #[cfg(feature = "http")]
-    pub(crate) fn submit_deferred<T: Outcome>(&self, command: Command, deadline: Deadline) -> Pending<T> {
-        self.submit_with(command, deadline, CallerWork::Deferred)
-    }
-
-    /// Starts the writes that [`Engine::submit_deferred`] has queued. Only a member of a cluster defers any.
-    #[cfg(feature = "http")]
-    pub(crate) fn start_deferred(&self) {
-        #[cfg(feature = "cluster")]
-        if let Some(engine) = self.cluster() {
-            engine.start_deferred();
-        }
-    }
-
-    /// Queues a write, and leaves all work to the store's threads. Use this while holding a lock.
-    ///
-    /// [`Engine::submit`] may run the member's event loop on the calling thread. That wakes other callers,
-    /// and so runs application code under the caller's lock.
-    pub(crate) fn post<T: Outcome>(&self, command: Command) -> Pending<T> {
-        self.submit_with(command, self.deadline(), CallerWork::None)
-    }
-
-    /// Performs the write on this thread if that is likely to be quick, and queues it otherwise. This is
-    /// meant for server threads, which must not block for long because they also handle other requests.
-    #[cfg(feature = "http")]
-    pub(crate) fn write_or_submit<T: Outcome>(&self, command: Command) -> Pending<T> {
-        self.submit_with(command, self.deadline(), CallerWork::QuickWrite)
-    }
-
-    fn submit_with<T: Outcome>(&self, command: Command, deadline: Deadline, help: CallerWork) -> Pending<T> {
+    /// Like [`Engine::submit`], with another deadline or mode.
+    pub(crate) fn submit_with<T: Outcome>(
+        &self,
+        command: Command,
+        deadline: Deadline,
+        mode: SubmitMode,
+    ) -> Pending<T> {
         let (guards, reservations) = match self.admit(&command, true) {
             Ok(admitted) => admitted,
             Err(error) => return Pending::ready(Err(error)),
@@ -368,18 +337,27 @@ impl Engine {
             return self.guards.submit(command, guards, reservations, deadline);
         }
 
-        let queued = match (&self.kind, help) {
+        let queued = match (&self.kind, mode) {
             #[cfg(feature = "http")]
-            (EngineKind::Standalone(engine), CallerWork::QuickWrite) => {
+            (EngineKind::Standalone(engine), SubmitMode::Inline) => {
                 return engine.write_or_submit(command, reservations);
             }
             (EngineKind::Standalone(engine), _) => engine.submit(command, reservations),
             #[cfg(feature = "cluster")]
-            (EngineKind::Cluster(engine), _) => engine.submit(&command, reservations, deadline, help),
+            (EngineKind::Cluster(engine), _) => engine.submit(&command, reservations, deadline, mode),
             #[cfg(feature = "connect")]
             (EngineKind::Mirror(engine), _) => engine.submit(command, reservations, deadline),
         };
         Pending::new(queued, &self.shared.callbacks)
+    }
+
+    /// Starts the writes that were submitted with [`SubmitMode::Deferred`]. Only a member of a cluster defers writes.
+    #[cfg(feature = "http")]
+    pub(crate) fn start_deferred(&self) {
+        #[cfg(feature = "cluster")]
+        if let Some(engine) = self.cluster() {
+            engine.start_deferred();
+        }
     }
 
     /// Starts a linearizable read. When it completes, the local tree contains every write that was committed

@@ -70,7 +70,7 @@ pub(crate) use result::alarms::Alarm;
 pub(crate) use result::oneshot::Oneshot;
 pub(crate) use result::pending::sealed::FromWriteResult;
 pub use result::pending::{Outcome, Pending};
-pub(crate) use shared::Deadline;
+pub(crate) use shared::{Deadline, SubmitMode};
 pub(crate) use standalone::StandaloneEngine;
 pub(crate) use stats::{LogStats, SyncTimes};
 

@@ -26,22 +26,21 @@ const LOG_TIME_DIFFERENCE_MIN: Duration = Duration::from_secs(20);
 /// where a write waits only for the disk.
 pub(crate) type Deadline = Option<Instant>;
 
-/// How much of the engine's work the calling thread may do itself when it submits a write. Doing the work
-/// there saves a hand-over to another thread.
+/// How much of the engine's work the submitting thread does itself, which saves a thread switch.
 #[derive(Clone, Copy)]
-pub(super) enum CallerWork {
-    /// The calling thread only queues the write.
-    None,
-    /// In a cluster, the calling thread queues the write and wakes no other thread, because it will run the
-    /// member's event loop itself once it has queued further writes.
+pub(crate) enum SubmitMode {
+    /// The thread only queues the write. Use this mode while holding a lock, because a member's event loop wakes other
+    /// callers, and so runs application code.
+    Background,
+    /// The thread queues one of several writes that should share an fsync, and wakes no member. Call
+    /// [`start_deferred`](super::Engine::start_deferred) after the last write, or the batch waits for the next tick.
     #[cfg(feature = "http")]
     Deferred,
-    /// In a cluster, the calling thread may run the member's event loop (the driver).
-    Driver,
-    /// The calling thread may run a member's event loop, and in a standalone store it may even write and sync
-    /// the log itself.
+    /// The thread may run a member's event loop, but never waits for an fsync.
+    Normal,
+    /// As `Normal`, but in a standalone store the thread also appends and fsyncs, if the last fsync was quick.
     #[cfg(feature = "http")]
-    QuickWrite,
+    Inline,
 }
 
 /// Identity, config and state of a store.

@@ -15,7 +15,7 @@ use crate::base::model::key::Key;
 use crate::base::os::calls::Process;
 use crate::base::os::threads::spawn;
 use crate::base::problem::{ProblemKind, ProblemSlot, notices};
-use crate::engine::{Clock, Moment, Pending};
+use crate::engine::{Clock, Moment, Pending, SubmitMode};
 use crate::error::Error;
 use crate::state::tree::{Command, Transaction};
 use crate::store::{Service, Store, Unpark};
@@ -170,7 +170,8 @@ impl Backend for StoreBackend {
     }
 
     fn submit(&self, transaction: Transaction) -> Self::Write {
-        self.store.engine().post(Command::Transaction(transaction))
+        let engine = self.store.engine();
+        engine.submit_with(Command::Transaction(transaction), engine.deadline(), SubmitMode::Background)
     }
 
     fn print_notice(&self, message: String) {

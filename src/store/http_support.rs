@@ -12,7 +12,7 @@ use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::base::node::Node;
 use crate::consensus::wal::Identity;
-use crate::engine::{Deadline, Outcome, Pending, SyncTimes};
+use crate::engine::{Deadline, Outcome, Pending, SubmitMode, SyncTimes};
 use crate::error::Error;
 use crate::state::tree::{
     self, Check, Command, OperationRef, Signature, Signed, TreeError, VERSION_WITH_SIGNATURES,
@@ -80,8 +80,9 @@ impl Store {
     /// Like [`Store::submit_if`], but executes the write on the calling thread if that is faster than queueing
     /// it. The caller must be able to block for one disk sync.
     pub(crate) fn write_or_submit(&self, command: Command, conditions: Vec<Check>) -> Pending<Arc<Change>> {
+        let engine = self.engine();
         match self.limits().command(&command) {
-            Ok(()) => self.engine().write_or_submit(command.only_if(conditions)),
+            Ok(()) => engine.submit_with(command.only_if(conditions), engine.deadline(), SubmitMode::Inline),
             Err(error) => Pending::ready(Err(error)),
         }
     }

@@ -100,7 +100,7 @@ use super::clock::{Clock, TIMEOUT_MAX};
 use super::result::latch::NextLatch;
 use super::result::pending::{self, Outcome, Pending, Queued, WriteAnswer};
 use super::result::responder::{Responder, ResultIfDropped};
-use super::shared::{CallerWork, Deadline, Shared};
+use super::shared::{Deadline, Shared, SubmitMode};
 use super::{BackupSummary, LogStats};
 use crate::base::model::codec;
 use crate::base::model::entry::EntryId;
@@ -173,7 +173,7 @@ impl ClusterEngine {
     pub(super) fn write(&self, command: &Command, deadline: Deadline) -> WriteAnswer {
         let (latch, opener) = self.next_latch.join();
         let (responder, result) = Responder::with_opener(Some(opener));
-        self.queue_write(command, responder, deadline, CallerWork::Driver)?;
+        self.queue_write(command, responder, deadline, SubmitMode::Normal)?;
         latch.wait();
         pending::wait(&result)
     }
@@ -184,10 +184,10 @@ impl ClusterEngine {
         command: &Command,
         reservations: WriteReservations,
         deadline: Deadline,
-        help: CallerWork,
+        mode: SubmitMode,
     ) -> Queued {
         let (responder, result) = Responder::new();
-        self.queue_write(command, responder.holding(reservations), deadline, help).map(|()| result)
+        self.queue_write(command, responder.holding(reservations), deadline, mode).map(|()| result)
     }
 
     fn queue_write(
@@ -195,22 +195,20 @@ impl ClusterEngine {
         command: &Command,
         responder: Responder<WriteAnswer>,
         deadline: Deadline,
-        help: CallerWork,
+        mode: SubmitMode,
     ) -> Result<(), Error> {
         let deadline = deadline.unwrap_or_else(|| self.request_deadline());
         self.check_versions(command.protocol_version())?;
         let request = PendingRequest::Write { command: codec::encode_shared(command), responder };
         let request = HandleRequest::Submit { request, deadline };
 
-        match help {
-            CallerWork::None => {
-                // Normally the thread that queues a request also runs the member's event loop. This caller
-                // has asked not to, because it may hold a lock, so wake the background tick thread to do it.
+        match mode {
+            SubmitMode::Background => {
                 let is_open = self.event_queue.post(DriverEvent::Request(request));
                 if is_open { Ok(()) } else { Err(Error::Closed) }
             }
             #[cfg(feature = "http")]
-            CallerWork::Deferred => {
+            SubmitMode::Deferred => {
                 let is_open = self.event_queue.defer(DriverEvent::Request(request));
                 if is_open { Ok(()) } else { Err(Error::Closed) }
             }

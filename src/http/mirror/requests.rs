@@ -20,7 +20,7 @@ use crate::base::node::Node;
 use crate::engine::mirror::protocol::{
     Ask, CACHED_STATES_MAX, ConnectionId, FRAME_BYTES_MAX, Prefixes, Reply, SentEdit,
 };
-use crate::engine::{Deadline, Pending};
+use crate::engine::{Deadline, Pending, SubmitMode};
 use crate::error::Error;
 use crate::http::auth::{Access, Rights, WriteRetries, hide_failed_condition};
 use crate::http::context::ApiContext;
@@ -468,8 +468,11 @@ impl FencedWriter {
         let mut signed = Signed::from(command);
         signed.transaction.checks.insert(0, Check { key: fence.clone(), expect: Expect::Absent });
         let command = self.store.sign(signed.into(), Some(self.author.clone()), None);
-        let pending =
-            self.store.engine().submit_deferred(command.only_if(self.conditions.clone()), self.deadline);
+        let pending = self.store.engine().submit_with(
+            command.only_if(self.conditions.clone()),
+            self.deadline,
+            SubmitMode::Deferred,
+        );
         Waiter::new(async move {
             pending.await.map_err(|error| match error {
                 // The fence exists, so the mirror has abandoned this connection. Report a timeout, because

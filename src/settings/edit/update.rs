@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::round_trip::SettingsEdit;
 use super::write::{Changes, Depends};
 use crate::base::model::ids::Index;
-use crate::engine::{Deadline, Refusal};
+use crate::engine::{Deadline, Refusal, SubmitMode};
 use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::convert::content::Content;
@@ -106,7 +106,11 @@ impl SharedSettings {
                 let Some(transaction) = shared.edited(&store, &view, &editor)? else {
                     return Ok(shared.catch_up(&store, &view));
                 };
-                match store.engine().submit_until(transaction.into_command()?, deadline).await {
+                match store
+                    .engine()
+                    .submit_with(transaction.into_command()?, deadline, SubmitMode::Normal)
+                    .await
+                {
                     Ok(()) => return Ok(shared.apply_newest(&store)),
                     Err(Error::CompareFailed { .. } | Error::NotUpgraded { .. }) => {}
                     Err(error) => return Err(error),

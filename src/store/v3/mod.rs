@@ -12,6 +12,8 @@ use crate::base::model::edit::Author;
 #[cfg(feature = "v3")]
 use crate::base::node::Node;
 use crate::engine::Pending;
+#[cfg(feature = "v3")]
+use crate::engine::SubmitMode;
 use crate::error::Error;
 use crate::state::tree::Command;
 use crate::state::tree::v3::{self, Action};
@@ -82,7 +84,7 @@ impl Store {
     #[cfg(feature = "v3")]
     pub(crate) fn write_or_submit_v3(&self, command: v3::Command) -> PendingV3 {
         match self.limit_v3(command) {
-            Ok(command) => self.engine().write_or_submit(command),
+            Ok(command) => self.engine().submit_with(command, self.engine().deadline(), SubmitMode::Inline),
             Err(error) => Pending::ready(Err(error)),
         }
     }
