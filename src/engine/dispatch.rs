@@ -213,7 +213,7 @@ impl Engine {
         prepare: impl Fn() -> Result<Option<Command>, Error> + Send + 'static,
         deadline: Deadline,
     ) -> Pending<T> {
-        self.guards.submit_prepared(prepare, deadline)
+        Pending::new(self.guards.submit_prepared(prepare, deadline), &self.shared.callbacks)
     }
 
     /// Checks whether the tree and the program's validation functions (guards) would accept `command` right
@@ -334,7 +334,8 @@ impl Engine {
             Err(error) => return Pending::ready(Err(error)),
         };
         if !guards.is_empty() {
-            return self.guards.submit(command, guards, reservations, deadline);
+            let queued = self.guards.submit(command, guards, reservations, deadline);
+            return Pending::new(queued, &self.shared.callbacks);
         }
 
         let queued = match (&self.kind, mode) {

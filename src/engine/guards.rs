@@ -36,8 +36,7 @@ use parking_lot::{Mutex, ReentrantMutex, RwLock};
 use super::Engine;
 use super::admission::WriteReservations;
 use super::dispatch::Preview;
-use super::result::callbacks::Callbacks;
-use super::result::pending::{self, Outcome, Pending, Queued, WriteAnswer, WriteResult};
+use super::result::pending::{self, Queued, WriteAnswer, WriteResult};
 use super::result::responder::Responder;
 use super::shared::Deadline;
 use crate::base::model::ids::Index;
@@ -89,7 +88,6 @@ pub(super) struct Guards {
     is_used: AtomicBool,
     directories: RwLock<Vec<Arc<GuardedDirectory>>>,
     worker: Mutex<Option<GuardThread>>,
-    callbacks: Arc<Callbacks>,
 }
 
 /// The thread that validates and stores the queued writes. It runs from the first guard until the store closes.
@@ -203,15 +201,15 @@ impl Guards {
 
     /// Queues `command` for a background thread, which stores it if the validation functions of `directories`
     /// approve it.
-    pub(super) fn submit<T: Outcome>(
+    pub(super) fn submit(
         &self,
         command: Command,
         directories: Vec<Arc<GuardedDirectory>>,
         reservations: WriteReservations,
         deadline: Deadline,
-    ) -> Pending<T> {
+    ) -> Queued {
         let write = move |engine: &Engine| write(engine, command, &directories, deadline);
-        Pending::new(self.queue(write, reservations), &self.callbacks)
+        self.queue(write, reservations)
     }
 
     /// Queues a read-modify-write. `prepare` builds the command from the current content, or returns `None`
@@ -220,11 +218,11 @@ impl Guards {
     /// No other write to a directory with a guard (a validation function) runs at this member in the
     /// meantime. If another member changes the content first, so that a condition of the command fails,
     /// `prepare` is called again.
-    pub(super) fn submit_prepared<T: Outcome>(
+    pub(super) fn submit_prepared(
         self: &Arc<Self>,
         prepare: impl Fn() -> Result<Option<Command>, Error> + Send + 'static,
         deadline: Deadline,
-    ) -> Pending<T> {
+    ) -> Queued {
         let guards = Arc::clone(self);
         let panicked = |_| Error::InvalidRequest { reason: "the edit panicked: nothing was written" };
         let write = move |engine: &Engine| {
@@ -240,7 +238,7 @@ impl Guards {
             }
             Err(Error::Busy)
         };
-        Pending::new(self.queue(write, WriteReservations::default()), &self.callbacks)
+        self.queue(write, WriteReservations::default())
     }
 
     fn queue(
@@ -287,7 +285,6 @@ impl Guards {
         if let Some(thread) = running {
             let _ = thread.join();
         }
-        self.callbacks.close();
     }
 }
 

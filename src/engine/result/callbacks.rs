@@ -1,5 +1,8 @@
 //! Runs the completion callbacks of writes on a dedicated thread, so that a slow callback cannot delay other
 //! writes.
+//!
+//! These callbacks run in order, and closing the store waits for them. A channel and a thread give both. The pool of the
+//! subscriptions gives neither, because it exists to run callbacks independently of each other.
 
 use std::panic::{self, AssertUnwindSafe};
 use std::thread::{self, JoinHandle};

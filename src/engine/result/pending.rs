@@ -284,6 +284,22 @@ mod tests {
     }
 
     #[test]
+    fn guarded_and_unguarded_writes_share_one_callback_thread() {
+        let store = Store::in_memory();
+        let _guard = store
+            .guard("/guarded", |_: &std::collections::BTreeMap<String, u32>| Ok::<(), String>(()))
+            .unwrap();
+        let [guarded, unguarded] = ["/guarded/a", "/other"].map(|key| {
+            let (sender, receiver) = std::sync::mpsc::channel();
+            let callback =
+                move |result: Result<_, _>| sender.send(result.map(|_| thread::current().id())).unwrap();
+            store.put(key).value(1).submit().on_done(callback);
+            receiver.recv().unwrap().unwrap()
+        });
+        assert_eq!(guarded, unguarded);
+    }
+
+    #[test]
     fn a_write_that_was_polled_can_be_waited_for() {
         let store = Store::in_memory();
         for n in 0..200 {
