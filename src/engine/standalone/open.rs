@@ -1,6 +1,5 @@
 //! Opens a store without a cluster: in memory, from a directory, or read-only.
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -101,16 +100,7 @@ impl StandaloneEngine {
             }
         };
 
-        // Starting the engine writes to the log, so check whether that has failed.
-        let engine = Self::start_with(identity, config, recovered, Some(wal))?;
-        let failure = engine.queue.lock_writer().failure.clone();
-        match failure {
-            None => Ok(engine),
-            Some(cause) => {
-                engine.close();
-                Err(Error::Unavailable { may_have_applied: false, cause })
-            }
-        }
+        Self::start_with(identity, config, recovered, Some(wal))
     }
 
     fn start_with(
@@ -149,16 +139,18 @@ impl StandaloneEngine {
                 engine.log_status();
                 Ok(engine)
             }
-            Err(source) => {
+            Err(error) => {
                 engine.close();
-                Err(Error::NoThread { source })
+                Err(error)
             }
         }
     }
 
-    fn start_threads(&self) -> io::Result<()> {
+    /// Starts the threads and the first term. Fails if the first writes to the log fail.
+    fn start_threads(&self) -> Result<(), Error> {
+        let no_thread = |source| Error::NoThread { source };
         let mut writer = self.queue.lock_writer();
-        self.start_disk_threads(&mut writer)?;
+        self.start_disk_threads(&mut writer).map_err(no_thread)?;
         // Even a standalone store has to elect itself Raft leader, which writes to the log and so fails if
         // the disk is full. The store opens anyway, and stays read-only until there is space.
         let _ = self.begin_term(&mut writer);
@@ -166,7 +158,10 @@ impl StandaloneEngine {
         if self.shared.state.is_anything_due(self.now()) {
             self.expire(&mut writer);
         }
-        *self.worker.lock() = Some(self.spawn("spinney", |engine| engine.run_worker())?);
+        if let Some(cause) = writer.failure.clone() {
+            return Err(Error::Unavailable { may_have_applied: false, cause });
+        }
+        *self.worker.lock() = Some(self.spawn("spinney", |engine| engine.run_worker()).map_err(no_thread)?);
         Ok(())
     }
 }
