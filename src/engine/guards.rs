@@ -36,7 +36,7 @@ use parking_lot::{Mutex, ReentrantMutex, RwLock};
 use super::Engine;
 use super::admission::WriteReservations;
 use super::dispatch::Preview;
-use super::result::pending::{self, Queued, WriteAnswer, WriteResult};
+use super::result::pending::{self, Queued, WriteAnswer};
 use super::result::responder::Responder;
 use super::shared::Deadline;
 use crate::base::model::ids::Index;
@@ -45,6 +45,7 @@ use crate::base::node::Node;
 use crate::base::os::threads::spawn;
 use crate::error::Error;
 use crate::state::replica::StateMachine;
+use crate::state::replica::WriteResult;
 use crate::state::tree::v3::Action;
 use crate::state::tree::{Check, Command, Expect, OperationRef, Signed, Transaction, newest_and_count};
 

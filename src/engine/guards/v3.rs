@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use super::{GuardedDirectory, TRIES_MAX, is_within, run_checks};
 use crate::engine::Engine;
-use crate::engine::result::pending::{WriteAnswer, WriteResult};
+use crate::engine::result::pending::WriteAnswer;
 use crate::engine::shared::Deadline;
 use crate::error::Error;
+use crate::state::replica::WriteResult;
 use crate::state::tree::v3::{self, Action, Txn};
 use crate::state::tree::{Command, Effect};
 

@@ -11,28 +11,8 @@ use super::oneshot::Oneshot;
 use crate::base::model::event::Change;
 use crate::engine::clock::Clock;
 use crate::error::Error;
+use crate::state::replica::WriteResult;
 use crate::state::tree::v3;
-
-/// Changes that a write made.
-#[derive(Clone, Debug)]
-pub enum WriteResult {
-    /// The change of a command other than a transaction.
-    One(Arc<Change>),
-    /// The changes of a transaction, in order.
-    Many(Vec<Arc<Change>>),
-    /// The reply to a command of etcd's v3 API, or the reason why the tree has refused it.
-    V3(Box<Result<v3::Reply, v3::Error>>),
-}
-
-impl WriteResult {
-    /// Creates the result of a write with these changes.
-    pub(in crate::engine) fn new(mut changes: impl ExactSizeIterator<Item = Arc<Change>>) -> Self {
-        match (changes.len(), changes.next()) {
-            (1, Some(change)) => Self::One(change),
-            (_, first) => Self::Many(first.into_iter().chain(changes).collect()),
-        }
-    }
-}
 
 /// Result of one write.
 pub(crate) type WriteAnswer = Result<WriteResult, Error>;
@@ -286,9 +266,7 @@ mod tests {
     #[test]
     fn guarded_and_unguarded_writes_share_one_callback_thread() {
         let store = Store::in_memory();
-        let _guard = store
-            .guard("/guarded", |_: &std::collections::BTreeMap<String, u32>| Ok::<(), String>(()))
-            .unwrap();
+        let _guard = store.guard("/guarded", |_| Ok(())).wait().unwrap();
         let [guarded, unguarded] = ["/guarded/a", "/other"].map(|key| {
             let (sender, receiver) = std::sync::mpsc::channel();
             let callback =

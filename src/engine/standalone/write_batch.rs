@@ -7,6 +7,7 @@
 //! ```
 //! All of this runs on the thread that holds the writer lock: see [`write_queue`](super::write_queue).
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::iter;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use parking_lot::MutexGuard;
 
 use super::disk_threads::DiskThreads;
 use crate::base::model::codec;
-use crate::base::model::entry::EntryId;
+use crate::base::model::entry::{Entry, EntryId};
 use crate::base::model::ids::Timestamp;
 #[cfg(feature = "tracing")]
 use crate::base::problem::tracker::ProblemTracker;
@@ -26,14 +27,14 @@ use crate::engine::admission::WriteReservations;
 use crate::engine::clock::Clock;
 use crate::engine::result::latch::Opener;
 use crate::engine::result::oneshot::Oneshot;
-use crate::engine::result::pending::{WriteAnswer, WriteResult};
+use crate::engine::result::pending::WriteAnswer;
 use crate::engine::result::responder::Responder;
 use crate::engine::{Durability, StandaloneEngine, SyncTimes};
 use crate::error::Error;
 use crate::state::replica::{
-    self, ApplyObserver, CallerCommand, ClockReading, Outputs, Replica, ReplicaInput, ReplicaOutput,
+    CallerAnswer, CallerCommand, ClockReading, Outputs, Replica, ReplicaInput, ReplicaOutput,
 };
-use crate::state::tree::{Command, Effect, TreeError, v3};
+use crate::state::tree::Command;
 use crate::state::watch::CatchUp;
 
 /// Shortest and longest pause before expiry is retried after the log had no space for it. The pause starts short
@@ -189,36 +190,28 @@ struct StepOutputs<'a> {
 
 impl Outputs for StepOutputs<'_> {
     fn push(&mut self, output: ReplicaOutput) {
-        self.outputs.push_back(output);
-    }
-
-    fn observer(&mut self) -> Option<&mut dyn ApplyObserver> {
-        Some(self)
-    }
-}
-
-impl ApplyObserver for StepOutputs<'_> {
-    fn command(&mut self, caller: u64) -> Option<Command> {
-        self.callers.get(caller)?.as_mut()?.command.take()
-    }
-
-    fn changed(&mut self, next_wake: Option<Timestamp>) {
-        if let Some(timer) = next_wake {
-            self.engine.queue.set_timer(self.engine.shared.clock.instant_of(timer));
+        match output {
+            ReplicaOutput::Answer { token, answer: CallerAnswer::Written { result } } => {
+                self.openers.extend(self.callers.answer(token, result.map_err(Error::from)));
+            }
+            output => self.outputs.push_back(output),
         }
     }
 
-    fn lag(&mut self, catch_up: CatchUp) {
+    fn applied(&mut self, _: Cow<'_, [Entry]>) {}
+
+    fn take_command(&mut self, token: u64) -> Option<Command> {
+        self.callers.get(token)?.as_mut()?.command.take()
+    }
+
+    fn schedule_expiry(&mut self, time: Option<Timestamp>) {
+        if let Some(time) = time {
+            self.engine.queue.set_timer(self.engine.shared.clock.instant_of(time));
+        }
+    }
+
+    fn catch_up_watchers(&mut self, catch_up: CatchUp) {
         self.engine.start_catch_up(catch_up);
-    }
-
-    fn done(&mut self, caller: u64, result: Result<&[Effect], TreeError>) {
-        let changes = |own: &[Effect]| WriteResult::new(own.iter().map(|effect| Arc::clone(&effect.change)));
-        self.openers.extend(self.callers.answer(caller, result.map(changes).map_err(Error::from)));
-    }
-
-    fn done_v3(&mut self, caller: u64, result: Box<Result<v3::Reply, v3::Error>>) {
-        self.openers.extend(self.callers.answer(caller, Ok(WriteResult::V3(result))));
     }
 }
 
@@ -447,9 +440,9 @@ impl StandaloneEngine {
             ReplicaOutput::Answer { token, answer } => {
                 let unavailable = |may_have_applied, cause| Error::Unavailable { may_have_applied, cause };
                 let error = match answer {
-                    replica::CallerAnswer::NoSpace(what) => Error::NoSpace { what },
-                    replica::CallerAnswer::Refused(ProposalError::Busy) => Error::Busy,
-                    replica::CallerAnswer::Refused(_) => unavailable(false, writer.record_failure()),
+                    CallerAnswer::NoSpace(what) => Error::NoSpace { what },
+                    CallerAnswer::Refused(ProposalError::Busy) => Error::Busy,
+                    CallerAnswer::Refused(_) => unavailable(false, writer.record_failure()),
                     _ => unavailable(true, writer.record_failure()),
                 };
                 writer.callers.answer(token, Err(error));
@@ -458,8 +451,7 @@ impl StandaloneEngine {
             ReplicaOutput::Failed(_) => {
                 writer.record_failure();
             }
-            // These outputs cannot occur. There are no peers to exchange messages with, and the results of
-            // writes are delivered through `ApplyObserver`.
+            // These outputs cannot occur, because there are no peers, and `StepOutputs` drops applied entries.
             ReplicaOutput::Send(_)
             | ReplicaOutput::Applied(_)
             | ReplicaOutput::Installed(_)

@@ -279,11 +279,11 @@ impl Replica {
     ) {
         let is_unnumbered = self.raft.proposes_unnumbered();
         let term = self.raft.hard_state().term;
-        let add = |(token, proposal)| {
+        let add = |(token, proposal): Proposed| {
             if is_unnumbered {
                 self.proposals.add_unnumbered(term, token);
             } else {
-                self.proposals.add_numbered(token);
+                self.proposals.add_numbered(token, proposal.deadline);
             }
             proposal
         };

@@ -10,11 +10,11 @@ use std::sync::atomic::Ordering;
 use crossbeam_utils::sync::ShardedLockWriteGuard;
 
 use super::state_machine::StateMachine;
+use super::{CallerAnswer, Outputs, ReplicaOutput};
 use crate::base::model::codec::{self, DecodeError};
 use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::state::tree::{Command, Effect, Signature, Tree, TreeError, is_edit, v3};
-use crate::state::watch::CatchUp;
 
 /// Maximum number of commands that run before the tree's write lock is released to let readers in.
 const COMMANDS_PER_LOCK: usize = 64;
@@ -42,47 +42,32 @@ struct DecodedCommand {
     signature: Option<Arc<Signature>>,
 }
 
-/// Callbacks through which the replica's owner learns the results of commands while they are being applied.
-pub trait ApplyObserver {
-    /// Returns the command of the caller with this token, if the observer still holds it. If this returns
-    /// `None`, the command is decoded from its log entry.
-    fn command(&mut self, _caller: u64) -> Option<Command> {
-        None
-    }
-
-    /// Called after each batch of commands. `_next_wake` is the log time at which to check for expired keys
-    /// next, or `None` if no key has a deadline.
-    fn changed(&mut self, _next_wake: Option<Timestamp>) {}
-
-    /// Called after a change was sent to the watchers. `_catch_up` says whether the owner has to start the
-    /// thread that serves watchers that have fallen behind.
-    fn lag(&mut self, _catch_up: CatchUp) {}
-
-    /// The command of a caller has run. Readers can see its changes, and watchers have been notified.
-    fn done(&mut self, caller: u64, result: Result<&[Effect], TreeError>);
-
-    /// Does the same as [`ApplyObserver::done`], for a command of etcd's v3 API.
-    fn done_v3(&mut self, caller: u64, result: Box<Result<v3::Reply, v3::Error>>);
-}
-
-/// Result of running a command. `T` holds the changes that it made, or their positions in a list of effects.
-pub(super) enum CommandResult<T> {
-    Changes(Result<T, TreeError>),
+/// Changes that a write made.
+#[derive(Clone, Debug)]
+pub enum WriteResult {
+    /// The change of a command other than a transaction.
+    One(Arc<Change>),
+    /// The changes of a transaction, in order.
+    Many(Vec<Arc<Change>>),
+    /// The reply to a command of etcd's v3 API, or the reason why the tree has refused it.
     V3(Box<Result<v3::Reply, v3::Error>>),
 }
 
-/// Results of callers' commands, in order.
-pub(super) type CommandResults = Vec<CommandResult<Vec<Arc<Change>>>>;
-
-impl ApplyObserver for CommandResults {
-    fn done(&mut self, _: u64, result: Result<&[Effect], TreeError>) {
-        let changes = result.map(|effects| effects.iter().map(|effect| Arc::clone(&effect.change)).collect());
-        self.push(CommandResult::Changes(changes));
+impl WriteResult {
+    /// Creates the result of a write with these changes.
+    pub(crate) fn new(mut changes: impl ExactSizeIterator<Item = Arc<Change>>) -> Self {
+        match (changes.len(), changes.next()) {
+            (1, Some(change)) => Self::One(change),
+            (_, first) => Self::Many(first.into_iter().chain(changes).collect()),
+        }
     }
+}
 
-    fn done_v3(&mut self, _: u64, result: Box<Result<v3::Reply, v3::Error>>) {
-        self.push(CommandResult::V3(result));
-    }
+/// Result of a command whose changes are not published yet.
+enum CommandResult {
+    /// The positions of the command's changes in [`Applier::effects`].
+    Changes(Result<Range<usize>, TreeError>),
+    V3(Box<Result<v3::Reply, v3::Error>>),
 }
 
 /// Runs commands in batches. Its buffers are empty between calls, and only kept to reuse their allocations.
@@ -90,8 +75,8 @@ impl ApplyObserver for CommandResults {
 pub(super) struct Applier {
     batch: Vec<DecodedCommand>,
     effects: Vec<Effect>,
-    /// The token and result of each waiting caller. The ranges are positions in `effects`.
-    results: Vec<(u64, CommandResult<Range<usize>>)>,
+    /// The token and result of each waiting caller.
+    results: Vec<(u64, CommandResult)>,
     /// For each command of the batch: the range of `effects` that it caused, and its author and note.
     signatures: Vec<(Range<usize>, Option<Arc<Signature>>)>,
     /// The tree's new index, if the last command made the index jump forward. The watchers' history restarts
@@ -107,28 +92,23 @@ impl Applier {
         &mut self,
         state: &StateMachine,
         mut commands: impl Iterator<Item = CommittedCommand<'a>>,
-        observer: &mut dyn ApplyObserver,
+        outputs: &mut dyn Outputs,
     ) -> Result<(), DecodeError> {
         let mut batch = std::mem::take(&mut self.batch);
         let mut decoded = Ok(());
         while decoded.is_ok() {
-            decoded = decode_batch(&mut commands, &mut batch, observer);
+            decoded = decode_batch(&mut commands, &mut batch, outputs);
             if batch.is_empty() {
                 break;
             }
-            self.run(state, &mut batch, observer);
+            self.run(state, &mut batch, outputs);
         }
         self.batch = batch;
         decoded
     }
 
     /// Runs all commands in `batch`, and notifies the watchers and the callers.
-    fn run(
-        &mut self,
-        state: &StateMachine,
-        batch: &mut Vec<DecodedCommand>,
-        observer: &mut dyn ApplyObserver,
-    ) {
+    fn run(&mut self, state: &StateMachine, batch: &mut Vec<DecodedCommand>, outputs: &mut dyn Outputs) {
         let mut tree = state.tree.write_again();
 
         // A command spends most of its time on cache misses, so load the nodes of all commands together.
@@ -140,7 +120,7 @@ impl Applier {
             // First expire the keys that were due before this command. There may be many, so let readers in
             // between.
             while tree.expire_due(time, STEPS_PER_LOCK, &mut self.effects) {
-                tree = self.end_batch(state, tree, observer);
+                tree = self.end_batch(state, tree, outputs);
             }
 
             let may_advance = command.advances_index();
@@ -167,10 +147,10 @@ impl Applier {
             }
             if has_advanced {
                 self.advanced = Some(tree.index());
-                tree = self.end_batch(state, tree, observer);
+                tree = self.end_batch(state, tree, outputs);
             }
         }
-        self.publish(state, tree, observer);
+        self.publish(state, tree, outputs);
     }
 
     /// Unlocks the tree, notifies watchers and callers, and locks the tree again after waiting readers have
@@ -179,9 +159,9 @@ impl Applier {
         &mut self,
         state: &'a StateMachine,
         tree: ShardedLockWriteGuard<'a, Tree>,
-        observer: &mut dyn ApplyObserver,
+        outputs: &mut dyn Outputs,
     ) -> ShardedLockWriteGuard<'a, Tree> {
-        self.publish(state, tree, observer);
+        self.publish(state, tree, outputs);
         state.tree.write_again()
     }
 
@@ -191,14 +171,14 @@ impl Applier {
         &mut self,
         state: &StateMachine,
         tree: ShardedLockWriteGuard<'_, Tree>,
-        observer: &mut dyn ApplyObserver,
+        outputs: &mut dyn Outputs,
     ) {
         let next_wake = tree.next_wake();
         let revision = tree.revision();
         state.set_tree_bytes(tree.bytes());
         drop(tree);
 
-        observer.changed(next_wake);
+        outputs.schedule_expiry(next_wake);
         self.record_edits(state);
 
         // The revision is 0 until the v3 API is enabled.
@@ -210,18 +190,21 @@ impl Applier {
             if effect.change.action == Action::Expire {
                 state.expired.fetch_add(1, Ordering::Relaxed);
             }
-            observer.lag(state.hub.publish(&effect.change, effect.removed.as_ref()));
+            outputs.catch_up_watchers(state.hub.publish(&effect.change, effect.removed.as_ref()));
         }
         if let Some(index) = self.advanced.take() {
-            observer.lag(state.hub.skip_to(index));
+            outputs.catch_up_watchers(state.hub.skip_to(index));
         }
 
         // Answer the callers last, so that a write returns only after its events were published.
-        for (caller, result) in self.results.drain(..) {
-            match result {
-                CommandResult::Changes(result) => observer.done(caller, result.map(|own| &self.effects[own])),
-                CommandResult::V3(result) => observer.done_v3(caller, result),
-            }
+        for (token, result) in self.results.drain(..) {
+            let result = match result {
+                CommandResult::Changes(result) => result.map(|own| {
+                    WriteResult::new(self.effects[own].iter().map(|effect| Arc::clone(&effect.change)))
+                }),
+                CommandResult::V3(result) => Ok(WriteResult::V3(result)),
+            };
+            outputs.push(ReplicaOutput::Answer { token, answer: CallerAnswer::Written { result } });
         }
         self.effects.clear();
     }
@@ -252,10 +235,10 @@ impl Applier {
 fn decode_batch<'a>(
     commands: &mut impl Iterator<Item = CommittedCommand<'a>>,
     batch: &mut Vec<DecodedCommand>,
-    observer: &mut dyn ApplyObserver,
+    outputs: &mut dyn Outputs,
 ) -> Result<(), DecodeError> {
     for CommittedCommand { time, command, caller, member } in commands.take(COMMANDS_PER_LOCK) {
-        let in_memory = caller.and_then(|caller| observer.command(caller));
+        let in_memory = caller.and_then(|caller| outputs.take_command(caller));
         let mut command = match in_memory {
             Some(command) => command,
             None => codec::decode(command)?,

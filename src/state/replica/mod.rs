@@ -92,6 +92,7 @@ pub(crate) mod tree_lock;
 mod waiting_callers;
 pub mod wire;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -99,7 +100,7 @@ pub use super::revisions::{
     BATCH_BYTES_MAX, BatchId, Cursor, EventBatch, HistoryError, KeyEvent, KeysAt, RevisionEvents,
     RevisionLog, Revisions,
 };
-pub use apply::ApplyObserver;
+pub use apply::WriteResult;
 pub use background::{BackgroundJob, JobResult, SyncJob};
 pub use clock::ClockReading;
 pub use log_space::LOG_SIZES_MAX;
@@ -110,15 +111,14 @@ pub use state_machine::StateMachine;
 use crate::base::collections::SmallMap;
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::{Entry, EntryId, LogAppend};
-use crate::base::model::event::Change;
 use crate::base::model::ids::{BootId, MemberId, Term, Timestamp};
 use crate::consensus::raft::events::RaftEvent;
 use crate::consensus::raft::{
     self, Envelope, LeaderError, LeaderResponse, ProposalError, Raft, Request, StopReason,
 };
 use crate::consensus::wal::{Disk, Identity, SnapshotHeader, SnapshotKind, Wal, WalConfig, WalError};
-use crate::state::tree::{EditLimits, TreeError, v3};
-use crate::state::watch::HistoryLimits;
+use crate::state::tree::{Command, EditLimits, TreeError};
+use crate::state::watch::{CatchUp, HistoryLimits};
 use snapshot_content::SnapshotContent;
 use wire::SpaceReport;
 
@@ -286,11 +286,21 @@ pub trait Outputs {
     /// Receives the next output.
     fn push(&mut self, output: ReplicaOutput);
 
-    /// Returns an observer that receives the result of each command while the step is still running. If this
-    /// returns `None`, results are pushed as [`ReplicaOutput::Applied`] and [`ReplicaOutput::Answer`] instead.
-    fn observer(&mut self) -> Option<&mut dyn ApplyObserver> {
+    /// Receives the entries that were applied, after the responses to their callers.
+    fn applied(&mut self, entries: Cow<'_, [Entry]>) {
+        self.push(ReplicaOutput::Applied(entries.into_owned()));
+    }
+
+    /// Returns the command of the caller with this token, if the owner has kept it. That saves decoding the entry.
+    fn take_command(&mut self, _token: u64) -> Option<Command> {
         None
     }
+
+    /// Tells an owner without a periodic tick at which log time to check for expired keys.
+    fn schedule_expiry(&mut self, _time: Option<Timestamp>) {}
+
+    /// Tells an owner without a permanent catch-up thread whether a watcher has fallen behind and needs one.
+    fn catch_up_watchers(&mut self, _catch_up: CatchUp) {}
 }
 
 impl Outputs for Vec<ReplicaOutput> {
@@ -302,19 +312,10 @@ impl Outputs for Vec<ReplicaOutput> {
 /// Result of a caller's write, read, or request to the leader.
 #[derive(Clone, Debug)]
 pub enum CallerAnswer {
-    /// The command has run on this member.
+    /// The command has run on this member. Readers can see its changes, and watchers have been notified.
     Written {
-        /// Entry of the command.
-        entry: EntryId,
-        /// The changes that the command made, in order, or the reason why the tree rejected it.
-        result: Result<Vec<Arc<Change>>, TreeError>,
-    },
-    /// The command of etcd's v3 API has run on this member.
-    WrittenV3 {
-        /// Entry of the command.
-        entry: EntryId,
-        /// The reply to the command, or the reason why the tree rejected it.
-        result: Box<Result<v3::Reply, v3::Error>>,
+        /// What the command did, or the reason why the tree rejected it.
+        result: Result<WriteResult, TreeError>,
     },
     /// The linearizable read can run on this member now.
     Readable,
@@ -322,7 +323,7 @@ pub enum CallerAnswer {
     FromLeader(Result<LeaderResponse, LeaderError>),
     /// The command or the read was refused. It has no effect.
     Refused(ProposalError),
-    /// The command was not run, because the log has no space for it. The text explains why.
+    /// The command was not run, because a log or the leader's tree has no space for it. The text explains why.
     NoSpace(String),
     /// It is unknown whether the command has run or will run.
     Unknown,

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::apply::{Applier, ApplyObserver, CommittedCommand, STEPS_PER_LOCK};
+use super::Outputs;
+use super::apply::{Applier, CommittedCommand, STEPS_PER_LOCK};
 use super::snapshot_content::{SnapshotContent, SnapshotMeta};
 use super::tree_lock::TreeLock;
 use crate::base::collections::SmallMap;
@@ -284,7 +285,7 @@ impl AppliedState {
         }
     }
 
-    /// Runs committed entries, and notifies the watchers and the observer. `caller_of` returns the token of
+    /// Runs committed entries, and notifies the watchers and the callers. `caller_of` returns the token of
     /// the caller that waits for an entry.
     ///
     /// Fails if an entry's command cannot be decoded, which never happens for commands that this version has
@@ -294,7 +295,7 @@ impl AppliedState {
         state: &StateMachine,
         entries: &[Entry],
         mut caller_of: impl FnMut(&Entry) -> Option<u64>,
-        observer: &mut dyn ApplyObserver,
+        outputs: &mut dyn Outputs,
     ) -> Result<(), DecodeError> {
         let mut applier = self.applier.take().unwrap_or_default();
         let commands = entries.iter().filter_map(|entry| {
@@ -307,7 +308,7 @@ impl AppliedState {
             })
         });
         state.set_busy(true);
-        let applied = applier.apply_all(state, commands, observer);
+        let applied = applier.apply_all(state, commands, outputs);
         state.set_busy(false);
         self.applier = Some(applier);
         applied

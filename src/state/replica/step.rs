@@ -4,14 +4,14 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::apply::{CommandResult, CommandResults};
 use super::background::SyncJob;
 use super::clock::ClockReading;
 use super::lag_file::LagFile;
 use super::pending_changes::PendingChange;
 use super::{CallerAnswer, CallerCommand, Outputs, Replica, ReplicaInput, ReplicaOutput};
-use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload};
+use crate::base::model::entry::{Entry, LogAppend, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
+use crate::base::options::TREE_BYTES;
 use crate::consensus::raft::{self, Envelope, LeaderResponse, Message};
 use crate::consensus::wal::{Identity, WalError};
 
@@ -31,14 +31,6 @@ impl LeaderTime {
         let &Message::Append { clock, .. } = message else { return None };
         Some(Self { leader: from, term, time: clock })
     }
-}
-
-/// A caller whose entry is being applied.
-struct PendingAnswer {
-    token: u64,
-    entry: EntryId,
-    /// Whether the entry contains a no-op in place of the caller's command.
-    is_withdrawn: bool,
 }
 
 impl Replica {
@@ -282,53 +274,39 @@ impl Replica {
     /// returns the input that reports the failure to the Raft core.
     fn apply(&mut self, entries: Cow<'_, [Entry]>, outputs: &mut dyn Outputs) -> Option<raft::Input> {
         let Self { state, replicated, proposals, config, .. } = self;
-        if let Some(observer) = outputs.observer() {
-            let applied = replicated.apply(state, &entries, |entry| proposals.take(entry), observer);
-            return match applied {
-                Ok(()) => None,
-                Err(_) => self.fail_to_decode(outputs),
-            };
-        }
-
-        // Without an observer, collect the results and report them as outputs afterwards.
-        let mut callers = Vec::new();
-        let mut outcomes = CommandResults::new();
+        let mut withdrawn = Vec::new();
         let caller_of = |entry: &Entry| {
-            let token = proposals.take(entry)?;
-            let is_withdrawn = is_withdrawn_proposal(entry, &config.raft.noop_command);
-            callers.push(PendingAnswer { token, entry: entry.id, is_withdrawn });
-            Some(token)
-        };
-        if replicated.apply(state, &entries, caller_of, &mut outcomes).is_err() {
-            for caller in callers {
-                answer(Some(caller.token), CallerAnswer::Unknown, outputs);
+            if !is_withdrawn_proposal(entry, &config.raft.noop_command) {
+                return proposals.take(entry);
             }
-            return self.fail_to_decode(outputs);
-        }
+            withdrawn.extend(proposals.take_numbered(entry));
+            None
+        };
+        let applied = replicated.apply(state, &entries, caller_of, outputs);
 
-        outputs.push(ReplicaOutput::Applied(entries.into_owned()));
-        for (PendingAnswer { token, entry, is_withdrawn }, outcome) in callers.into_iter().zip(outcomes) {
-            let result = if is_withdrawn {
-                // The entry does not say why the command was replaced by a no-op. Unless the leader
-                // reports a lack of space, the command has missed its deadline.
-                match self.why_refused() {
-                    Some(why) => CallerAnswer::NoSpace(why),
-                    None => CallerAnswer::Refused(raft::ProposalError::Late),
-                }
-            } else {
-                match outcome {
-                    CommandResult::Changes(result) => CallerAnswer::Written { entry, result },
-                    CommandResult::V3(result) => CallerAnswer::WrittenV3 { entry, result },
-                }
-            };
-            answer(Some(token), result, outputs);
+        for proposal in withdrawn {
+            answer(proposal.token, self.why_withdrawn(proposal.deadline), outputs);
         }
+        if applied.is_err() {
+            let what = "a committed entry has no command that this version knows";
+            return self.fail(WalError::damaged(self.disk().path(""), 0_u64, what), outputs);
+        }
+        outputs.applied(entries);
         None
     }
 
-    fn fail_to_decode(&mut self, outputs: &mut dyn Outputs) -> Option<raft::Input> {
-        let what = "a committed entry has no command that this version knows";
-        self.fail(WalError::damaged(self.disk().path(""), 0_u64, what), outputs)
+    /// Returns the response for a command that was replaced by a no-op. The entry does not record the cause, but there are
+    /// only three: the leader's log was full, which the leader reports; this member's Raft core saw `deadline` pass;
+    /// or the leader's tree was full.
+    fn why_withdrawn(&self, deadline: Option<Timestamp>) -> CallerAnswer {
+        if let Some(why) = self.why_refused() {
+            return CallerAnswer::NoSpace(why);
+        }
+        let now = self.raft.deadline_time(self.replicated.time);
+        if deadline.is_some_and(|deadline| deadline < now) {
+            return CallerAnswer::Refused(raft::ProposalError::Late);
+        }
+        CallerAnswer::NoSpace(format!("the tree of the leader cannot take the write ({TREE_BYTES})"))
     }
 
     /// Checks whether the applied entries contain a proposal that this member made under a higher boot id

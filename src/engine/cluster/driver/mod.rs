@@ -29,7 +29,6 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
 
-use super::config::TICK;
 use super::discovery::Discovery;
 use super::join::{Demotion, JoinState, PendingJoin, Rejoin};
 use super::local::pending_requests::{
@@ -40,13 +39,11 @@ use crate::base::model::codec;
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::{Index, LogIndex, MemberId, Timestamp};
 use crate::base::model::lineage::Lineage;
-use crate::base::options::TREE_BYTES;
 use crate::consensus::net::{self, LocalIdentity};
 use crate::consensus::raft::{LeaderError, Message, ProposalError, Request, Role, StopReason};
 use crate::engine::clock::Clock;
 use crate::engine::ids::random;
 use crate::engine::result::latch::{NextLatch, Opener};
-use crate::engine::result::pending::WriteResult;
 use crate::engine::result::responder::Responder;
 use crate::engine::shared::Shared;
 use crate::error::{Error, explain};
@@ -620,9 +617,9 @@ impl Driver {
                     let _ = self.workers.jobs.send(job);
                 }
                 ReplicaOutput::Answer { token, answer } => {
-                    let is_write =
-                        matches!(answer, CallerAnswer::Written { .. } | CallerAnswer::WrittenV3 { .. });
-                    if is_write {
+                    if matches!(answer, CallerAnswer::Written { .. }) {
+                        // The caller may read the applied index as soon as it has the response.
+                        self.local.status.set_applied(self.local.replica.applied());
                         answered.writes += 1;
                     } else {
                         answered.others += 1;
@@ -702,15 +699,6 @@ impl Driver {
             {
                 self.local.requests.park(token, request, deadline);
             }
-            // When the leader's tree has no space for a forwarded write, the leader logs a no-op in its
-            // place, which this member sees as `Late`. The write's deadline has not passed, so that must be
-            // the cause here. See `forwarded.rs`.
-            (PendingRequest::Write { responder, .. }, CallerAnswer::Refused(ProposalError::Late))
-                if deadline > self.local.clock.monotonic() + TICK =>
-            {
-                let what = format!("the tree of the leader cannot take the write ({TREE_BYTES})");
-                responder.send(Err(Error::NoSpace { what }));
-            }
             (request, CallerAnswer::Refused(ProposalError::Late)) => request.fail(false, Error::TimedOut),
             (request, CallerAnswer::Refused(ProposalError::Busy)) => request.fail(false, Error::Busy),
             (request, CallerAnswer::Refused(ProposalError::NoLeader)) => request.fail(false, Error::NoLeader),
@@ -718,14 +706,9 @@ impl Driver {
                 request.fail(false, self.stop_error())
             }
             (request, CallerAnswer::Unknown) => request.fail(true, self.stop_error()),
-            (PendingRequest::Write { responder, .. }, CallerAnswer::Written { result, .. }) => {
+            (PendingRequest::Write { responder, .. }, CallerAnswer::Written { result }) => {
                 self.local.health.commits.add(self.local.waited(deadline));
-                let result = result.map(|changes| WriteResult::new(changes.into_iter())).map_err(Error::from);
-                openers.extend(responder.send_in_batch(result));
-            }
-            (PendingRequest::Write { responder, .. }, CallerAnswer::WrittenV3 { result, .. }) => {
-                self.local.health.commits.add(self.local.waited(deadline));
-                openers.extend(responder.send_in_batch(Ok(WriteResult::V3(result))));
+                openers.extend(responder.send_in_batch(result.map_err(Error::from)));
             }
             (PendingRequest::Write { responder, .. }, CallerAnswer::NoSpace(what)) => {
                 responder.send(Err(Error::NoSpace { what }));

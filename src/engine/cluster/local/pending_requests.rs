@@ -25,9 +25,10 @@ use crate::base::model::entry::MemberAddresses;
 use crate::consensus::net::JoinRequest;
 use crate::consensus::raft::{LeaderError, LeaderResponse, Request};
 use crate::engine::clock::TIMEOUT_MAX;
-use crate::engine::result::pending::{WriteAnswer, WriteResult};
+use crate::engine::result::pending::WriteAnswer;
 use crate::engine::result::responder::{Responder, ResultIfDropped};
 use crate::error::Error;
+use crate::state::replica::WriteResult;
 use crate::state::replica::{CallerCommand, ReplicaInput};
 
 /// Reason why a request to the leader failed.
