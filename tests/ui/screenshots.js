@@ -1,7 +1,7 @@
 // Takes screenshots of each view, in light and dark and at a phone's width, of a cluster with sample data.
 //
 //   npm run screenshots -- DIR [PATTERN]     all of them, or those whose names match, into DIR
-//   npm run screenshots -- --readme          the picture in README.md, into docs/images
+//   npm run screenshots -- --readme          the picture in the manual, into docs/images
 
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
