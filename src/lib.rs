@@ -1,4 +1,4 @@
-//! An embedded, replicated configuration store: live settings, locks and service discovery for your program,
+//! An embedded, replicated configuration store: live settings, locks and service discovery for your application,
 //! with no server to install and no async runtime to adopt.
 //!
 //! Your service reads its settings as a Rust type, follows edits while it runs, and never applies bad ones.
@@ -11,7 +11,7 @@
 //!
 //! | to run | open the store with |
 //! | --- | --- |
-//! | alone | [`Store::open`] for a data directory, or [`Store::in_memory`] |
+//! | **standalone** | [`Store::open`] for a data directory, or [`Store::in_memory`] |
 //! | as a **member** of a [`cluster`], which replicates all keys by Raft | [`Store::builder`], with an address to listen on |
 //! | as a **mirror**, which keeps a copy of a member's keys in memory | `Store::connect`, with the URLs of members |
 //! | in any of these ways, chosen at deployment | [`Store::from_env`], which is recommended for a service |
@@ -19,8 +19,8 @@
 //! # Typed settings
 //!
 //! [`Store::settings`] reads a directory of keys as a struct, and keeps the struct up to date. Defaults, files,
-//! environment variables and flags can be further layers. With `guard`, this process also refuses writes that the
-//! struct could not be read from. See [`settings`].
+//! environment variables and flags can be further layers. With `guard`, this process also refuses writes after which
+//! the keys would not deserialize. See [`settings`].
 //!
 //! ```
 //! #[derive(serde::Serialize, serde::Deserialize)]
@@ -37,7 +37,7 @@
 //!
 //! # A lock
 //!
-//! A lock lets one replica of a program at a time do a task. If that replica crashes, the lock expires. For work
+//! A lock lets one replica of a service at a time do a task. If that replica crashes, the lock expires. For work
 //! that should happen once per night or per minute, use a [`Job`](locks::Job) instead. See [`locks`], which
 //! also covers elections and service registration.
 //!
@@ -86,7 +86,7 @@
 //! let n2 = member("n2").join(address).open()?;
 //! let n3 = member("n3").join(address).open()?;
 //!
-//! n2.set("/greeting", "hello")?; // Returns when a majority has it on disk.
+//! n2.set("/greeting", "hello")?; // Returns when a quorum has fsynced the write.
 //! assert_eq!(n3.get_latest("/greeting")?.text(), Some("hello"));
 //! # }
 //! # Ok::<(), spinney::Error>(())
@@ -97,8 +97,8 @@
 //!
 //! # The manual
 //!
-//! The manual is in the folder `docs/` of the repository and of the package, and `docs/README.md` is its index.
-//! Begin with `docs/tutorial.md`. `docs/reference/guarantees.md` lists each promise with the test that checks it.
+//! [`manual`] has the guides and the pages on operations, reference and design, which are also in `docs/` of the repository.
+//! Begin with the [tutorial](manual::tutorial). [Guarantees](manual::reference::guarantees) lists each guarantee with its tests.
 //!
 //! # Waiting
 //!
@@ -118,7 +118,7 @@
 //! that you have not received yet. Values that a waiter owns are dropped with it. So the lock is still
 //! released if you drop the waiter that [`release`](locks::Lock::release) returns.
 //!
-//! Opening, closing, snapshots, backups and changes of the members run on a short-lived thread. Once they have
+//! Opening, closing, snapshots, backups and membership changes run on a short-lived thread. Once they have
 //! begun, they run to their end even if you drop the waiter.
 //!
 //! ```
@@ -140,6 +140,8 @@
 //!   caller and the watchers get the same change.
 //! - A **view** ([`View`]) shows all keys at one index.
 //!
+//! The [glossary](manual::glossary) has the other terms.
+//!
 //! # Calls
 //!
 //! The page of [`Store`] lists [its calls by topic](Store#calls-by-topic). Those that can fail return an [`Error`], and
@@ -148,26 +150,26 @@
 //! # Features
 //!
 //! Only the HTTP server (`http`) needs an async runtime. The features `v3`, `tls` and `ui` include that server. The
-//! crate opens only the sockets that your program asks for.
+//! crate opens only the sockets that your application asks for.
 //!
 //! | feature | adds |
 //! | --- | --- |
 //! | `cluster` (default) | clusters: `Builder::listen`, `Store::cluster` |
 //! | `connect` (default) | mirrors, in processes that are not members: `Store::connect` |
 //! | `connect-tls` | TLS for mirrors, without an async runtime |
-//! | `http` | the `http` module and the URL option `serve`: a server on axum and tokio, for mirrors, the program `spinney`, monitoring, Spinney's own routes and etcd's v2 API |
+//! | `http` | the `http` module and the URL option `serve`: a server on axum and tokio, for mirrors, the `spinney` CLI, monitoring, Spinney's own routes and etcd's v2 API |
 //! | `v3` | etcd's v3 API on that server, by gRPC and JSON, once [`Store::enable_v3`] was called |
 //! | `tls` | TLS for that server, and between members |
 //! | `ui` | a web page for keys, history, locks and the cluster: `http::Server::ui` |
 //! | `settings-file` | files as layers of settings: `SettingsBuilder::file` |
 //! | `stream` | `Watch`, `Updates`, `Problems` and `Leaders` as streams of `futures_core` |
-//! | `testing` | the `testing` module: a cluster in one process, with faults, for the tests of your program |
+//! | `testing` | the `testing` module: a cluster in one process, with faults, for the tests of your application |
 //! | `tracing` | events for the crate `tracing`, such as when a problem begins and ends, or settings are applied |
-//! | `cli` | the program `spinney`: a server of both APIs, a proxy, etcdctl's v2 commands, and commands of its own |
-//! | `client` | that program without the server and the proxy |
+//! | `cli` | the `spinney` CLI: a server of both APIs, a proxy, etcdctl's v2 commands, and commands of its own |
+//! | `client` | that CLI without the server and the proxy |
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
-// The core has small accessors that only the server or the program calls. They carry no feature gates, because
+// The core has small accessors that only the server or the CLI calls. They carry no feature gates, because
 // the compiler generates no code for an unused private function. A build with `cli` includes all their
 // callers, so that build still reports code that is really dead.
 #![cfg_attr(
@@ -268,13 +270,13 @@ pub use former_names::{Denied, Survivor};
 ///
 /// `Builder::listen` makes a store a member. The first members list each other in `Builder::peers`, and later
 /// ones pass the address of any member to `Builder::join`. Each member stores all data. A cluster works while
-/// a majority of its voters runs: three voters tolerate one failure, and five tolerate two.
+/// a quorum (a majority of its voters) runs: three voters tolerate one failure, and five tolerate two.
 ///
 /// | call | in a cluster |
 /// | --- | --- |
-/// | [`Store::set`] and other writes | work on any member, and return when a majority has them on disk |
-/// | [`Store::get`], [`Store::view`], watches | use this member's memory: they work without a majority, and can be behind |
-/// | [`Store::get_latest`], [`Store::latest`] | see each write that any member has acknowledged |
+/// | [`Store::set`] and other writes | work on any member, and return when a quorum has fsynced them |
+/// | [`Store::get`], [`Store::view`], watches | use this member's memory: they work without a quorum, and can be stale |
+/// | [`Store::get_latest`], [`Store::latest`] | are linearizable: they see each write that any member has acknowledged |
 /// | `Store::cluster` | returns a `Cluster`, which lists and changes the members |
 ///
 /// ```
@@ -290,8 +292,8 @@ pub use former_names::{Denied, Survivor};
 /// # Ok::<(), spinney::Error>(())
 /// ```
 ///
-/// Without a majority, a write fails after `Builder::request_timeout`, and [`Error::may_have_applied`] tells whether
-/// it is safe to repeat. Members on other machines need `Builder::secret` or `Builder::peer_tls`.
+/// Without a quorum, a write fails after `Builder::request_timeout`, and [`Error::may_have_applied`] tells whether
+/// a retry is safe. Members on other machines need `Builder::secret` or `Builder::peer_tls`.
 ///
 /// The id types are available even without the feature `cluster`, because a standalone store is a cluster
 /// with one member.
@@ -349,7 +351,7 @@ pub mod internals {
     pub mod dedup {
         pub use crate::base::model::dedup::*;
     }
-    /// Checks of which cluster and history a member's data comes from, and whether the member may take part.
+    /// Checks of which cluster and timeline a member's data comes from, and whether the member may take part.
     pub mod lineage {
         pub use crate::base::model::lineage::*;
         pub use crate::base::model::term_history::*;
@@ -414,43 +416,5 @@ pub mod internals {
     }
 }
 
-/// Code examples of the manual, as doctests.
-#[cfg(doctest)]
-mod manual {
-    #[cfg(all(feature = "settings-file", feature = "ui"))]
-    #[doc = include_str!("../README.md")]
-    struct Readme;
-    #[cfg(feature = "testing")]
-    #[doc = include_str!("../docs/guides/library.md")]
-    struct Library;
-    #[doc = include_str!("../docs/guides/history.md")]
-    struct History;
-    // The example of a job calls tokio, which the feature `http` brings in.
-    #[cfg(feature = "http")]
-    #[doc = include_str!("../docs/guides/locks.md")]
-    struct Locks;
-    #[cfg(feature = "cluster")]
-    #[doc = include_str!("../docs/guides/cluster.md")]
-    struct Cluster;
-    #[cfg(feature = "http")]
-    #[doc = include_str!("../docs/reference/http-api.md")]
-    struct HttpApi;
-    #[cfg(all(feature = "testing", feature = "v3"))]
-    #[doc = include_str!("../docs/guides/coming-from-etcd.md")]
-    struct ComingFromEtcd;
-    #[cfg(feature = "settings-file")]
-    #[doc = include_str!("../docs/guides/settings.md")]
-    struct Settings;
-    #[cfg(feature = "settings-file")]
-    #[doc = include_str!("../docs/reference/layers.md")]
-    struct Layers;
-    #[doc = include_str!("../docs/guides/settings-changes.md")]
-    struct SettingsChanges;
-    #[cfg(all(feature = "connect-tls", feature = "http"))]
-    #[doc = include_str!("../docs/guides/mirrors.md")]
-    struct Mirrors;
-    // The examples on this page handle signals, with a dependency that only the feature `cli` brings in.
-    #[cfg(all(feature = "cli", feature = "connect"))]
-    #[doc = include_str!("../docs/operations/deployment.md")]
-    struct Deployment;
-}
+#[cfg(any(doc, doctest))]
+pub mod manual;
