@@ -1,4 +1,4 @@
-//! The program `spinney`. The code is in [`spinney::cli`].
+//! The `spinney` binary. The code is in [`spinney::cli`].
 
 use std::process::ExitCode;
 

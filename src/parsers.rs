@@ -36,7 +36,7 @@ pub fn write_duration(duration: Duration) -> String {
 ///
 /// # Errors
 ///
-/// The file has no certificate, or is damaged.
+/// The file has no certificate, or is corrupt.
 pub fn read_certificates(path: &Path) -> io::Result<Vec<Vec<u8>>> {
     Ok(pem::certificates(path)?.iter().map(|certificate| certificate.to_vec()).collect())
 }

@@ -29,7 +29,7 @@ pub(crate) struct CommandContext {
     /// Whether stdout is reserved for the result, so that the password prompt goes to the terminal.
     prompts_on_terminal: bool,
     /// The credentials for mirrors and child processes, or `None` for anonymous access. They are cached, so
-    /// that the user is asked for the password only once.
+    /// that the user is prompted for the password only once.
     user: OnceLock<Option<Credentials>>,
     pub(crate) format: Format,
 }
@@ -131,8 +131,8 @@ impl CommandContext {
             return Ok(());
         }
 
-        // In v3 mode, etcdctl prints `ETCDCTL_USERNAME`, so that gets only the name. Scripts for version 0.5 copy it to
-        // `ETCDCTL_USER`.
+        // In v3 mode, etcdctl prints `ETCDCTL_USERNAME`, so that variable gets only the user name. Scripts
+        // for version 0.5 copy it to `ETCDCTL_USER`.
         command.env("ETCDCTL_USER", user).env("ETCDCTL_PASSWORD", &password.0);
         if variable("ETCDCTL_USER").is_none() || self.username().is_some() {
             command.env("ETCDCTL_USERNAME", user);
@@ -206,8 +206,8 @@ impl CommandContext {
         Deadline::after(self.global.total_timeout)
     }
 
-    /// Returns the deadline of an import's transaction that starts now. A large one takes longer than most
-    /// commands.
+    /// Returns the deadline of an import's transaction that starts now. A large transaction takes longer than
+    /// most commands.
     pub(crate) fn import_deadline(&self) -> Deadline {
         Deadline::after(self.global.total_timeout.max(IMPORT_TIMEOUT))
     }
@@ -263,7 +263,7 @@ impl CommandContext {
         let urls = self.named_endpoints().unwrap_or(DEFAULT_ENDPOINTS);
         let endpoints: Result<_, _> = urls.split(',').map(Endpoint::parse_given).collect();
         endpoints.map_err(|why| {
-            // A comma in a password splits its URL in two, and leaves a piece without a scheme.
+            // A comma in a password splits its URL in two, and leaves a fragment without a scheme.
             if urls.contains('@') && urls.split(',').any(|url| !url.contains("://")) {
                 CommandFailure::plain("--endpoints has an invalid URL; write a comma in a password as %2C")
             } else {
@@ -276,7 +276,8 @@ impl CommandContext {
         self.global.username.as_deref().filter(|username| !username.is_empty())
     }
 
-    /// Returns the credentials if their password comes from the variables of etcdctl's v3 mode, which count last.
+    /// Returns the credentials if their password comes from the variables of etcdctl's v3 mode, which have
+    /// the lowest precedence.
     fn credentials_in_variables(&self, endpoints: &[Endpoint]) -> Option<Credentials> {
         if self.username().is_none() && endpoints.iter().any(|endpoint| endpoint.user().is_some()) {
             return None;
@@ -351,8 +352,8 @@ pub(crate) fn user_and_password(text: &str, prompt: &str) -> io::Result<(String,
     }
 }
 
-/// Asks for a password on the terminal, without echo. If stdin is not a terminal, the next line of stdin is
-/// the password, and the prompt goes to stdout, as in etcdctl.
+/// Prompts for a password on the terminal, without echo. If stdin is not a terminal, the next line of stdin
+/// is the password, and the prompt goes to stdout, as in etcdctl.
 pub(crate) fn ask_password(prompt: &str) -> io::Result<String> {
     if io::stdin().is_terminal() {
         return rpassword::prompt_password(prompt);

@@ -7,7 +7,7 @@ use super::client::ClientError;
 pub(crate) use crate::error::explain;
 use crate::error::{Error, ErrorKind::Unavailable};
 
-/// The program's exit codes. Codes up to 5 mean the same as in etcdctl. The higher ones are used by `run`,
+/// The CLI's exit codes. Codes up to 5 mean the same as in etcdctl. The higher codes are used by `run`,
 /// `lock` and `register`, which run another program.
 pub(crate) mod exit {
     /// Invalid arguments, and all failures without a code of their own.
@@ -33,7 +33,7 @@ pub(crate) mod exit {
     pub(crate) const NOT_FOUND: u8 = 127;
 }
 
-/// The error with which a command ends: a text for stderr, and an exit code.
+/// The error with which a command exits: a text for stderr, and an exit code.
 #[derive(Debug)]
 pub(crate) struct CommandFailure {
     /// Text for stderr, with its line breaks; may be empty.

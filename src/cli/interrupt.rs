@@ -5,7 +5,7 @@ use std::process;
 use crate::cli::failure::CommandFailure;
 use crate::cli::signals::{self, Signal};
 
-/// Makes Ctrl-C end the process with exit code 0, as in etcdctl. SIGTERM has its default effect.
+/// Makes the process exit with code 0 on Ctrl-C, as etcdctl does. SIGTERM has its default effect.
 pub(super) fn exit_cleanly() -> Result<(), CommandFailure> {
     signals::handle(|signal| match signal {
         Signal::Interrupt => process::exit(0),
@@ -13,8 +13,8 @@ pub(super) fn exit_cleanly() -> Result<(), CommandFailure> {
     })
 }
 
-/// Ignores Ctrl-C while an editor runs. The terminal sends it to this process, too, but the editor decides what it
-/// means. SIGTERM has its default effect.
+/// Ignores Ctrl-C while an editor runs. The terminal sends SIGINT to this process, too, but the editor
+/// decides what the signal means. SIGTERM has its default effect.
 pub(super) fn leave_to_editor() -> Result<(), CommandFailure> {
     fn handle(signal: Signal) {
         match signal {
@@ -27,7 +27,7 @@ pub(super) fn leave_to_editor() -> Result<(), CommandFailure> {
     signals::handle(handle)
 }
 
-/// Makes SIGINT and SIGTERM print `text` to stderr before they end the process.
+/// Makes SIGINT and SIGTERM print `text` to stderr before they terminate the process.
 pub(super) fn explain(text: String) -> Result<(), CommandFailure> {
     signals::handle(move |signal| {
         eprintln!("{text}");

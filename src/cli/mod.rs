@@ -1,5 +1,5 @@
-//! The `spinney` program: a server of etcd's APIs, and a command-line client that is compatible with
-//! etcdctl's v2 commands.
+//! The `spinney` CLI: a server of etcd's APIs, and a command-line client that is compatible with etcdctl's v2
+//! commands.
 //!
 //! Start reading at [`run`], which parses the command line and dispatches to a command:
 //!
@@ -70,10 +70,9 @@ use output::Format;
 #[cfg(feature = "cli")]
 pub(crate) use transfer::formats::plain as plain_files;
 
-/// Runs the program with `arguments`, of which the first is its name, and returns its exit code.
+/// Runs the CLI with `arguments`, of which the first is the binary's name, and returns the exit code.
 ///
-/// The program uses stdin, stdout and stderr of the process. `serve` and `proxy` return after SIGTERM or
-/// SIGINT.
+/// The CLI uses the process's stdin, stdout and stderr. `serve` and `proxy` return after SIGTERM or SIGINT.
 #[must_use]
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     Vocabulary::OtherCommand.use_in_messages();
@@ -175,7 +174,7 @@ fn print_notes(notes: &[String]) {
 }
 
 /// Runs a server with the options in `file`. As in etcd, environment variables and the flags in `given` are
-/// ignored. The server does not start if that would drop a restriction.
+/// ignored. The server does not start if ignoring them would drop an access restriction.
 fn serve_with_config_file(file: &Path, given: &[OsString]) -> Result<(), CommandFailure> {
     let mut program = program();
     program.build();

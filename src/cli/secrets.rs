@@ -1,5 +1,5 @@
-//! Redacts secret values in output to a terminal. A key is secret if a program's settings declare it with the
-//! type `Secret`.
+//! Redacts secret values in output to a terminal. A key is secret if an application's settings declare it
+//! with the type `Secret`.
 
 use std::io::{self, IsTerminal as _};
 
@@ -15,8 +15,8 @@ use crate::store::Store;
 pub(crate) struct Mask(Outline);
 
 impl Mask {
-    /// Asks the server which keys at or below `key` are secret. If stdout is not a terminal, or `--reveal` is
-    /// set, returns a mask that redacts nothing.
+    /// Fetches the set of secret keys at or below `key` from the server. If stdout is not a terminal, or
+    /// `--reveal` is set, returns a mask that redacts nothing.
     pub(crate) fn new(
         context: &CommandContext,
         cluster: &ClusterClient,
@@ -30,7 +30,7 @@ impl Mask {
         Ok(Self(outline))
     }
 
-    /// Like [`Mask::new`], but finds the secret keys in a local `store` instead of asking a server.
+    /// Like [`Mask::new`], but finds the secret keys in a local `store` instead of querying a server.
     pub(crate) fn of_store(context: &CommandContext, store: &Store, key: &str) -> Self {
         if is_needed(context) { Self(Outline::read(&store.view(), key)) } else { Self::default() }
     }

@@ -1,7 +1,7 @@
 //! Handlers for SIGTERM and SIGINT.
 //!
-//! A command installs a handler if it has work to finish before it exits. When the program is the first
-//! process of a container (PID 1), every command installs one, because the kernel discards signals that PID 1
+//! A command installs a handler if it has work to finish before it exits. When `spinney` is the first process
+//! of a container (PID 1), every command installs a handler, because the kernel discards signals that PID 1
 //! does not handle.
 
 use std::io;
@@ -16,7 +16,7 @@ use signal_hook::low_level::emulate_default_handler;
 use super::failure::CommandFailure;
 use crate::base::os::threads::spawn;
 
-/// A signal that stops the program.
+/// A signal that stops the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i32)]
 pub(super) enum Signal {
@@ -33,7 +33,7 @@ impl Signal {
         }
     }
 
-    /// Ends the process as the signal would without a handler.
+    /// Terminates the process as the signal would without a handler.
     pub(super) fn end(self) {
         if !is_first_process() {
             let _ = emulate_default_handler(self as i32);
@@ -53,8 +53,8 @@ type SignalHandler = Box<dyn FnOnce(Signal) + Send>;
 /// The function to call at the next SIGINT or SIGTERM. It is removed when it runs.
 static HANDLER: Mutex<Option<SignalHandler>> = Mutex::new(None);
 
-/// Sets the function to call at the next SIGINT or SIGTERM, replacing any previous one. It runs once, on a
-/// background thread. Further signals are ignored until a new handler is set.
+/// Sets the function to call at the next SIGINT or SIGTERM, replacing any previous handler. The function runs
+/// once, on a background thread. Further signals are ignored until a new handler is set.
 pub(super) fn handle(handler: impl FnOnce(Signal) + Send + 'static) -> Result<(), CommandFailure> {
     static STARTED: Once = Once::new();
     *HANDLER.lock() = Some(Box::new(handler));

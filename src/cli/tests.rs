@@ -1,4 +1,4 @@
-//! Compares the commands and flags of the program with `tests/surface/commands.txt`.
+//! Compares the CLI's commands and flags with `tests/surface/commands.txt`.
 
 use clap::{Arg, ArgAction, Command};
 
@@ -7,7 +7,7 @@ use super::wrap::supervisor;
 
 #[test]
 fn the_surface_of_commands_and_flags_is_as_listed() {
-    // The program handles these words before clap sees them.
+    // The CLI handles these words before clap sees them.
     let mut lines = Vec::from(HELP_COMMANDS.map(|name| format!("spinney {name}")));
     lines.push(format!("spinney {}; hidden", supervisor::FLAG));
 

@@ -1,5 +1,5 @@
 //! Warns about environment variables that a server ignores, because a flag or its config file overrides them.
-//! Also stops the start if the config file would override a restriction of access.
+//! Also aborts startup if the config file would override an access restriction.
 //!
 //! The warnings (*notes*) contain only the names of the variables, because a value may be a secret.
 
@@ -103,8 +103,8 @@ pub(super) fn beside_config_file<'a>(
     notes
 }
 
-/// Fails if the command line `given` or the environment restricts access with `arg`, but the flags `from_file` do
-/// not. If both restrict it, for example with different CAs, the file wins.
+/// Fails if the command line `given` or the environment restricts access with `arg`, but the flags
+/// `from_file` do not. If both restrict access, for example with different CAs, the file wins.
 pub(super) fn check_restriction(arg: &Arg, given: &[OsString], from_file: &[OsString]) -> Result<(), String> {
     let Some(&(flag, open)) = RESTRICTIONS.iter().find(|(flag, _)| arg.get_long() == Some(*flag)) else {
         return Ok(());

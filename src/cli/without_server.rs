@@ -1,4 +1,4 @@
-//! Stubs that replace the `serve` module when the program is built as a client only. `serve` and `proxy` then
+//! Stubs that replace the `serve` module when the binary is built as a client only. `serve` and `proxy` then
 //! fail with a message that names the missing feature.
 
 use super::args::Serve;

@@ -19,12 +19,12 @@ use super::values;
 /// The names of the command that prints the help. It is handled here, so clap does not know it.
 pub(crate) const HELP_COMMANDS: [&str; 2] = ["help", "h"];
 
-/// Flags that select what a command works on, each with its command. A repeated flag normally overrides the
-/// earlier one, but here that would silently drop a part of the work.
+/// Flags that select what a command works on, each with its command. A repeated flag normally overrides its
+/// earlier occurrence, but for these flags that would silently drop a part of the work.
 const SINGLE_VALUE_FLAGS: [(&str, &str); 4] =
     [("import", "--document"), ("import", "--env-prefix"), ("lock", "--once"), ("restore", "--prefix")];
 
-/// What the command line asks the program to do, or why it is invalid.
+/// The action that the command line selects, or why the command line is invalid.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ParsedArguments {
     /// Run a command.
@@ -37,8 +37,7 @@ pub(crate) enum ParsedArguments {
         /// because clap does not accept that syntax.
         switched_off: Vec<String>,
     },
-    /// Print the help of the subcommand that these names select, or the program's main help if the list is
-    /// empty.
+    /// Print the help of the subcommand that these names select, or the main help if the list is empty.
     Help(Vec<String>),
     /// Print the version.
     Version,
@@ -64,7 +63,7 @@ struct Flag<'a> {
     value: Option<&'a OsStr>,
 }
 
-/// Reads the command line `words`, which excludes the program's name. `program` defines the commands and
+/// Reads the command line `words`, which excludes the binary's name. `program` defines the commands and
 /// flags, and `Command::build` must have been called on it.
 pub(crate) fn read(program: &Command, words: impl IntoIterator<Item = OsString>) -> ParsedArguments {
     let mut reader = CommandLineReader::new(program);
@@ -81,7 +80,7 @@ pub(crate) fn read(program: &Command, words: impl IntoIterator<Item = OsString>)
 /// positional arguments.
 struct CommandLineReader<'a> {
     program: &'a Command,
-    /// The innermost subcommand that has been named so far. At first, this is the program itself.
+    /// The innermost subcommand that has been named so far. At first, this is the top-level command.
     command: &'a Command,
     path: Vec<String>,
     globals: Vec<OsString>,
@@ -287,7 +286,7 @@ impl<'a> CommandLineReader<'a> {
         ParsedArguments::Wrong { path: self.path.clone(), what }
     }
 
-    /// Assembles the command line for clap. If the words did not select a command that can run, asks for the
+    /// Assembles the command line for clap. If the words did not select a command that can run, selects the
     /// help instead.
     fn finish(mut self) -> ParsedArguments {
         if self.is_help || self.command.has_subcommands() {
@@ -313,8 +312,8 @@ fn parse_flag(word: &OsStr) -> Option<Flag<'_>> {
     Some(Flag { name, value: body.get(name_end + 1..).map(OsStr::from_bytes) })
 }
 
-/// Returns true if the flag declares a default value. Hidden defaults do not count, because the program uses
-/// them to pass cleaned values of environment variables to clap.
+/// Returns true if the flag declares a default value. Hidden defaults do not count, because the CLI uses them
+/// to pass cleaned values of environment variables to clap.
 fn has_default(arg: &Arg) -> bool {
     !arg.get_default_values().is_empty() && !arg.is_hide_default_value_set()
 }

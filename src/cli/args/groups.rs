@@ -1,4 +1,4 @@
-//! The program's main help, which lists the commands under a heading for each topic.
+//! The CLI's main help, which lists the commands under a heading for each topic.
 
 use clap::Command;
 
@@ -20,7 +20,8 @@ const GROUPS: &[(&str, &[&str])] = &[
 
 /// Returns the main help of `program`, with ANSI colour codes.
 ///
-/// clap has only one heading for all commands. So it renders each group on its own, between the other parts of the help.
+/// clap has only one heading for all commands. So each group is rendered separately, between the other parts
+/// of the help.
 pub(crate) fn main_help(program: &Command) -> String {
     let render = |command: Command, template: &'static str| {
         command.help_template(template).render_help().ansi().to_string()

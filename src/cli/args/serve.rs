@@ -8,12 +8,12 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, ValueEnum}
 use super::values;
 use crate::base::options::{OPTIONS, OptionValue, StoreOption, ValueForm};
 
-/// How safely a write must be stored before the server acknowledges it.
+/// How durably a write must be stored before the server acknowledges it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Durability {
     /// On disk: survives a power loss
     Disk,
-    /// In the page cache: survives a crash of the program, but not of the machine
+    /// In the page cache: survives a process crash, but not a machine crash
     Process,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct ServerTls {
     /// Certificate of the server for https:// URLs, in PEM
     #[arg(long, env = "ETCD_CERT_FILE", value_name = "FILE", value_parser = values::path())]
     pub(crate) cert_file: Option<PathBuf>,
-    /// Private key of that certificate, in PEM
+    /// Private key for --cert-file, in PEM
     #[arg(long, env = "ETCD_KEY_FILE", value_name = "FILE", value_parser = values::path())]
     pub(crate) key_file: Option<PathBuf>,
     /// Require client certificates signed by a CA in --trusted-ca-file. A certificate's common name is used
@@ -69,7 +69,7 @@ pub(crate) struct MemberTls {
     /// Certificate that this member presents to other members at https:// URLs, in PEM
     #[arg(long, env = "ETCD_PEER_CERT_FILE", value_name = "FILE", value_parser = values::path())]
     pub(crate) peer_cert_file: Option<PathBuf>,
-    /// Private key of that certificate, in PEM
+    /// Private key for --peer-cert-file, in PEM
     #[arg(long, env = "ETCD_PEER_KEY_FILE", value_name = "FILE", value_parser = values::path())]
     pub(crate) peer_key_file: Option<PathBuf>,
     /// Require connecting members to present a certificate signed by a CA in --peer-trusted-ca-file
@@ -171,7 +171,8 @@ pub(crate) struct Serve {
     /// members]
     #[arg(long, env = "ETCD_LISTEN_PEER_URLS", value_name = "URLS", help_heading = "Cluster")]
     pub(crate) listen_peer_urls: Option<String>,
-    /// URLs that other members use for this one [default: as in --initial-cluster, or --listen-peer-urls]
+    /// URLs that other members use to reach this member
+    /// [default: as in --initial-cluster, or --listen-peer-urls]
     #[arg(long, env = "ETCD_INITIAL_ADVERTISE_PEER_URLS", value_name = "URLS", help_heading = "Cluster")]
     pub(crate) initial_advertise_peer_urls: Option<String>,
     /// Initial members of a new cluster, or members of the cluster to join: NAME=URL, separated by commas
@@ -197,8 +198,8 @@ pub(crate) struct Serve {
         help_heading = "Cluster"
     )]
     pub(crate) initial_cluster_token: String,
-    /// Turn this member into a new cluster of one after the majority is lost: see `spinney help recover`.
-    /// Refused while other members respond. If the flag is left set, later starts ignore it, also after a refusal
+    /// Turn this member into a new cluster of one after quorum is lost: see `spinney help recover`. Refused
+    /// while other members respond. If the flag is left set, later starts ignore it, also after a refusal
     #[arg(long, env = "ETCD_FORCE_NEW_CLUSTER", value_parser = values::switch, help_heading = "Cluster")]
     pub(crate) force_new_cluster: bool,
     /// Number of voting members to maintain; must be odd and the same on all members. The others are
@@ -288,7 +289,8 @@ impl FromArgMatches for StoreLimits {
     }
 }
 
-/// Returns the flag of `option`, or `None` if the option has none, or one that is declared in this file.
+/// Returns the generated flag of `option`, or `None` if the option has no flag, or its flag is declared in
+/// this file.
 fn generated_flag(option: &StoreOption) -> Option<Arg> {
     let (flag, help, form) = (option.flag?, option.help?, option.form);
     let (help, default) = match option.default_in_help {
@@ -311,7 +313,7 @@ fn generated_flag(option: &StoreOption) -> Option<Arg> {
     Some(arg)
 }
 
-/// Flags of etcd that change what clients get. Their values stay text here, because most invalid ones only
+/// Flags of etcd that affect the client API. Their values stay text here, because most invalid values only
 /// cause a warning.
 #[derive(Args, Debug, Default)]
 #[command(next_help_heading = "Further flags of etcd")]
@@ -331,7 +333,7 @@ pub(crate) struct ClientFlags {
     /// Interval between progress notifications of a v3 watch [default: 10m]
     #[arg(long, env = "ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL", value_name = "DURATION")]
     pub(crate) watch_progress_notify_interval: Option<String>,
-    /// The name of that flag before etcd 3.6
+    /// The name of --watch-progress-notify-interval before etcd 3.6
     #[arg(long, env = "ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL", hide = true)]
     pub(crate) experimental_watch_progress_notify_interval: Option<String>,
     /// simple, or jwt,ttl=DURATION for v3 tokens that expire even while they are used
@@ -352,7 +354,8 @@ pub(crate) struct ClientFlags {
     /// Serve the v3 API as JSON, too. It is on by default: --enable-grpc-gateway=false turns it off
     #[arg(long, env = "ETCD_ENABLE_GRPC_GATEWAY", value_parser = values::switch, default_value = "true")]
     pub(crate) enable_grpc_gateway: bool,
-    /// Serve the v2 API, which most commands of this program need. It is on by default: --enable-v2=false turns it off
+    /// Serve the v2 API, which most spinney commands need. It is on by default: --enable-v2=false turns it
+    /// off
     #[arg(long, env = "ETCD_ENABLE_V2", value_parser = values::switch, default_value = "true")]
     pub(crate) enable_v2: bool,
 }

@@ -74,7 +74,7 @@ pub(super) fn size(text: &str) -> Result<u64, &'static str> {
     parse_size(text).ok_or("should be a number of bytes, such as 5242880 or 5M")
 }
 
-/// Parses a duration such as `300ms` or `1m30s`. A negative one becomes zero.
+/// Parses a duration such as `300ms` or `1m30s`. A negative duration becomes zero.
 pub(crate) fn duration(text: &str) -> Result<Duration, ValueError> {
     let unsigned = text.trim_start_matches(['+', '-']);
     if unsigned == "0" {

@@ -120,10 +120,11 @@ impl ClusterClient {
         check_status(&reply, &[200, 201])
     }
 
-    /// Whether guests may write all keys once authentication is enabled. False if the server does not tell.
+    /// Whether guests may write all keys once authentication is enabled. False if the server does not report
+    /// the guest role's permissions.
     pub(crate) fn would_stay_open(&self, deadline: Deadline) -> bool {
         match self.send(&Request::new("GET", "/v2/auth/roles/guest"), deadline) {
-            // Enabling authentication creates a missing role `guest` with all rights.
+            // Enabling authentication creates a missing role `guest` with all permissions.
             Ok(Reply { status: 404, .. }) => true,
             Ok(Reply { status: 200, body, .. }) => parse::<Role>(&body).is_ok_and(|guest| {
                 guest.permissions.kv.write.iter().flatten().any(|pattern| pattern == "/*")

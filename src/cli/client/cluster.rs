@@ -24,14 +24,14 @@ pub(crate) struct ClusterClient {
     /// The number of endpoints that the user gave.
     given_count: usize,
     /// The position in `endpoints` of the server that responded last. The next request tries that server
-    /// first. `None` until one of them has responded.
+    /// first. `None` until a server has responded.
     pinned: Cell<Option<usize>>,
     /// The id of the cluster that responded last.
     cluster_id: RefCell<Option<HeaderValue>>,
     /// The text of `--message`. It is sent with each write of keys, and appears in the history of edits.
     pub(crate) note: Option<String>,
-    /// A summary of the successful writes since the last [`ClusterClient::take_writes`]. The command uses it
-    /// to ask whether programs have accepted their changed settings.
+    /// A summary of the successful writes since the last [`ClusterClient::take_writes`]. The command uses the
+    /// summary to check whether applications have accepted their changed settings.
     writes: RefCell<Writes>,
 }
 
@@ -80,21 +80,22 @@ impl ClusterClient {
         let advertised: Vec<_> = urls.into_iter().filter_map(|url| Endpoint::parse(url).ok()).collect();
         self.transport.trust(&advertised);
 
-        // The URL of an only member would at best repeat a failed request at the same server. Without a cluster
-        // id, no URL could be verified.
+        // In a single-member cluster, the advertised URL would at best retry a failed request at the same
+        // server. Without a cluster id, no URL could be verified.
         if members.len() > 1 && self.cluster_id.borrow().is_some() {
             endpoints.extend(advertised);
         }
         Ok(())
     }
 
-    /// Sends the request to one endpoint after the other, until one responds with a status below 500. A request
-    /// that is marked `once` moves on only if it was certainly not executed, and fails with a single error.
+    /// Sends the request to one endpoint after the other, until one responds with a status below 500. A
+    /// request that is marked `at_most_once` fails over only if it was certainly not executed, and fails with
+    /// a single error.
     pub(crate) fn send(&self, request: &Request, deadline: Deadline) -> Result<Reply, ClientError> {
         let endpoints = self.endpoints.borrow();
         if request.once && self.pinned.get().is_none() && endpoints.len() > 1 {
-            // A server that hangs would use up the only attempt, so let a harmless read find one that responds.
-            // If there is none, the request itself reports that.
+            // A hung server would use up the only attempt, so first find a responsive server with a read. If
+            // no server responds, the request itself reports the failure.
             let _ = self.members(deadline);
         }
 
@@ -147,7 +148,7 @@ impl ClusterClient {
 
     /// Downloads the response body of `request` into `file`.
     ///
-    /// If an endpoint fails, even halfway through, the download starts over at the next one. It gives up
+    /// If an endpoint fails, even halfway through, the download starts over at the next endpoint. It gives up
     /// early if a server rejects the request or the file cannot be written. The error lists the URL and the
     /// failure of each endpoint that was tried.
     pub(crate) fn download(
@@ -185,14 +186,15 @@ impl ClusterClient {
         Err(errors)
     }
 
-    /// Returns the positions of all endpoints, beginning with the one that responded last.
+    /// Returns the positions of all endpoints, beginning with the endpoint that responded last.
     fn failover_order(&self) -> impl Iterator<Item = usize> {
         let first = self.pinned.get().unwrap_or(0);
         (first..self.endpoints.borrow().len()).chain(0..first)
     }
 
     /// Checks that the endpoint at position `number` belongs to the cluster that has responded so far. This
-    /// takes a request of its own, because the response to a write would tell too late.
+    /// takes a separate request, because the response to a write would reveal a foreign cluster only after
+    /// the write.
     fn check_cluster(&self, number: usize, request: &Request, deadline: Deadline) -> Result<(), ClientError> {
         let expected = self.cluster_id.borrow();
         if expected.is_none() || self.pinned.get() == Some(number) {

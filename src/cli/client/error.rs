@@ -32,7 +32,7 @@ pub(crate) enum ClientError {
         /// At which stage the connection failed.
         fault: ConnectionFault,
     },
-    /// The endpoint answered with a status of 500 or more.
+    /// The endpoint responded with a status of 500 or more.
     Server {
         /// The URL of the endpoint.
         endpoint: String,
@@ -45,7 +45,7 @@ pub(crate) enum ClientError {
     },
     /// Writing a downloaded response to the local file failed.
     FileWrite(io::Error),
-    /// The server sent more redirections than allowed.
+    /// The server sent more redirects than allowed.
     TooManyRedirects,
     /// The response has no body.
     EmptyBody,
@@ -68,7 +68,7 @@ pub(crate) enum ConnectionFault {
     Unusable,
     /// The connection broke during the request. Perhaps the server has died, or has not accepted all of a large body.
     Broken,
-    /// The connection ended without a valid response.
+    /// The connection closed without a valid response.
     NoResponse,
 }
 
@@ -134,7 +134,7 @@ impl ClientError {
         }
     }
 
-    /// Returns true if the server was unreachable, or has turned the request away without executing it. Any
+    /// Returns true if the server was unreachable, or has rejected the request without executing it. Any
     /// request can then be sent to another endpoint.
     pub(super) fn is_unexecuted(&self) -> bool {
         match self {

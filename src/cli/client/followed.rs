@@ -1,7 +1,8 @@
 //! Prevents a watch from failing over to a server that holds unrelated data.
 //!
-//! A watch resumes at an index, which is only meaningful in the history of one store. So servers report the
-//! *lineage* of their data, which identifies that history, and the client compares it between responses.
+//! A watch resumes at an index, which is only meaningful on one timeline of one store. So servers report the
+//! *lineage* of their data, which identifies that timeline, and the client compares the lineage between
+//! responses.
 
 use std::cell::RefCell;
 
@@ -13,11 +14,11 @@ use super::error::ClientError;
 use crate::base::model::lineage::Lineage;
 use crate::engine::mirror::protocol::check_succession;
 
-/// A request sends this header to ask for the server's lineage, the identity of its data's history. The
-/// response returns the lineage in the same header.
+/// A client sends this header to request the server's lineage. The response returns the lineage in the same
+/// header.
 pub(super) const X_SPINNEY_LINEAGE: HeaderName = HeaderName::from_static("x-spinney-lineage");
 
-/// Remembers which store this command has watched so far, by its lineage (the identity of its history).
+/// Remembers the lineage of the store that this command has watched so far.
 #[derive(Default)]
 pub(super) struct FollowedStore(RefCell<Option<Lineage>>);
 

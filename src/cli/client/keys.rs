@@ -240,7 +240,7 @@ impl ClusterClient {
 
         if put.in_order {
             let request = Request::new("POST", path(put.key)).form(encode_form(&fields));
-            // A retry could add the value twice.
+            // The write is not idempotent: a retry could add the value twice.
             return self.ask(&request.once(true).edit(), deadline);
         }
 
@@ -313,8 +313,8 @@ impl<'a> Watcher<'a> {
             match self.cluster.ask(&request, Deadline::NEVER) {
                 // The server ended the response without a change, for example because it is stopping.
                 Err(ClientError::EmptyBody) => {}
-                // The history no longer reaches back to the start of the watch, as is normal for a quiet key in
-                // a busy store. The user has asked for no particular index, so the watch continues.
+                // The history no longer reaches back to the start of the watch, as is normal for a quiet key
+                // in a busy store. The user has requested no particular index, so the watch continues.
                 Err(ClientError::Refused(refusal)) if refusal.code == 401 && self.wait_index == 0 => {
                     let index = resume_index(&refusal);
                     eprintln!(
@@ -336,8 +336,9 @@ impl<'a> Watcher<'a> {
     }
 }
 
-/// Returns the index after which a watch continues if its start has left the history. That is near the oldest change
-/// of the history, with a margin for the changes that leave it before the next request arrives.
+/// Returns the index after which a watch resumes if its start index has been evicted from the history. The
+/// result is near the oldest retained change, with a margin for the changes that are evicted before the next
+/// request arrives.
 fn resume_index(refusal: &Refusal) -> u64 {
     // The cause ends with `[oldest/requested]`.
     let oldest = refusal.cause.split(['[', '/']).nth(1).and_then(|oldest| oldest.parse::<u64>().ok());
@@ -412,7 +413,7 @@ mod tests {
             );
             assert!(serde_json::from_str::<KeysResponse>(&nest(KEY_PARTS_MAX + 1)).is_err());
         };
-        // Run the check with a stack of 8 MiB, the size that the program's main thread gets.
+        // Run the check with a stack of 8 MiB, the size that the CLI's main thread gets.
         std::thread::Builder::new().stack_size(8 << 20).spawn(check).unwrap().join().unwrap();
     }
 }

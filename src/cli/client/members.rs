@@ -25,9 +25,9 @@ pub(crate) struct Member {
     /// Whether the member votes in Raft. `None` if the request did not ask for roles, or the server does not
     /// report them.
     pub(crate) is_voter: Option<bool>,
-    /// Whether the answering server is connected to the member. Sent together with `is_voter`.
+    /// Whether the responding server is connected to the member. Sent together with `is_voter`.
     pub(crate) is_reachable: bool,
-    /// Whether the answering server regards the member as the leader. Sent together with `is_voter`.
+    /// Whether the responding server regards the member as the leader. Sent together with `is_voter`.
     pub(crate) is_leader: bool,
 }
 
@@ -44,7 +44,7 @@ struct Members {
     members: Vec<Member>,
 }
 
-/// Body of an error of the members API.
+/// Body of an error response from the members API.
 #[derive(Deserialize)]
 struct Message {
     #[serde(default)]
@@ -127,7 +127,7 @@ impl ClusterClient {
 }
 
 impl Transport {
-    /// Like [`ClusterClient::members_with_roles`], but asks only the server at `endpoint`.
+    /// Like [`ClusterClient::members_with_roles`], but queries only the server at `endpoint`.
     pub(crate) fn members_with_roles(&self, endpoint: &Endpoint) -> Result<Vec<Member>, ClientError> {
         parse_members(&self.send(endpoint, &roles_request(), Deadline::NEVER)?)
     }

@@ -4,7 +4,7 @@ use super::endpoint::Endpoint;
 use super::error::{ClientError, unusable};
 use crate::base::model::url::UrlParts;
 
-/// A request URL, split into the server to connect to and the path to ask for.
+/// A request URL, split into the server to connect to and the path to request.
 pub(super) struct Origin<'a> {
     pub(super) is_tls: bool,
     /// The URL up to its path: scheme, host and port.

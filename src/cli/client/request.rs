@@ -22,8 +22,8 @@ pub(crate) struct Request {
     /// True if the request must not reach a second endpoint, because a first attempt that seemed to
     /// fail may have been applied.
     pub(super) once: bool,
-    /// True if the request changes keys. It then asks the server whether those keys are the settings of a
-    /// program.
+    /// True if the request changes keys. The server is then requested to report whether those keys are an
+    /// application's settings.
     pub(super) is_edit: bool,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct Reply {
     pub(super) cluster_id: Option<HeaderValue>,
     /// True if the member has refused the request without executing it, because its disk is full or stalled.
     pub(super) is_left_behind: bool,
-    /// For a write, whether it changed the settings of a program. `None` if the server did not say.
+    /// For a write, whether it changed an application's settings. `None` if the server did not say.
     pub(super) hint: Option<VerdictHint>,
     pub(crate) body: Vec<u8>,
 }
@@ -89,14 +89,14 @@ impl Request {
         self
     }
 
-    /// If `once` is true, forbids sending the request again after it may have reached a server.
+    /// If `at_most_once` is true, forbids a retry after the request may have reached a server.
     pub(crate) fn once(mut self, once: bool) -> Self {
         self.once = once;
         self
     }
 
-    /// Marks the request as a write of keys, so that the command can later check whether programs that use
-    /// those keys as settings have accepted it.
+    /// Marks the request as a write of keys, so that the command can later check whether applications that
+    /// use those keys as settings have accepted the write.
     pub(crate) fn edit(mut self) -> Self {
         self.is_edit = true;
         self
@@ -115,7 +115,7 @@ impl Request {
     }
 
     /// Records that a server has accepted the request at `index`. A watch "from now on" resumes after that
-    /// index when it is sent again, and so misses no change in between.
+    /// index when it is retried, and so misses no change in between.
     pub(super) fn record_start(&self, index: u64) {
         if let Some(wait_index) = &self.wait_index
             && wait_index.get() == 0

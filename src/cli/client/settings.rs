@@ -9,7 +9,7 @@ use super::request::Request;
 use crate::settings::{Outline, Overview};
 
 impl ClusterClient {
-    /// Returns, for each running program that reads its settings from `dir`, which edit it has applied or
+    /// Returns, for each service replica that reads its settings from `dir`, which edit it has applied or
     /// refused.
     pub(crate) fn settings(&self, dir: &[u8], deadline: Deadline) -> Result<Overview, ClientError> {
         parse(&self.send(&Request::new("GET", path_in("/spinney/v1/settings", dir)), deadline)?)

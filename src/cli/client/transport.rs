@@ -40,7 +40,7 @@ use crate::tls::client::TlsClient;
 /// Maximum time to open a connection.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// A download waits at least this long for the response headers, even if `--timeout` is shorter. The server
-/// may first have to ask its leader, which can take up to 5 seconds.
+/// may first have to contact its leader, which can take up to 5 seconds.
 const DOWNLOAD_BEGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// A download fails if no data arrives for this long.
 const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -128,7 +128,7 @@ impl Transport {
         self.debug = true;
     }
 
-    /// Sends a request to `endpoint` and follows redirections.
+    /// Sends a request to `endpoint` and follows redirects.
     pub(crate) fn send(
         &self,
         endpoint: &Endpoint,
@@ -156,7 +156,7 @@ impl Transport {
     }
 
     /// Sends a request, and streams the response body to `out`, so that the body need not fit in memory. If
-    /// the status is not 200, nothing is written, and the returned reply contains the body instead.
+    /// the status is not 200, nothing is written, and the returned response contains the body instead.
     pub(crate) fn download(
         &self,
         endpoint: &Endpoint,

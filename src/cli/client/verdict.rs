@@ -1,8 +1,9 @@
 //! Client of `/spinney/v1/verdict`, which etcd does not have.
 //!
-//! A *verdict* tells whether the running instances of a program (its *replicas*) have applied an edit of
-//! their settings. Each write asks the server, in a header, whether it has changed any settings. A command
-//! requests the verdict only in that case, so all other commands send no more requests than etcdctl does.
+//! A *verdict* tells whether the running instances of an application (its *replicas*) have applied an edit of
+//! their settings. A header in the response to each write reports whether the write has changed any settings.
+//! A command requests the verdict only in that case, so all other commands send no more requests than etcdctl
+//! does.
 
 use hyper::HeaderMap;
 use hyper::header::HeaderName;
@@ -19,8 +20,8 @@ use crate::compat::key_encoding;
 use crate::compat::url::escape_query;
 use crate::settings::Verdict;
 
-/// A write sends this header to ask whether it changes the settings of a program. The server answers in the
-/// same header.
+/// A write sends this header to learn whether it changes an application's settings. The server responds in
+/// the same header.
 pub(super) const X_SPINNEY_VERDICT: HeaderName = HeaderName::from_static("x-spinney-verdict");
 
 /// The changes after the index `previous`, up to and including `index`.
@@ -30,7 +31,7 @@ pub(crate) struct ChangeRange {
     index: u64,
 }
 
-/// The server's answer to the question whether a write has changed any settings.
+/// The server's report on whether a write has changed any settings.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum VerdictHint {
     NoSettings,
@@ -50,7 +51,7 @@ impl VerdictHint {
     }
 }
 
-/// Summary of the successful writes of a command. Most commands make one, but an import can make many.
+/// Summary of the successful writes of a command. Most commands make one write, but an import can make many.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Writes {
     pub(crate) count: usize,
@@ -76,7 +77,7 @@ impl Writes {
     }
 }
 
-/// The server's report on whether running programs have applied an edit. It contains one verdict for each
+/// The server's report on whether service replicas have applied an edit. It contains one verdict for each
 /// directory of settings that the edit changed.
 #[derive(Debug, Deserialize)]
 pub(crate) struct VerdictReply {
@@ -86,8 +87,8 @@ pub(crate) struct VerdictReply {
 }
 
 impl ClusterClient {
-    /// Asks whether the programs whose settings are affected by `changes` at or below `key` have applied
-    /// them. The server waits up to 2 seconds for those programs to report.
+    /// Fetches whether the replicas whose settings are affected by `changes` at or below `key` have applied
+    /// those changes. The server waits up to 2 seconds for the replicas to report.
     pub(crate) fn verdicts(
         &self,
         key: &[u8],
@@ -104,7 +105,7 @@ impl ClusterClient {
         parse(&reply)
     }
 
-    /// Undoes the edit that `verdict` is about. Fails with code 101 if the directory was edited again since.
+    /// Reverts the edit that `verdict` is about. Fails with code 101 if the directory was edited again since.
     pub(crate) fn take_back(&self, verdict: &Verdict, deadline: Deadline) -> Result<Reverted, ClientError> {
         // The note in the history omits why the replicas refused the edit, because that reason can quote a
         // value.

@@ -17,7 +17,7 @@ pub(crate) fn run(context: &CommandContext, command: &AuthCommand) -> Result<(),
     }
     let cluster = context.cluster_for_auth()?;
 
-    // Ask first, because only root may read roles afterwards.
+    // Read the guest role first, because only root may read roles once authentication is enabled.
     let stays_open = enable && cluster.would_stay_open(context.deadline());
     cluster.enable_auth(enable, context.deadline()).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "Authentication {}", if enable { "Enabled" } else { "Disabled" })?;

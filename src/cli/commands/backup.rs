@@ -50,7 +50,7 @@ fn directory<'a>(flag: &str, path: &'a Path) -> Result<&'a Path, CommandFailure>
 /// Copies the data directory `from` to `to`. Returns a summary of the copy, and the warnings from opening
 /// `from`.
 ///
-/// All data goes to a temporary file first, so that a damaged source leaves no partial copy behind. That file
+/// All data goes to a temporary file first, so that a corrupt source leaves no partial copy behind. That file
 /// is created on the same disk as `to`, because /tmp may be small or missing.
 fn copy(from: &Path, to: &Path) -> Result<(BackupInfo, Vec<String>), Error> {
     let write_error =

@@ -16,7 +16,7 @@ pub(super) struct ServerStatus {
     started: String,
     leader: Option<String>,
     term: u64,
-    /// Position of the last applied log entry.
+    /// Log index of the last applied log entry.
     applied: u64,
     /// If the server's log has no space for more data, the reason why.
     full: Option<String>,
@@ -52,7 +52,7 @@ pub(super) fn full_logs(servers: &[ServerStatus]) -> Vec<String> {
     full.map(|(member, why)| format!("the log of member {member} is full: {why}")).collect()
 }
 
-/// Lists the new members that are not voters yet. Until they are, they cannot help to keep a majority if
+/// Lists the new members that are not voters yet. Until they are, they do not count towards the quorum if
 /// another member stops.
 pub(super) fn new_members(servers: &[ServerStatus]) -> Vec<String> {
     let new = servers.iter().filter(|server| server.awaits_vote);
@@ -60,8 +60,8 @@ pub(super) fn new_members(servers: &[ServerStatus]) -> Vec<String> {
         .collect()
 }
 
-/// Lists the warnings about voters and conflicting data. Members mostly repeat each other, so only the first one
-/// with the most warnings is quoted.
+/// Lists the warnings about voters and conflicting data. Members mostly repeat each other, so only the first
+/// member with the most warnings is quoted.
 pub(super) fn voter_problems(servers: &[ServerStatus]) -> Vec<String> {
     let Some(server) = servers.iter().rev().max_by_key(|server| server.voter_problems.len()) else {
         return Vec::new();

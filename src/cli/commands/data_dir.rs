@@ -1,8 +1,9 @@
-//! `--data-dir` of `get`, `ls`, `set` and `rm`: runs a request on the data directory of a stopped program.
+//! `--data-dir` of `get`, `ls`, `set` and `rm`: runs a request on the data directory of a stopped server or
+//! application.
 //!
-//! The functions take the requests of the HTTP client, and return what a server would answer, so the commands
-//! print both in the same way. They cannot call the server's code, because a build with only the feature `client`
-//! lacks it. `tests/cli/data_dir.rs` compares the two.
+//! The functions take the requests of the HTTP client, and return the response that a server would send, so
+//! the commands print both in the same way. They cannot call the server's code, because a build with only the
+//! feature `client` lacks that code. `tests/cli/data_dir.rs` compares the two implementations.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -122,8 +123,9 @@ fn open_for_writing(path: &Path) -> Result<Store, CommandFailure> {
     })
 }
 
-/// Keeps root from locking a program out of its data. The files that root creates go to the owner of the directory.
-/// That is the wrong user if the program has access only through a group, as on many volumes of containers.
+/// Keeps root from locking an application out of its data. The files that root creates go to the owner of the
+/// directory. That owner is the wrong user if the application has access only through a group, as on many
+/// container volumes.
 fn check_owner(path: &Path) -> Result<(), CommandFailure> {
     let (Ok(directory), Ok(file)) = (path.metadata(), path.join("lock").metadata()) else { return Ok(()) };
     let user = file.uid();
@@ -157,7 +159,7 @@ fn parse_key(argument: &[u8]) -> Result<Key, CommandFailure> {
     Key::parse(&text).map_err(|reason| failure(Error::InvalidKey { text, reason }))
 }
 
-/// Converts `node` with its children, or with all its descendants. Hidden ones are left out.
+/// Converts `node` with its children, or with all its descendants. Hidden nodes are left out.
 fn listing(node: &Node, recursive: bool, now: Timestamp) -> ResponseNode {
     let mut children: Vec<_> = node.children().collect();
     children.sort_by_key(|&child| to_wire(child.name()));
@@ -190,7 +192,7 @@ fn text(bytes: &[u8]) -> String {
     text
 }
 
-/// Reports an error about the stored keys with etcd's code, and any other in the store's own words.
+/// Reports an error about the stored keys with etcd's code, and any other error with the store's message.
 fn failure(error: Error) -> CommandFailure {
     CommandFailure::server(&match (error.code(), error.message(), error.index()) {
         (Some(code), Some(message), Some(index)) => {

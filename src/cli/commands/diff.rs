@@ -80,7 +80,7 @@ pub(crate) fn run(context: &CommandContext, diff: &Diff) -> Result<(), CommandFa
     Ok(out.flush()?)
 }
 
-/// Returns the values and empty directories at and below `root`, by key. Those with a TTL are left out.
+/// Returns the values and empty directories at and below `root`, by key. Nodes with a TTL are left out.
 fn flatten(root: ResponseNode) -> BTreeMap<String, DiffLeaf> {
     let mut values = BTreeMap::new();
     let mut stack = vec![root];

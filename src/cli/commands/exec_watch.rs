@@ -110,7 +110,7 @@ impl Programs {
         let mut running = self.running.lock();
         let signal = |running: &[Pid], signal| {
             for group in running {
-                // An error means that the program has already ended.
+                // An error means that the program has already exited.
                 let _ = kill_process_group(*group, signal);
             }
         };

@@ -167,7 +167,7 @@ struct Exporter<'a> {
     /// Whether hidden keys are included.
     all: bool,
     /// Whether keys with a renewed TTL are marked in the metadata as belonging to a running process. This is
-    /// true for an export from Spinney, and false for one from etcd.
+    /// true for an export from Spinney, and false for an export from etcd.
     has_leases: bool,
     /// Whether keys with a TTL are included.
     with_ttl: bool,

@@ -1,7 +1,7 @@
 //! `cluster-health`: checks the health of each member, as etcdctl does, and compares the members.
 //!
-//! The comparison is needed because an endpoint may belong to a different cluster, or a member may be cut off
-//! from the others, while each server still reports itself as healthy.
+//! The comparison is needed because an endpoint may belong to a different cluster, or a member may be
+//! partitioned from the others, while each server still reports itself as healthy.
 
 use std::io::{self, Write as _};
 use std::thread;
@@ -66,7 +66,8 @@ pub(crate) fn run(context: &CommandContext, health: &ClusterHealth) -> Result<()
     }
 }
 
-/// Checks each member. Returns the number of healthy ones, and adds the URL of each that responded to `urls`.
+/// Checks each member. Returns the number of healthy members, and adds the URL of each member that responded
+/// to `urls`.
 fn check_all(
     transport: &Transport,
     members: &[Member],
@@ -133,8 +134,9 @@ fn unhealthy_reason(transport: &Transport, url: &str) -> Result<Option<String>, 
     Ok(Some(reason.map(|reason| format!(": {reason}")).unwrap_or_default()))
 }
 
-/// Returns true if the server at `url` neither is the member `id` nor is connected to it. Members may share a
-/// URL, such as `localhost` or that of a load balancer, so a response does not prove that a member is alive.
+/// Returns true if the server at `url` neither is the member `id` nor is connected to that member. Members
+/// may share a URL, such as `localhost` or that of a load balancer, so a response does not prove that a
+/// member is alive.
 fn is_absent_at(transport: &Transport, url: &str, id: &str) -> bool {
     let Ok(endpoint) = Endpoint::parse(url) else { return false };
     let Ok(members) = transport.members_with_roles(&endpoint) else { return false };

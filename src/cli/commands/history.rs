@@ -108,7 +108,7 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Co
             let before = change.node.modified_index - 1;
             let get =
                 Get { key: change.node.key.as_bytes(), recursive: true, at: Some(before), ..Get::default() };
-            // The revert has succeeded, so it is no error if the count is not available.
+            // The revert has succeeded, so it is not an error if the count is not available.
             if let Ok(deleted) = cluster.get(&get, context.deadline()) {
                 let keys = count(count_values(&deleted.node), "key", "keys");
                 writeln!(out, "{keys} deleted with {}/", terminal::name(&change.node.key))?;
@@ -133,8 +133,8 @@ fn count_values(node: &ResponseNode) -> usize {
     if node.dir { node.nodes.iter().map(count_values).sum() } else { 1 }
 }
 
-/// Builds the error message for a request that asked for `key` at an earlier index. If that index is not in
-/// the server's history, the message explains how to list the available ones.
+/// Builds the error message for a request that read `key` at an earlier index. If that index is not in the
+/// server's history, the message explains how to list the available indexes.
 pub(super) fn at_index_failure(error: &ClientError, key: &OsStr) -> CommandFailure {
     let failure = CommandFailure::server(error);
 

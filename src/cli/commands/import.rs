@@ -206,7 +206,7 @@ pub(super) fn import_source(
     apply_and_report(context, backend, key, &plan, options, index_change)
 }
 
-/// Applies the plan and prints the result. If running programs read their settings from the changed keys,
+/// Applies the plan and prints the result. If service replicas read their settings from the changed keys,
 /// also reports whether they accepted the new values.
 fn apply_and_report(
     context: &CommandContext,
@@ -216,8 +216,8 @@ fn apply_and_report(
     options: ApplyOptions,
     index_change: IndexChange,
 ) -> Result<(), CommandFailure> {
-    // An import that fails halfway may have changed settings already. So hold back its error, and still ask
-    // whether the programs that use those settings accept them.
+    // An import that fails halfway may have changed settings already. So hold back its error, and still check
+    // whether the replicas that use those settings accept them.
     let applied = apply(backend, &plan.steps, options, index_change);
     let undo = if applied.is_err() {
         Undo::Manual

@@ -88,7 +88,7 @@ fn is_transient(error: &Error) -> bool {
         || matches!(error, Error::Stopped { .. })
 }
 
-/// Runs the command while `lock` is held, and returns how it ended. The supervisor process that runs the
+/// Runs the command while `lock` is held, and returns its exit status. The supervisor process that runs the
 /// command is told regularly until when the lock is guaranteed, so that it can stop the command in time.
 fn hold(
     store: &Store,

@@ -12,8 +12,8 @@ use crate::locks::job::planner::JobSpan;
 use crate::locks::{JobRun, Schedule};
 use crate::store::Store;
 
-/// Waits until the current period is done, or until it is this host's turn. In that case, calls `run_command`,
-/// and records the period as done if the command succeeds.
+/// Waits until the current period is done, or until this host holds the job's lock. With the lock, calls
+/// `run_command`, and records the period as done if the command succeeds.
 pub(super) fn run(
     store: &Store,
     wrapper: &mut Wrapper,
@@ -36,7 +36,7 @@ pub(super) fn run(
     }
 
     // Many programs exit with 0 when they are asked to stop, although their work is incomplete. The command
-    // has to be safe to repeat anyway, whereas a skipped period would go unnoticed.
+    // has to be idempotent anyway, whereas a skipped period would go unnoticed.
     if wrapper.stopped_by.is_some() {
         note("the command was asked to stop, so its period does not count as done");
         return Ok(ending);

@@ -61,8 +61,8 @@ fn members_with_leader(context: &CommandContext) -> Result<Vec<Member>, CommandF
     Ok(members)
 }
 
-/// Fetches the members with their roles. An operator needs these most when the majority is lost, so this
-/// sends no other request: a member that has restarted without a majority would not answer it.
+/// Fetches the members with their roles. An operator needs the roles most when quorum is lost, so this sends
+/// no other request: a member that has restarted without a quorum would not respond to other requests.
 fn members_with_roles(context: &CommandContext) -> Result<Vec<Member>, CommandFailure> {
     context.cluster_as_given()?.members_with_roles(context.deadline()).map_err(CommandFailure::plain)
 }
@@ -79,7 +79,8 @@ fn role_fields(context: &CommandContext, member: &Member) -> Result<String, Comm
     Ok(format!(" role={role} isReachable={} version={}", member.is_reachable, terminal::name(&version)))
 }
 
-/// Asks `member` at its client URLs which version of Spinney it runs. Returns `None` if it does not respond.
+/// Fetches the Spinney version of `member` from its client URLs. Returns `None` if the member does not
+/// respond.
 fn version_of(context: &CommandContext, member: &Member) -> Result<Option<String>, CommandFailure> {
     #[derive(Deserialize)]
     struct VersionStatus {
@@ -146,7 +147,7 @@ fn remove(context: &CommandContext, names: &[String]) -> Result<(), CommandFailu
     let Some(id) = find_id(&members, wanted) else {
         let mut message = format!("Couldn't find a member in the cluster with an ID of {wanted}.");
         // If the argument looks like an ID, the message stays exactly as in etcdctl. Otherwise it was meant
-        // as a name, so list the valid ones.
+        // as a name, so list the valid names.
         if u64::from_str_radix(wanted, 16).is_err() {
             let label =
                 |member: &Member| if member.name.is_empty() { &member.id } else { &member.name }.clone();

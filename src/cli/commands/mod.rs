@@ -1,4 +1,4 @@
-//! The subcommands of the `spinney` program, except for `serve`.
+//! The subcommands of the CLI, except for `serve`.
 //!
 //! `cli/args/` defines their flags, and `cli/mod.rs` calls one function here for each subcommand. Most take a
 //! `CommandContext`, which holds the global flags and connects to the servers. They return a `CommandFailure`
@@ -23,7 +23,7 @@
 //!    List the subcommand under a heading in `src/cli/args/groups.rs`, and update `tests/surface/commands.txt` as
 //!    its failing test says.
 //! 2. Implement it in a new file in this folder. Its HTTP requests belong in `src/cli/client/`. The server
-//!    may be etcd or an older Spinney, which answer an unknown route with status 404.
+//!    may be etcd or an older Spinney, which respond to an unknown route with status 404.
 //! 3. In `src/cli/mod.rs`, call it from `dispatch`. Unless it imitates etcdctl, also list it in
 //!    `check_output_format`, because an unknown `--output` is otherwise not refused before the command runs.
 //! 4. If it connects to no server, list it in `is_client` in `src/cli/args/mod.rs`, and in the test

@@ -1,5 +1,5 @@
-//! `recover`: turns the data directory of one member into a new cluster, after the old cluster has lost its
-//! majority.
+//! `recover`: turns the data directory of one member into a new cluster, after the old cluster has lost
+//! quorum.
 
 use std::io::{self, Write};
 use std::net::{TcpStream, ToSocketAddrs as _};

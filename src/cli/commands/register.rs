@@ -24,7 +24,7 @@ pub(crate) fn run(context: &CommandContext, flags: &Register) -> Result<CommandE
     ending
 }
 
-/// Starts the command, if there is one, and keeps the key registered until the command ends. Without a
+/// Starts the command, if there is one, and keeps the key registered until the command exits. Without a
 /// command, it runs until a signal arrives.
 fn keep_registered(
     context: &CommandContext,
@@ -80,7 +80,7 @@ fn keep_registered(
 enum Claim {
     /// The request that registers the key is in progress.
     Writing(Waiter<Registration>),
-    /// The key was written. From now on, the registration looks after it, and prints its own problems.
+    /// The key was written. From now on, the registration keeps the key alive, and prints its own problems.
     Held(Registration),
     /// The key is not registered. The next attempt is due at this time on the monotonic clock.
     Absent(Duration),
@@ -123,7 +123,7 @@ impl Claim {
 /// Periodically runs the health check, which passes if each command of `--check` succeeds in turn.
 struct HealthCheck {
     running: Option<Job>,
-    /// The position among those commands of the one that is running, or is next.
+    /// The index of the `--check` command that is running, or runs next.
     position: usize,
     next_at: Duration,
     /// Whether the most recent check passed, or `None` if no check has finished yet.
@@ -156,7 +156,7 @@ impl HealthCheck {
         Ok(Some(self.next_at))
     }
 
-    /// Records the result of the command that has ended, and schedules the next command.
+    /// Records the result of the command that has exited, and schedules the next command.
     fn record(&mut self, has_succeeded: bool, flags: &Register) {
         self.running = None;
         if has_succeeded && self.position + 1 < flags.check.len() {

@@ -1,8 +1,8 @@
-//! `settings`: shows which version of their settings the running programs use, and where each value comes
+//! `settings`: shows which version of their settings the running applications use, and where each value comes
 //! from.
 //!
-//! A *replica* is one running instance of such a program. It is either a member of the cluster, or a mirror
-//! that follows a member.
+//! A *replica* is one running instance of such an application. It is either a member of the cluster, or a
+//! mirror that follows a member.
 
 use std::io::{self, Write as _};
 
@@ -81,8 +81,7 @@ fn show_directory(out: &mut impl io::Write, dir: &Key, found: &Overview) -> io::
     writeln!(out)
 }
 
-/// Prints each setting with the places that its value comes from, followed by the keys that no running
-/// program recognises.
+/// Prints each setting with the sources of its value, followed by the keys that no replica recognises.
 fn show_keys(out: &mut impl io::Write, found: &Overview) -> io::Result<()> {
     let total: u64 = found.members.iter().map(|row| row.mirrors.max(1)).sum();
     let width = found.keys.keys().map(|key| terminal::name(key).chars().count()).max().unwrap_or(0).min(60);
@@ -123,7 +122,7 @@ fn show_keys(out: &mut impl io::Write, found: &Overview) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns a "did you mean" suffix that suggests `nearest`, the known key most similar to an unknown one. The
+/// Returns a "did you mean" suffix that suggests `nearest`, the known key most similar to an unknown key. The
 /// suffix is empty if there is no such key.
 fn hint(nearest: Option<&Key>) -> String {
     match nearest {

@@ -67,13 +67,14 @@ fn put_value(
 /// Returns the line that suggests `edit` after a write to `key` was refused. A list, an optional struct or an
 /// enum with data consists of several keys, which are valid only if they change together.
 ///
-/// Only keys of typed settings get this line, so that all others fail exactly as in etcdctl.
+/// Only keys of typed settings get this line, so that writes to all other keys fail exactly as in etcdctl.
 fn edit_hint(context: &CommandContext, cluster: &ClusterClient, key: &[u8]) -> Option<String> {
     let written = Key::parse(str::from_utf8(key).ok()?).ok()?;
     let directories = cluster.outline(key, context.deadline()).ok()?.directories;
     let directory = directories.iter().filter(|directory| written.is_within(directory)).max()?;
 
-    // A key that holds a number is none of those, so the hint would only distract from a typo.
+    // A key that holds a number is not a list, a struct or an enum, so the hint would only distract from a
+    // typo.
     let stored = cluster.get(&Get { key, ..Get::default() }, context.deadline());
     if stored.is_ok_and(|stored| stored.node.value.parse::<f64>().is_ok()) {
         return None;

@@ -1,8 +1,8 @@
-//! Interprets the flags of etcd that change what clients get, such as `--max-txn-ops`.
+//! Interprets the flags of etcd that affect the client API, such as `--max-txn-ops`.
 //!
 //! An invalid value causes a warning instead of an error. Versions up to 0.3 ignored these options, and a
-//! server that started with them must still start after an upgrade. That does not go for flags that restrict
-//! access, because the server would be more open than its operator believes.
+//! server that started with them must still start after an upgrade. Flags that restrict access are the
+//! exception, because the server would otherwise be more open than its operator believes.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::http::Limits;
 /// Lifetime of a token with `--auth-token=jwt` and no option `ttl`, as in etcd.
 const JWT_LIFETIME: Duration = Duration::from_secs(5 * 60);
 
-/// The supported versions of TLS with their names in etcd's flags, oldest first.
+/// The supported TLS versions with their names in etcd's flags, oldest first.
 static TLS_VERSIONS: [(&str, &SupportedProtocolVersion); 2] = [("TLS1.2", &TLS12), ("TLS1.3", &TLS13)];
 
 /// The configuration that results from [`ClientFlags`].
@@ -25,7 +25,7 @@ pub(super) struct ClientOptions {
     /// Value of `--quota-backend-bytes`.
     pub(super) quota_bytes: Option<u64>,
     pub(super) tls_versions: Vec<&'static SupportedProtocolVersion>,
-    /// A line for the log about each value that is not obeyed in full.
+    /// A line for the log about each value that takes effect only in part, or not at all.
     pub(super) warnings: Vec<String>,
 }
 

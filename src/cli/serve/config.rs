@@ -47,7 +47,7 @@ pub(super) struct TlsFiles {
     /// Whether a client is logged in as the user named by its certificate's common name. As in etcd, only
     /// --client-cert-auth enables this.
     pub(super) names_users: bool,
-    /// The versions of TLS that clients may use.
+    /// The TLS versions that clients may use.
     pub(super) versions: Vec<&'static SupportedProtocolVersion>,
 }
 

@@ -47,7 +47,7 @@ impl Descriptors {
     /// Returns a problem if no file descriptor is left for another client.
     pub(super) fn problem(self) -> Option<HealthProblem> {
         // The system always assigns the lowest free number. So duplicating stderr shows that all descriptors
-        // below the new one are in use.
+        // below the duplicate are in use.
         let next = io::stderr().as_fd().try_clone_to_owned().map(|copy| copy.as_raw_fd());
         let has_room = next.is_ok_and(|next| usize::try_from(next).is_ok_and(|next| next < self.for_clients));
         if has_room {

@@ -1,8 +1,9 @@
 //! Flags of etcd that this server does not implement. They are still recognized, so that an operator who
 //! reuses an etcd configuration learns why each one is ignored or rejected.
 //!
-//! An option that restricts access or finds the other members is never ignored, whether it is a flag, a variable or
-//! a key of the config file. The server would be open to more clients, or form a cluster of its own.
+//! An option that restricts access or finds the other members is never ignored, whether it is a flag, a
+//! variable or a key of the config file. Otherwise the server would be open to more clients, or form a
+//! cluster of its own.
 
 use std::path::PathBuf;
 
@@ -53,7 +54,7 @@ const OLD_CA_FLAG: &str = "use --trusted-ca-file and --client-cert-auth";
 /// Name of a flag, whether it takes a value, and its treatment.
 type Flag = (&'static str, bool, EtcdFlag);
 
-/// The flags of etcd 3.4 that this server does not implement, and later ones that it refuses.
+/// The flags of etcd 3.4 that this server does not implement, and later flags that it refuses.
 const FLAGS: &[Flag] = &[
     ("snapshot-count", true, Ignored(SNAPSHOTS)),
     ("max-snapshots", true, Ignored(SNAPSHOTS)),
@@ -124,8 +125,8 @@ const FLAGS: &[Flag] = &[
 
 /// The flags that etcd has added after 3.4.23, up to 3.6, and that this server ignores.
 ///
-/// As a variable or in a config file, each only causes a note in the log, because earlier versions of this
-/// program started with it.
+/// As a variable or in a config file, each only causes a note in the log, because earlier versions of Spinney
+/// started with it.
 const LATER_FLAGS: &[Flag] = &[
     ("backend-bbolt-freelist-type", true, Ignored(BACKEND)),
     ("memory-mlock", false, Ignored(BACKEND)),
@@ -192,7 +193,7 @@ const LATER_FLAGS: &[Flag] = &[
 ];
 
 /// Flags of etcd 2.3 that no longer exist in 3.4. Unlike [`FLAGS`], they are not read from environment
-/// variables. Such a variable only causes a note in the log, as it did in earlier versions of this program.
+/// variables. Such a variable only causes a note in the log, as it did in earlier versions of Spinney.
 const OLD_FLAGS: &[Flag] = &[
     ("addr", true, Refused("use --advertise-client-urls")),
     ("bind-addr", true, Refused("use --listen-client-urls")),
@@ -237,7 +238,7 @@ pub(crate) fn define(program: Command) -> Command {
 }
 
 /// Looks for unsupported flags of etcd on the command line. Returns a note to log for each flag that is
-/// ignored, or fails if one prevents the start.
+/// ignored, or fails if a flag prevents startup.
 pub(crate) fn review(serve: &ArgMatches) -> Result<Vec<String>, CommandFailure> {
     let mut notes = Vec::new();
     for (name, has_value, treatment) in FLAGS.iter().chain(OLD_FLAGS).chain(LATER_FLAGS) {
@@ -275,7 +276,7 @@ fn has_tls(serve: &ArgMatches) -> bool {
     has_file("cert_file") || has_file("peer_cert_file") || serve.get_flag("peer_auto_tls")
 }
 
-/// Explains why a key of the config file prevents the start, if it has no flag of the same name.
+/// Explains why a key of the config file prevents startup, if it has no flag of the same name.
 pub(super) fn why_option_is_refused(name: &str) -> Option<&'static str> {
     match name {
         "allowed-cn" | "allowed-hostname" => Some(CLIENT_NAMES),

@@ -1,9 +1,10 @@
-//! `--force-new-cluster`: after a cluster has lost its majority, turns this member's data directory into a
-//! new cluster of one before the server starts. This is refused while other members still run.
+//! `--force-new-cluster`: after a cluster has lost quorum, turns this member's data directory into a new
+//! cluster of one before the server starts. This is refused while other members still run.
 //!
 //! Operators easily forget the flag in a unit file. If members have joined since, a second recovery would
-//! split the cluster. And a supervisor repeats a refused start until the others happen to be down. So the flag
-//! counts only once, which a marker file in the data directory records. A start without the flag removes it.
+//! cause a split brain. And a supervisor retries a refused start until the other members happen to be down.
+//! So the flag applies only to the first start that uses it, and a marker file in the data directory records
+//! that start. A start without the flag removes the marker.
 
 use std::fs;
 use std::path::Path;
@@ -43,7 +44,8 @@ pub(super) fn run(path: &Path, membership: Option<&MemberFlags>) -> Result<(), C
     }
     recover(path, membership)?;
 
-    // A crash before this is harmless: the next start finds a cluster of one, and skips the recovery.
+    // A crash before the marker exists is harmless: the next start finds a cluster of one, and skips the
+    // recovery.
     create_marker(path)
 }
 
@@ -68,8 +70,8 @@ pub(super) fn note_flag_removed(path: &Path) {
     let _ = fs::remove_file(path.join(FORCED_FILE));
 }
 
-/// Makes a new cluster of one member from the data directory at `path`, unless it is one already. Fails if
-/// another member answers.
+/// Makes a new cluster of one member from the data directory at `path`, unless it already is such a cluster.
+/// Fails if another member responds.
 fn recover(path: &Path, membership: Option<&MemberFlags>) -> Result<(), CommandFailure> {
     let failed = |error: &Error| CommandFailure::plain(format_args!("{FLAG}: {}", explain(error)));
     let recovery = match Store::recover_cluster(path) {
@@ -99,7 +101,8 @@ fn recover(path: &Path, membership: Option<&MemberFlags>) -> Result<(), CommandF
     Ok(())
 }
 
-/// Returns the reason against `recovery` of the directory at `path`, if one of the other members still runs.
+/// Returns the reason to refuse the `recovery` of the directory at `path`, if one of the other members still
+/// runs.
 fn why_refused(
     recovery: &ClusterRecovery,
     membership: Option<&MemberFlags>,
@@ -138,8 +141,8 @@ fn why_refused(
     )))
 }
 
-/// Asks a supposedly lost `member` which cluster it belongs to: the one being recovered, or one that has
-/// replaced it. Returns `None` if the member does not answer, or stores no data.
+/// Queries the cluster id of a supposedly lost `member`: the id of the cluster being recovered, or of a
+/// cluster that has replaced it. Returns `None` if the member does not respond, or stores no data.
 ///
 /// This reuses the request that members send each other when they form a cluster, because it changes nothing
 /// and all versions understand it.

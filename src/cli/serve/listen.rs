@@ -172,7 +172,7 @@ fn add_listener(listeners: &mut Vec<Listener>, url: &Url) -> io::Result<()> {
         Url::Tcp { is_tls, address } => {
             let wanted = address.resolve()?;
             let is_same = |listener: &&mut Listener| matches!(listener.socket, BoundSocket::Tcp { requested, .. } if requested == wanted);
-            // Port 0 asks for any free port, so two such URLs never share a socket.
+            // Port 0 requests any free port, so two such URLs never share a socket.
             match listeners.iter_mut().find(is_same) {
                 Some(listener) if wanted.port() > 0 => listener.urls.push(url.clone()),
                 _ => listeners.push(Listener::tcp(*is_tls, &address.host, wanted)?),

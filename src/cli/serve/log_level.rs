@@ -17,7 +17,7 @@ pub(super) fn apply(level: &str) {
     }
 }
 
-/// Queues the line as a notice, because a blocked stderr must not hold up Raft.
+/// Queues the line as a notice, because a blocked stderr must not stall Raft.
 #[allow(clippy::disallowed_methods, reason = "timestamps in the log do not affect the store")]
 fn print_event(event: fmt::Arguments<'_>) {
     let now = Timestamp::default().after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());

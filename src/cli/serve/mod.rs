@@ -11,9 +11,9 @@
 //! | serve, and report to the log and to systemd | `problem_log.rs`, `log_level.rs`, `service_manager.rs` |
 //!
 //! A server uses two kinds of addresses: *client URLs* for the HTTP API, and *peer URLs* for the other
-//! members of its cluster. `etcd_flags.rs` and `config_file.rs` let the parser of the command line accept an
-//! existing configuration of etcd. `proxy.rs` is the command `spinney proxy`, which shares the listeners and
-//! the log.
+//! members of its cluster. `etcd_flags.rs` and `config_file.rs` let the command-line parser accept an
+//! existing etcd configuration. `proxy.rs` is the command `spinney proxy`, which shares the listeners and the
+//! log.
 //!
 //! # Adding a flag
 //!
@@ -26,7 +26,8 @@
 //!    own flags.
 //! 2. If `etcd_flags.rs` lists the flag as unsupported, remove it there. If a released version ignored it, an
 //!    invalid value must only cause a warning, so that the server still starts after an upgrade.
-//!    `client_options.rs` handles such flags. But a flag that restricts access is obeyed or stops the start.
+//!    `client_options.rs` handles such flags. But a flag that restricts access must be enforced or abort
+//!    startup.
 //! 3. Validate the value in `ServeConfig::from_flags`, which runs before any file or socket is created.
 //! 4. Pass the value on: to the HTTP server in [`run`], to the store in [`open`], or to
 //!    the cluster in `peers.rs`. Choose a default that works beside older members, which lack the flag.
@@ -233,7 +234,7 @@ fn leave_cluster(cluster: &Cluster, name: &str) {
     }
 }
 
-/// Closes the store after the HTTP server has stopped. Returns an error, which the program exits with, if the
+/// Closes the store after the HTTP server has stopped. Returns an error, which the process exits with, if the
 /// member had to stop taking part in its cluster, or if writing its log has failed.
 fn shut_down(store: Store, config: &ServeConfig, leave_on_stop: bool) -> Result<(), CommandFailure> {
     let index = store.index();
@@ -278,8 +279,8 @@ fn log_addresses(server: &str, urls: &[Url], has_ui: bool) {
     }
 }
 
-/// Makes writes beyond the system's limit for the size of a file (`ulimit -f`) fail like those on a full
-/// disk. Without a handler, the signal SIGXFSZ would end the process without a message.
+/// Makes writes beyond the file size limit (`ulimit -f`) fail like writes on a full disk. Without a handler,
+/// the signal SIGXFSZ would terminate the process without a message.
 fn ignore_file_size_signal() -> Result<(), CommandFailure> {
     let registered = signal_hook::flag::register(SIGXFSZ, Arc::new(AtomicBool::new(false)));
     registered
@@ -301,7 +302,7 @@ pub(super) fn runtime(mut kind: Builder) -> Result<Runtime, CommandFailure> {
 /// systemd's watchdog that the process is alive.
 pub(super) fn until_signal() -> Result<impl Future<Output = ()>, CommandFailure> {
     let (sender, mut requested) = oneshot::channel();
-    // Ignore a failed send: the receiver is gone if the program is already stopping for another reason.
+    // Ignore a failed send: the receiver is gone if the process is already stopping for another reason.
     signals::handle(|signal| _ = sender.send(signal))?;
     Ok(async move {
         let interval = service_manager::watchdog_interval().unwrap_or(Duration::MAX);
@@ -350,10 +351,10 @@ async fn until_exit_reason(cluster: Option<Cluster>, logs_voters: bool) -> StopR
     }
 }
 
-/// Logs the leader if it differs from the one that was `logged` last.
+/// Logs the leader if it differs from `logged`, the leader that was logged last.
 fn log_leader(cluster: &Cluster, logged: &mut Option<MemberId>) {
     let Some(leader) = cluster.leader().filter(|leader| Some(*leader) != *logged) else { return };
-    // A member that joins learns the names only after the leader.
+    // A joining member learns the leader's id before it learns the members' names.
     if let Some(member) = cluster.members().into_iter().find(|member| member.id == leader) {
         log(&format!("the leader is {}", member.name));
         *logged = Some(leader);
@@ -401,8 +402,8 @@ impl VotersLog {
 fn log_rejection(rejected: &RejectedConnections) {
     let first = &rejected.first;
     match rejected.rejection {
-        // These are normal, so they are only counted in /metrics: two members that connect to each other at
-        // the same time drop one connection, and a member that stops closes all of its connections.
+        // These rejections are normal, so they are only counted in /metrics: two members that connect to each
+        // other at the same time drop one connection, and a member that stops closes all of its connections.
         Rejection::Refused(Refusal::OldSession) | Rejection::Disconnected => {}
         Rejection::Nonsense => {
             log(&format!(
@@ -470,7 +471,7 @@ fn open_error(config: &ServeConfig, error: &Error) -> String {
             format!("{} {reason}", path.display())
         }
         Error::InvalidSetting { .. } => reason,
-        // These need no prefix, because they already say what failed, as in
+        // These errors need no prefix, because they already say what failed, as in
         // `cannot create DIR: Permission denied`.
         Error::Log(WalError::Io { .. } | WalError::NoSpace { .. })
         | Error::Net(NetError::Io { .. })

@@ -14,7 +14,7 @@ use super::peers::PeerAddress;
 use crate::store::Store;
 
 /// Timeout for testing whether an address in `--initial-cluster` accepts connections. A machine that is gone
-/// does not answer at all, so each of its addresses delays the start by this long.
+/// does not respond at all, so each of its addresses delays the start by this long.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the peer addresses that this member advertises. Normally these are `listed`, its entries in

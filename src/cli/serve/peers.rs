@@ -38,7 +38,7 @@ pub(super) struct MemberFlags {
     is_advertise_given: bool,
     first_start: FirstStart,
     /// Set by `--initial-cluster-state auto`: a member with an empty directory joins its peers if they
-    /// already form a cluster, and otherwise waits for all of them before it forms one.
+    /// already form a cluster, and otherwise waits for all of them before it forms a new cluster.
     waits_for_peers: bool,
     token: String,
     voters: Option<usize>,
@@ -99,7 +99,7 @@ impl Encryption {
 enum FirstStart {
     /// Form a cluster of one member, which others can join.
     FormAlone,
-    /// Form a cluster with these initial members, which include this one.
+    /// Form a cluster with these initial members, which include this member.
     Bootstrap(Vec<(String, PeerAddress)>),
     /// Join an existing cluster through one of these members.
     Join(Vec<(String, PeerAddress)>),
@@ -178,7 +178,7 @@ impl Peers {
         // cluster.
         let has_others = !others.is_empty() || ignored.is_some() && serve.initial_cluster.is_some();
         if serve.listen_peer_urls.is_none() && !has_others {
-            // Nothing asks for a cluster, so this is a standalone server.
+            // No flag configures a cluster, so this is a standalone server.
             reject_cluster_flags(serve)?;
             let own = if own.is_empty() { vec![PeerAddress(DEFAULT_PEER_ADDRESS.to_owned())] } else { own };
             return Ok(Self {
@@ -395,7 +395,7 @@ fn check_names(serve: &Serve, initial: &[(String, PeerAddress)]) -> Result<(), S
     Ok(())
 }
 
-/// Returns the addresses that other members use for this one, from `--initial-advertise-peer-urls` or
+/// Returns the addresses that other members use to reach this member, from `--initial-advertise-peer-urls` or
 /// `--initial-cluster`.
 fn own_addresses(
     serve: &Serve,
@@ -408,7 +408,7 @@ fn own_addresses(
     let mut given = addresses("initial-advertise-peer-urls", text, encryption)?;
     listed.sort_unstable();
     given.sort_unstable();
-    // The two flags must agree only in a new cluster. A member that replaces a lost one may reuse the old
+    // The two flags must agree only in a new cluster. A member that replaces a lost member may reuse the old
     // --initial-cluster, which still contains the lost member's address.
     if serve.initial_cluster_state == ClusterState::New && !listed.is_empty() && listed != given {
         let listed = listed.iter().map(|address| encryption.url(address)).collect::<Vec<_>>().join(",");

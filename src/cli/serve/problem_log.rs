@@ -1,6 +1,6 @@
-//! Logs the problems of a server: one line when a problem begins, and one when it is resolved. A jump of the
-//! machine's clock is logged, too. So are the write after which 0.3 cannot open the data, and a store that
-//! authentication has left open to guests.
+//! Logs the problems of a server: one line when a problem begins, and one when it is resolved. Also logs a
+//! jump of the wall clock, the write that prevents a downgrade to 0.3, and a store that authentication has
+//! left open to guests.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -14,17 +14,17 @@ use crate::store::Store;
 /// members may still be starting.
 const START_TIME: Duration = Duration::from_secs(10);
 
-/// Interval at which the server looks for problems to log.
+/// Interval at which the server polls for problems to log.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Smallest jump of the machine's clock that is logged. Smaller jumps matter little, because most TTLs are
-/// longer.
+/// Smallest jump of the wall clock that is logged. Smaller jumps matter little, because most TTLs are longer.
 const CLOCK_CHANGE_MIN: Duration = Duration::from_secs(10);
 
 /// Regularly logs the problems of `store`.
 ///
-/// Returns the reason when the write-ahead log has failed, because only a restart makes the store writable again.
-/// That does not apply if its files were deleted: the only copy of the data is then in memory, and can be exported.
+/// Returns the reason when the write-ahead log has failed, because only a restart makes the store writable
+/// again. Keeps running if the log's files were deleted: the only copy of the data is then in memory, and can
+/// be exported.
 #[allow(clippy::disallowed_methods, reason = "timestamps in the log do not affect the store")]
 pub(super) async fn until_log_fails(store: &Store) -> String {
     let since_1970 = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -70,26 +70,28 @@ pub(super) async fn until_log_fails(store: &Store) -> String {
     }
 }
 
-/// Whether a write has made the data unreadable for 0.3. A cluster with a stamped lineage never was readable.
+/// Whether a write has made a downgrade to 0.3 impossible. A cluster whose lineage has an incarnation id
+/// could never be downgraded to 0.3.
 fn has_ended_way_back(store: &Store) -> bool {
     let tree = store.engine().tree();
     tree.is_grace_enabled() && !tree.lineage().is_stamped()
 }
 
-/// Whether a problem is logged without the usual delay. This applies to a peer with conflicting data,
-/// which means that writes may be lost. That is never transient, and the problem disappears as soon as the
-/// operator replaces the peer, so a delayed check could miss it.
+/// Whether a problem is logged without the usual delay. This applies to a peer with conflicting data, which
+/// means that writes may be lost. Such a conflict is never transient, and the problem disappears as soon as
+/// the operator replaces the peer, so a delayed check could miss it.
 fn is_urgent(kind: ProblemKind) -> bool {
     matches!(kind, ProblemKind::PeerDiverged | ProblemKind::SecondCluster)
 }
 
-/// Most problems are logged when a second check finds them. This keeps short disturbances, such as an election,
-/// out of the log.
+/// Returns how long a problem must last before it is logged. Most problems are logged when a second check
+/// finds them. The delay keeps short disturbances, such as an election, out of the log.
 fn delay(kind: ProblemKind) -> Duration {
     if is_urgent(kind) { Duration::ZERO } else { CHECK_INTERVAL }
 }
 
-/// Returns the line for `event`. That of a beginning has the time at which the problem was first found.
+/// Returns the line for `event`. The line for a new problem shows the time at which the problem was first
+/// found.
 fn describe(event: &ProblemEvent, now: Clocks) -> String {
     match event {
         ProblemEvent::Begun { problem, age } => {
@@ -102,7 +104,7 @@ fn describe(event: &ProblemEvent, now: Clocks) -> String {
     }
 }
 
-/// Formats a time since 1970 for the beginning of a line.
+/// Formats a Unix time for the beginning of a line.
 fn timestamp(wall: Duration) -> Timestamp {
     Timestamp::new(wall.as_secs() * 1000)
 }
@@ -111,7 +113,7 @@ fn timestamp(wall: Duration) -> Timestamp {
 /// detected.
 #[derive(Clone, Copy)]
 struct Clocks {
-    /// The machine's clock, as a time since 1970.
+    /// The wall clock, as the time since the Unix epoch.
     wall: Duration,
     /// Time since monitoring began, on the monotonic clock, which stops while the machine is suspended.
     running: Duration,
@@ -170,7 +172,7 @@ mod tests {
         };
         let mut tracker = ProblemTracker::default();
         let mut check = |second, problems: &[HealthProblem]| {
-            // The machine's clock is set ahead by an hour after the first seconds.
+            // The wall clock is set ahead by an hour after the first seconds.
             let wall = if second < 3 { second } else { 3600 + second };
             let now = clocks(wall, second);
             let events = tracker.update(problems.to_vec(), now.running, delay);

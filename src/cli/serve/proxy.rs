@@ -83,7 +83,7 @@ fn proxy_config(
 }
 
 /// Returns the TLS config with which the proxy connects to members. `is_needed` is true if `--endpoints`
-/// contains an https:// URL. Returns `None` if it does not, and `--ca-file` is not set either.
+/// contains an https:// URL. Returns `None` if `is_needed` is false and `--ca-file` is not set.
 fn tls_client(
     context: &CommandContext,
     proxy: &Proxy,

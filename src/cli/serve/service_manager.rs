@@ -19,7 +19,7 @@ use crate::base::os::threads::spawn;
 const EXTEND_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How much more time each request asks systemd to allow for the start. It is longer than the interval
-/// between requests, because a busy machine may delay the next one.
+/// between requests, because a busy machine may delay the next request.
 const EXTENSION: Duration = Duration::from_secs(60);
 
 /// Tells systemd that the server accepts clients.

@@ -1,4 +1,4 @@
-//! Applies the limits in the flags of `serve` to the store. Some have other defaults than in the library.
+//! Applies the limits in the flags of `serve` to the store. Some have different defaults than in the library.
 
 use super::client_options::ClientOptions;
 use crate::base::options::{
@@ -21,7 +21,7 @@ const VALUE_BYTES_IN_CLUSTER: u64 = 7 << 20;
 /// one network frame between members, which is limited to 16 MiB.
 const WRITE_BYTES_MAX: u64 = 15 << 20;
 
-/// Room for overhead that a log file (segment) needs in addition to the largest write.
+/// Space for overhead that a log file (segment) needs in addition to the largest write.
 const SEGMENT_OVERHEAD: u64 = 64 << 10;
 
 impl StoreLimits {
@@ -88,8 +88,8 @@ impl StoreLimits {
             .fold(builder, |builder, (option, value)| builder.with_option(*option, value))
     }
 
-    /// Applies these limits to those of the HTTP server. A request body may be three times as large as the
-    /// largest write, because percent-encoding can turn each byte into three.
+    /// Applies these limits to the HTTP server. A request body may be three times as large as the largest
+    /// write, because percent-encoding can turn each byte into three.
     pub(super) fn apply_to_server(&self, limits: &mut Limits) {
         let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         let write = self.value_bytes_max(false).max(self.given_or_default(TRANSACTION_BYTES));

@@ -17,7 +17,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(3);
 /// Publishes the reason why a starting member is not ready yet, in `/health` and in the log.
 pub(super) struct WaitLog {
     health: NotReadyReason,
-    /// The line that was logged last, and the earliest time at which the next one may be logged.
+    /// The line that was logged last, and the earliest time at which the next line may be logged.
     logged: Mutex<(String, Instant)>,
 }
 

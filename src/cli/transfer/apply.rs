@@ -11,7 +11,7 @@ use crate::cli::output::count;
 use crate::cli::terminal;
 
 /// The maximum total size of the changes in one transaction, in bytes. If the server rejects a transaction as
-/// too large, the import retries with smaller ones.
+/// too large, the import retries with smaller transactions.
 const TRANSACTION_BYTES_MAX: usize = 4 << 20;
 
 /// The maximum total size of the changes that are sent to the server for a dry run, in bytes. Changes beyond
@@ -53,7 +53,7 @@ pub(crate) fn transactions(mut steps: &[ImportStep], options: ApplyOptions) -> u
 }
 
 /// Validates the changes in a dry run on the server, so that the user learns of a problem before anything is
-/// written. For example, a program may have installed a guard that rejects one of the new values.
+/// written. For example, an application may have installed a guard that rejects one of the new values.
 ///
 /// If the changes take several transactions, each dry run also includes all earlier transactions, because
 /// their changes have not been applied yet.
@@ -114,7 +114,7 @@ pub(crate) struct IndexChange {
     pub(crate) to: Option<u64>,
     /// Whether to clear the store's history of changes. This is necessary if the file records the index of
     /// its source store: clients that move over from there would mistake the indexes in the history for the
-    /// ones they know.
+    /// source's indexes.
     pub(crate) ends_history: bool,
 }
 
@@ -159,7 +159,7 @@ pub(crate) fn apply(
                     ));
                 }
             }
-            // Retry the batch without raising the index. That is done separately after the loop.
+            // Retry the batch without raising the index. The index is raised separately after the loop.
             Err(ApplyError::FixedIndex) => to_in_transaction = None,
             // The batch may be too large for this server, so retry with half its size.
             Err(ApplyError::TooLarge(_) | ApplyError::Broken(_)) if batch.len() > 1 => {
@@ -188,7 +188,7 @@ pub(crate) fn apply(
     };
 
     // An empty transaction that sets the index clears the history. It fails in etcd, and for a user who may
-    // write only one directory. That is just a warning, because the keys have been imported.
+    // write only one directory. The failure is only a warning, because the keys have been imported.
     if ends_history && backend.apply(&[], false, Some(index)).is_err() {
         // Continue if stderr is closed.
         let _ = writeln!(io::stderr(), "{HISTORY_STAYS}");

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! - A [`document`] is the tree of names and values in a file. [`formats`] parses and writes it.
-//! - A [`backend`] is the store: a running server, or a data directory. [`current`] represents its keys.
+//! - A [`backend`] is the store: a running server, or a data directory. [`stored`] represents its keys.
 //! - A [`plan`] lists the changes that make the store match the document. [`apply`] makes these changes, and
 //!   [`report`] tells the user which keys were left alone.
 //!

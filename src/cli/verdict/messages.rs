@@ -1,6 +1,7 @@
-//! The messages that tell a user whether the replicas of a program have applied an edit of their settings.
+//! The messages that tell a user whether the replicas of an application have applied an edit of their
+//! settings.
 //!
-//! Keys and reasons come from other programs, so they are escaped before they reach a terminal.
+//! Keys and reasons come from other processes, so they are escaped before they reach a terminal.
 
 use crate::cli::client::{ClientError, Refusal, whole_directory};
 use crate::cli::terminal::{self, name, shell_word};
@@ -85,13 +86,13 @@ fn refusals(verdict: &Verdict) -> Vec<String> {
 }
 
 /// Returns true if the replicas refuse the settings only because of earlier edits, and not because of this
-/// one.
+/// edit.
 fn is_blocked_by_older_edit(verdict: &Verdict) -> bool {
     !verdict.refusals.is_empty() && verdict.refusals.iter().all(|objection| objection.is_older)
 }
 
-/// Whether the warnings should end with the command that undoes the edit. If only an earlier edit is at fault, undoing
-/// this one would repair nothing.
+/// Whether the warnings should end with the command that undoes the edit. If only an earlier edit is at
+/// fault, undoing this edit would repair nothing.
 pub(super) fn suggests_undo(verdict: &Verdict) -> bool {
     let is_refused = verdict.refusing > 0 && !is_blocked_by_older_edit(verdict);
     is_refused || verdict.silent > 0 || !verdict.unknown.is_empty() || !verdict.from_file.is_empty()
@@ -158,7 +159,7 @@ pub(super) fn no_verdict(error: &ClientError) -> String {
     )
 }
 
-/// Returns the total number of replicas, including those that did not answer.
+/// Returns the total number of replicas, including those that did not respond.
 fn total(verdict: &Verdict) -> u64 {
     verdict.applied + verdict.refusing + verdict.silent
 }

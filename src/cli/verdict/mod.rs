@@ -1,12 +1,13 @@
-//! Tells the user whether running programs have accepted an edit of their settings.
+//! Tells the user whether running applications have accepted an edit of their settings.
 //!
-//! A *replica* is a running instance of a program that reads its settings from a directory of the store. A
-//! replica that is connected as a mirror can validate an edit only after the edit has been stored. So a
-//! command that has changed settings asks the server for the *verdict*: how many replicas have applied the
-//! edit, and why the others refuse it. Refusals are printed as warnings on stderr. With `--verify`, the
-//! command also *takes back* (reverts) the edit, and fails as if the server had rejected the write.
+//! A *replica* is a running instance of an application that reads its settings from a directory of the store.
+//! A replica that is connected as a mirror can validate an edit only after the edit has been stored. So a
+//! command that has changed settings requests the *verdict* from the server: how many replicas have applied
+//! the edit, and why the others refuse it. Refusals are printed as warnings on stderr. With `--verify`, the
+//! command also reverts the edit (its messages say "taken back"), and fails as if the server had rejected the
+//! write.
 //!
-//! The server decides whether an edit should be taken back. This module sends the requests, and [`messages`]
+//! The server decides whether an edit should be reverted. This module sends the requests, and [`messages`]
 //! turns the verdicts into text. Start reading at [`finish`].
 
 mod messages;
@@ -19,7 +20,7 @@ use super::context::CommandContext;
 use super::failure::{CommandFailure, exit};
 use crate::settings::Verdict;
 
-/// The longest time that the server waits for the replicas before it answers a request for a verdict.
+/// The longest time that the server waits for the replicas before it responds to a request for a verdict.
 const SERVER_WAIT: Duration = Duration::from_secs(2);
 
 /// The ways in which a command's edit can be undone.
@@ -91,7 +92,7 @@ fn print_to_stderr(line: &str) {
     let _ = writeln!(io::stderr(), "{line}");
 }
 
-/// Asks whether the replicas have applied the command's writes, and reverts a refused edit if `--verify` is
+/// Checks whether the replicas have applied the command's writes, and reverts a refused edit if `--verify` is
 /// set. Returns the lines to print on stderr.
 fn check_edit(
     context: &CommandContext,
@@ -148,8 +149,8 @@ fn check_edit(
     Ok(lines)
 }
 
-/// Asks the server how the replicas have reacted to `changes`. With the default `--timeout`, this sends one
-/// request. With a longer timeout, it repeats the request until the verdicts are final or the time is up.
+/// Fetches how the replicas have reacted to `changes`. With the default `--timeout`, this sends one request.
+/// With a longer timeout, it polls until the verdicts are final or the time is up.
 fn wait_for_verdicts(
     context: &CommandContext,
     cluster: &ClusterClient,
@@ -170,7 +171,7 @@ fn wait_for_verdicts(
     }
 }
 
-/// Reverts a refused edit, and returns the failure with which the command ends.
+/// Reverts a refused edit, and returns the failure with which the command exits.
 fn take_back(context: &CommandContext, cluster: &ClusterClient, verdict: &Verdict) -> VerdictFailure {
     let failure = |outcome: &str| {
         let refusal = CommandFailure::server(&messages::guard_error(verdict));

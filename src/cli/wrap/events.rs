@@ -74,8 +74,8 @@ impl Wake for Events {
     }
 }
 
-/// Returns the less common signals that a wrapper forwards to its command. Those that are missing here either
-/// cannot be handled, or concern this process itself, as SIGSEGV, SIGPIPE and SIGTTIN do.
+/// Returns the less common signals that a wrapper forwards to its command. The signals that are missing here
+/// either cannot be handled, or concern this process itself, as SIGSEGV, SIGPIPE and SIGTTIN do.
 fn other_forwarded_signals() -> Vec<i32> {
     use libc::{SIGABRT, SIGALRM, SIGIO, SIGPROF, SIGTSTP, SIGURG, SIGVTALRM, SIGXCPU};
 

@@ -66,7 +66,7 @@ impl Job {
         Ok(Self { supervisor, socket })
     }
 
-    /// Sends an order to the supervisor.
+    /// Sends a control message to the supervisor.
     pub(crate) fn send(&self, order: Order) {
         // Resume the supervisor in case it was suspended, because it could not enforce the deadline
         // otherwise.
@@ -78,8 +78,8 @@ impl Job {
         let _ = (&self.socket).write_all(output::json(&order).as_bytes());
     }
 
-    /// Returns how the command ended, or `None` while any of its processes is still running. Does not wait
-    /// for the command. Fails if the supervisor was killed. Do not call this again after a result or an
+    /// Returns the command's exit status, or `None` while any of its processes is still running. Does not
+    /// wait for the command. Fails if the supervisor was killed. Do not call this again after a result or an
     /// error.
     pub(crate) fn ending(&self) -> Result<Option<CommandExit>, CommandFailure> {
         match CommandExit::deserialize(&mut serde_json::Deserializer::from_reader(&self.socket)) {
@@ -93,12 +93,13 @@ impl Job {
         Err(CommandFailure::plain("the supervisor of the command was killed, so the command was killed, too"))
     }
 
-    /// Names the daemons that the command has left running, if there are any. Call this after it has ended.
+    /// Names the daemons that the command has left running, if there are any. Call this after the command has
+    /// exited.
     pub(crate) fn daemons(self) -> Option<String> {
         let supervisor = self.supervisor?;
         let mut family = self.family()?;
 
-        // Reap the supervisor first, so that the daemons do not change their parent during the search.
+        // Reap the supervisor first, so that the daemons are not reparented during the scan.
         drop(self);
         if SystemProcesses.exists(supervisor) {
             let _ = waitpid(Pid::from_raw(supervisor.id), WaitOptions::empty());
@@ -133,8 +134,8 @@ impl Job {
 
 impl Drop for Job {
     fn drop(&mut self) {
-        // Closing our direction of the socket makes the supervisor stop the command. The supervisor exits
-        // when the command is gone, which ends the read.
+        // Shutting down the write half of the socket makes the supervisor stop the command. The supervisor
+        // exits when the command is gone, which ends the read.
         let _ = self.socket.shutdown(Shutdown::Write);
         let _ = self.socket.set_nonblocking(false);
         let _ = self.socket.read_to_end(&mut Vec::new());

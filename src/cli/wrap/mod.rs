@@ -69,17 +69,17 @@ pub(super) struct Wrapper<'a> {
     problem: Option<(ProblemKind, String)>,
     /// The number of the first signal that asked this process to stop, if any.
     pub(super) stopped_by: Option<i32>,
-    /// If true, the command gets the terminal only when it uses it. Set this if the wrapper has to react to
-    /// Ctrl-C, because the terminal signals only the process group in its foreground.
+    /// If true, the command gets the terminal only when it tries to use the terminal. Set this if the wrapper
+    /// has to react to Ctrl-C, because the terminal signals only its foreground process group.
     pub(super) keeps_terminal: bool,
 }
 
 impl<'a> Wrapper<'a> {
     /// Creates the wrapper, and installs its signal handlers. Call this only after connecting to the cluster,
-    /// so that a signal such as Ctrl-C still simply ends the process while it connects.
+    /// so that a signal such as Ctrl-C still simply terminates the process while it connects.
     pub(super) fn new(context: &'a CommandContext, flags: &'a Supervision) -> Result<Self, CommandFailure> {
-        // When running as PID 1, the program has installed a handler that exits on SIGINT and SIGTERM.
-        // Disable that handler, because the wrapper forwards these signals.
+        // When running as PID 1, the CLI has installed a handler that exits on SIGINT and SIGTERM. Disable
+        // that handler, because the wrapper forwards these signals.
         signals::handle(|_| {})?;
         family::adopt_orphans();
         Ok(Self {
@@ -92,8 +92,8 @@ impl<'a> Wrapper<'a> {
         })
     }
 
-    /// Prepares the `Command` for a [`Job`] that will run `program`. Its environment contains the settings
-    /// for connecting to the same cluster.
+    /// Prepares the `Command` for a [`Job`] that will run `program`. Its environment contains the options for
+    /// connecting to the same cluster.
     pub(super) fn command(&self, program: &OsStr) -> Result<Command, CommandFailure> {
         let mut command = Job::command()?;
         self.context.share_connection(&mut command, self.flags.passes_password_to(program))?;
@@ -125,7 +125,8 @@ impl<'a> Wrapper<'a> {
         let mut problem =
             problems.find(|problem| !problem.kind.is_warning()).map(|problem| (problem.kind, problem.text));
         if let Some((ProblemKind::NotCaughtUp, text)) = &mut problem {
-            // The library's text is meant for those who read from a mirror, which a wrapper's user does not.
+            // The library's text is meant for applications that read from a mirror, which a wrapper's user
+            // does not.
             let Some(cause) = store.engine().mirror().and_then(|mirror| mirror.why_behind()) else { return };
             *text = format!("waiting for the cluster: {cause}");
         }
@@ -141,7 +142,7 @@ impl<'a> Wrapper<'a> {
         self.problem = problem;
     }
 
-    /// Prints new problems as [`Wrapper::report`] does. If the mirror `store` has stopped for good because
+    /// Prints new problems as [`Wrapper::report`] does. If the mirror `store` has stopped permanently because
     /// the cluster lost data, tries to replace it with a new mirror of `key`. Returns true if `store` was
     /// replaced.
     pub(super) fn reconnect(&mut self, store: &mut Store, key: &str, cache: Option<&Path>) -> bool {
@@ -151,7 +152,7 @@ impl<'a> Wrapper<'a> {
             return false;
         }
 
-        // The cache would tie the new mirror to the lost data. A file that is no cache must stay.
+        // The cache would tie the new mirror to the lost data. A file that is not a cache must stay.
         if let Some(path) = cache
             && path.is_file()
             && std::fs::read(path).is_ok_and(|bytes| Cache::decode(&bytes).is_some())
@@ -231,8 +232,8 @@ pub(super) fn now() -> Duration {
 
 /// Prints a line to stderr. The prefix `spinney:` distinguishes it from the output of the user's command.
 pub(super) fn note(what: impl Display) {
-    // `eprintln!` would panic if stderr is closed, and the command would lose its supervision.
-    // A single write keeps the line in one piece while the command prints too.
+    // `eprintln!` would panic if stderr is closed, and the command would lose its supervision. A single write
+    // keeps the line from interleaving with the command's output.
     let _ = io::stderr().write_all(format!("spinney: {what}\n").as_bytes());
 }
 
@@ -247,7 +248,7 @@ pub(super) fn cannot_run(program: &OsStr, error: &io::Error) -> CommandExit {
     })
 }
 
-/// Exits this process with a status that reflects how the user's command ended.
+/// Exits this process with a status that reflects how the user's command exited.
 pub(super) fn exit_as(ending: CommandExit) -> ! {
     if ending == CommandExit::Signal(SIGINT) {
         // Die of SIGINT instead of exiting with a code, because only then does a shell abort the loop from

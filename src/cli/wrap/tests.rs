@@ -52,7 +52,7 @@ impl Process {
 }
 
 /// Simulates one random run of a supervisor, and checks the timing of each step. The supervisor always sleeps
-/// as long as its state machine allows. Returns how the command ended, and the last signal sent to it.
+/// as long as its state machine allows. Returns the command's exit status, and the last signal sent to it.
 fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
     let mut random = Random(seed);
     let deadline = if random.below(4) > 0 { Some(random.time(40)) } else { None };
@@ -66,7 +66,8 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
         })
         .collect();
 
-    // Generate the wrapper's orders. After the last one, the wrapper stays silent, as if it were frozen.
+    // Generate the wrapper's control messages. After the last message, the wrapper stays silent, as if it
+    // were frozen.
     let mut orders = Vec::new();
     let mut at = Duration::ZERO;
     for _ in 0..random.below(10) {
@@ -189,7 +190,7 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
             }
         };
 
-        // Advance the clock to the next exit of a process, timeout or order.
+        // Advance the clock to the next process exit, timeout or control message.
         let ends = processes.iter().map(|process| process.ends_at);
         let ends =
             ends.filter(|at| *at > now || (*at == now && expected.is_none() && *at == processes[0].ends_at));

@@ -19,12 +19,13 @@ const VARIABLE_BYTES_MAX: usize = (128 << 10) - 1;
 /// whose arguments and environment exceed 2 MiB.
 const TOTAL_BYTES_MAX: usize = 1 << 20;
 
-/// Maximum number of refused keys that one error names. More usually mean that the directory is the wrong one.
+/// Maximum number of refused keys that one error names. More refusals usually mean that the user has named
+/// the wrong directory.
 const REFUSALS_MAX: usize = 50;
 
 /// Names of environment variables that can make a loader, shell, interpreter or client run other code or
-/// contact another host. A key may set one only if the user allows it. A `*` at either end of a name matches
-/// any text.
+/// contact another host. A key may set such a variable only if the user allows it. A `*` at either end of a
+/// name matches any text.
 const DANGEROUS: &str = "LD_* DYLD_* GLIBC_* MALLOC_* HOME TMPDIR XDG_* HOSTALIASES RES_OPTIONS LOCALDOMAIN \
     SHELL SHELLOPTS BASH* ENV IFS PS4 PROMPT_COMMAND ZDOTDIR EDITOR VISUAL *PAGER BROWSER LESS* *ASKPASS GIT_* SSH_* \
     PYTHON* PERL* RUBY* GEM_* BUNDLE_* NODE_OPTIONS NODE_EXTRA_* NODE_TLS_* NPM_CONFIG_* *JAVA_OPTIONS JAVA_* LUA_* \
@@ -35,8 +36,9 @@ const ORDINARY: &str = "GIT_SHA GIT_SHA1 GIT_HASH GIT_COMMIT GIT_COMMIT_* GIT_RE
     GIT_TAG GIT_VERSION GIT_REPO* GIT_URL GIT_TOKEN SSH_HOST SSH_PORT SSH_USER PYTHONUNBUFFERED \
     PYTHONDONTWRITEBYTECODE PYTHON_VERSION RUBY_VERSION JAVA_VERSION BUNDLE_ID LESSON* TRUST_PROXY";
 
-/// Words for data, as opposed to code. They make a name such as `DB_PATH` or `APP_LOG_PATH` ordinary. Any other
-/// path is dangerous, because too many programs load code from one, as from `GCONV_PATH` or `NODE_PATH`.
+/// Words for data, as opposed to code. They make a name such as `DB_PATH` or `APP_LOG_PATH` ordinary. Any
+/// other path is dangerous, because too many programs load code from a path variable, such as `GCONV_PATH` or
+/// `NODE_PATH`.
 const DATA_WORDS: &str = "API ASSET ASSETS BACKUP BASE CALLBACK CONTEXT COOKIE DATA DATABASE DB DOWNLOAD EXPORT \
     FILE FILES HEALTH IMAGE IMAGES INPUT LOG LOGIN LOGS MEDIA METRICS MOUNT OUTPUT PID PUBLIC REPORT ROOT SOCKET \
     SQLITE STATE STATIC STORAGE UPLOAD UPLOADS URL WEBHOOK";

@@ -121,7 +121,7 @@ pub(crate) struct GrantRole {
 pub(crate) enum AuthCommand {
     /// Enable authentication; the user root must exist
     #[command(
-        after_help = "Clients without a password then have the role guest. If it does not exist, it is created with all rights; \
+        after_help = "Clients without a password then have the role guest. If it does not exist, it is created with all permissions; \
             `spinney role add guest` before this command creates it without any.\n\n\
             Examples:\n  spinney user add root\n  spinney role add guest\n  spinney auth enable"
     )]

@@ -55,7 +55,7 @@ pub(crate) enum MemberCommand {
     #[command(
         alias = "move-leader",
         override_usage = "spinney member transfer [MEMBER]",
-        after_help = "MEMBER is an ID or a name. Without it, the leader chooses the member that has most of the log.\n\n\
+        after_help = "MEMBER is an ID or a name. Without it, the leader chooses the member that has the most up-to-date log.\n\n\
             Examples:\n  spinney member transfer\n  spinney member transfer n2"
     )]
     Transfer(Names),
@@ -63,7 +63,7 @@ pub(crate) enum MemberCommand {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The proxy asks the members in --endpoints for the list of members, and forwards requests to those in the \
+    after_help = "The proxy fetches the member list from --endpoints, and forwards requests to the members in that \
         list.\nMembers at https:// URLs get the certificate in --cert-file. They are used only if --ca-file names CAs \
         to trust, or --endpoints has an https:// URL.\nIf a member fails after it received a write, the proxy responds with status 502 and does not send the write \
         again.\nSIGTERM and SIGINT stop the proxy after the requests in progress.\n\nExamples:\n  spinney proxy --endpoints \
@@ -85,8 +85,8 @@ pub(crate) struct Proxy {
     /// DNS rebinding
     #[arg(long, env = "ETCD_HOST_WHITELIST", value_name = "HOSTS", default_value = "*")]
     pub(crate) host_whitelist: String,
-    /// Memory for all large requests, large responses and events of shared watches together. Beyond it, requests wait
-    /// or get status 503
+    /// Memory for all large requests, large responses and events of shared watches together. Beyond this
+    /// limit, requests wait or get status 503
     #[arg(long, env = "ETCD_BUFFER_BYTES", value_name = "SIZE", value_parser = size, default_value = "256M")]
     pub(crate) buffer_bytes: u64,
     /// Reject all requests but GET

@@ -35,8 +35,8 @@ pub(crate) struct Backup {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Use this when the majority of the members is lost for good. Switch the lost machines off first: \
-        if they are only cut off, they keep serving. Of the directories with the cluster's id, \
+    after_help = "Use this when the cluster has permanently lost quorum. Switch the lost machines off first: \
+        if they are only partitioned, they keep serving (split brain). Of the directories with the cluster's id, \
         choose the one with the greatest term, and then the greatest index. \
         It becomes a new cluster of one member: its keys stay, the cluster id changes, and the index jumps ahead.\nThe other \
         members cannot continue with their old directories. Move those away, because they may hold the only copy of \

@@ -1,7 +1,7 @@
 //! Declares the subcommands, with their flags and help texts. Their implementations are in `cli/commands/`.
 //!
 //! [`Command`] lists them all. Commands that imitate etcdctl declare even required arguments as optional, so
-//! that they can report a missing one in etcdctl's wording. Their hidden field `rest` accepts surplus
+//! that they can report a missing argument in etcdctl's wording. Their hidden field `rest` accepts surplus
 //! arguments, which are ignored.
 
 mod access;
@@ -31,7 +31,7 @@ pub(crate) use wrappers::{Lock, Locks, OnChange, Register, Run, Supervision};
 
 use super::serve::Serve;
 
-/// A command of the program.
+/// A command of the CLI.
 #[derive(Subcommand)]
 #[command(disable_help_subcommand = true)]
 pub(crate) enum Command {
@@ -57,7 +57,7 @@ pub(crate) enum Command {
     Rmdir(Rmdir),
     /// Create a directory; fails if it exists
     Mkdir(Directory),
-    /// Create a directory, or replace a key by one
+    /// Create a directory, or replace a key with a directory
     Setdir(Directory),
     /// Change the TTL of a directory
     Updatedir(Directory),
@@ -111,7 +111,7 @@ pub(crate) enum Command {
     /// Back up a running server or cluster, and restore it
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Make a new cluster from the data directory of one member, after the majority is lost
+    /// Make a new cluster from the data directory of one member, after quorum is lost
     Recover(Recover),
     /// Print a completion script for a shell
     Completions(Completions),

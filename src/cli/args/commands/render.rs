@@ -9,8 +9,8 @@ use super::wrappers::DebounceFlags;
 use crate::cli::args::values::duration;
 use crate::settings::parse_bool;
 
-/// Maximum number of files that one process renders. Each needs two descriptors while it is replaced, and some
-/// systems allow a process only 256.
+/// Maximum number of files that one process renders. Each file needs two file descriptors while it is
+/// replaced, and some systems allow a process only 256.
 const FILES_MAX: usize = 100;
 
 #[derive(clap::Args, Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct Render {
     /// Whether a block such as {% if %} swallows the line break behind it [default: on with --vars, otherwise off]
     #[arg(long, value_name = "on|off", value_parser = on_or_off)]
     pub(crate) trim_blocks: Option<bool>,
-    /// Keep the files up to date, and try again after failures; SIGHUP reads the templates again
+    /// Keep the files up to date, and retry after failures; SIGHUP reads the templates again
     #[arg(long)]
     pub(crate) watch: bool,
     /// Shell command that validates each new file before it is installed; SPINNEY_FILE holds its path; may be repeated

@@ -26,7 +26,7 @@ pub(crate) enum SnapshotCommand {
     },
     /// Verify a backup, and show its index, size and number of keys
     #[command(
-        after_help = "Exit code: 1 if the file is damaged or incomplete.\n\nExamples:\n  spinney snapshot status backup.snap\n  \
+        after_help = "Exit code: 1 if the file is corrupt or incomplete.\n\nExamples:\n  spinney snapshot status backup.snap\n  \
             spinney -o json snapshot status backup.snap"
     )]
     Status {

@@ -38,7 +38,8 @@ pub(crate) struct Run {
     /// Restart the command when the variables change, or send it a signal such as HUP
     #[arg(long, value_name = "restart|SIGNAL", value_parser = on_change)]
     pub(crate) on_change: Option<OnChange>,
-    /// Delay each restart or signal by a random time up to this, so that hosts do not all react at once
+    /// Delay each restart or signal by a random jitter of at most this duration, so that hosts do not all
+    /// react at once
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "on_change")]
     pub(crate) splay: Option<Duration>,
     /// Save the keys in this file, and start from it while the cluster is down
@@ -98,7 +99,7 @@ pub(crate) struct Register {
     /// Shell command that must succeed within the TTL; while it fails, the key is deleted; may be repeated
     #[arg(long, value_name = "COMMAND")]
     pub(crate) check: Vec<OsString>,
-    /// Pause between two checks
+    /// Interval between two checks
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration, requires = "check")]
     pub(crate) check_interval: Duration,
     /// Remember the cluster in this file, so that the command can start while the cluster is down
@@ -116,7 +117,7 @@ pub(crate) struct Locks {
     pub(crate) dir: String,
 }
 
-/// Flags of all commands that run another one.
+/// Flags of the subcommands that run a child command.
 #[derive(Args, Debug)]
 pub(crate) struct Supervision {
     /// Maximum time between the stop signal and SIGKILL when spinney stops the command
@@ -145,7 +146,7 @@ impl Supervision {
     }
 }
 
-/// Flags of the commands that react once to changes that come together.
+/// Flags of the commands that debounce a burst of changes.
 #[derive(Args, Debug)]
 pub(crate) struct DebounceFlags {
     /// Wait until nothing has changed for this long before reacting

@@ -149,8 +149,8 @@ impl Editable for EditedDirectory<'_> {
     }
 }
 
-/// Returns a key below `stored` that `wanted` names although it is missing from `shown`. The user takes it for
-/// a new key, so saving would replace a value, or prune a directory, that they have not seen.
+/// Returns a key below `stored` that `wanted` names although it is missing from `shown`. The user mistakes it
+/// for a new key, so saving would replace a value, or prune a directory, that they have not seen.
 fn find_unseen<'a>(stored: &'a StoredNode, shown: &Document, wanted: &Document) -> Option<&'a str> {
     let StoredContent::Directory(nodes) = &stored.content else { return None };
     nodes.iter().find_map(|node| {
@@ -164,7 +164,7 @@ fn find_unseen<'a>(stored: &'a StoredNode, shown: &Document, wanted: &Document) 
 
 /// Returns a key at or below `key` that has changed both from `shown` to `wanted`, and from `shown` to `current`.
 ///
-/// A list counts as one value, because its numbers name other items after an insertion or a removal.
+/// A list counts as one value, because its indexes refer to other items after an insertion or a removal.
 fn find_conflict(key: &str, [shown, wanted, current]: [Option<&Document>; 3]) -> Option<String> {
     use Document::Directory;
 
@@ -189,8 +189,8 @@ fn child<'a>(document: &'a Document, name: &str) -> Option<&'a Document> {
     children.get(name)
 }
 
-/// Removes the hidden keys from `stored`. The editor has not shown them, so they must not be pruned. It does
-/// show the escaped names of v3 keys.
+/// Removes the hidden keys from `stored`. The editor has not shown them, so they must not be pruned. The
+/// editor does show the escaped names of v3 keys.
 fn leave_out_hidden(stored: &mut StoredNode) {
     let StoredContent::Directory(nodes) = &mut stored.content else { return };
     nodes.retain(|node| !name(&node.key).starts_with('_') || name(&node.key).starts_with(ESCAPE));

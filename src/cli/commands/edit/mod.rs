@@ -40,7 +40,7 @@ struct EditTarget<'a> {
 
 /// A value or a directory, as it was when the editor was opened.
 trait Editable {
-    /// The end of the temporary file's name, by which editors choose their syntax.
+    /// The suffix of the temporary file's name, by which editors choose their syntax.
     const SUFFIX: &str;
 
     fn text(&self) -> Result<String, CommandFailure>;
@@ -48,8 +48,9 @@ trait Editable {
     /// Stores the edited `text` with one write. Returns the index of that write, or `None` if nothing differs.
     fn save(&self, text: &str) -> Result<Option<u64>, SaveError>;
 
-    /// Reads the indexes again after a save was taken back, because the next save has to expect the new ones.
-    /// If another client has changed the content, keeps the old ones, so that the next save reports a conflict.
+    /// Reads the indexes again after a save was reverted, because the next save has to expect the new
+    /// indexes. If another client has changed the content, keeps the old indexes, so that the next save
+    /// reports a conflict.
     fn refresh_indexes(&mut self);
 }
 
@@ -61,7 +62,7 @@ enum SaveError {
     Refused(CommandFailure),
     /// Another client has changed a key meanwhile.
     Conflict(CommandFailure),
-    /// The server has sent no result.
+    /// The server has sent no response, so the outcome is unknown.
     Unconfirmed(CommandFailure),
 }
 
@@ -203,7 +204,7 @@ fn write_temp_file(text: &str, suffix: &str) -> io::Result<TempPath> {
     Ok(file.into_temp_path())
 }
 
-/// Runs the editor and waits until it ends.
+/// Runs the editor and waits until it exits.
 fn open_editor(file: &Path) -> Result<(), CommandFailure> {
     let editor = ["VISUAL", "EDITOR"].iter().filter_map(env::var_os).find(|editor| !editor.is_empty());
     if editor.is_none() && !io::stdin().is_terminal() {
@@ -214,7 +215,7 @@ fn open_editor(file: &Path) -> Result<(), CommandFailure> {
     let editor = editor.unwrap_or_else(|| "vi".into());
 
     // Run the editor through a shell, because the variable may include flags, as in `code --wait`. The trap
-    // keeps Ctrl-C from ending that shell, and has no effect on the editor.
+    // keeps Ctrl-C from terminating that shell, and has no effect on the editor.
     let mut script = OsString::from("trap : INT; ");
     script.push(&editor);
     script.push(" \"$1\"");

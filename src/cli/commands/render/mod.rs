@@ -13,7 +13,7 @@
 //! [`state`] of each file contains the index that was rendered, and the store's *lineage*, which identifies a
 //! cluster's data across restores.
 //!
-//! Start reading at [`update`], which makes one pass through these steps. [`watch`] repeats it.
+//! Start reading at [`update`], which makes one pass through these steps. [`watch`] repeats that pass.
 
 mod preview;
 mod reader;

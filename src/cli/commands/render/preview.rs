@@ -78,10 +78,11 @@ impl Drop for CheckPreview {
     }
 }
 
-/// Adds a symbolic link to `imitation` for each entry of the directory `real` that it lacks, except `excluded`.
+/// Adds to `imitation` a symbolic link to each entry of the directory `real` that `imitation` lacks, except
+/// `excluded`.
 ///
-/// Errors are ignored, because most checks need none of the links, and the user may not be allowed to list the
-/// directory. A check that misses a file says so itself.
+/// Errors are ignored, because most checks need none of the links, and the user may not be allowed to list
+/// the directory. A check that needs a missing file reports its own error.
 fn link_entries(real: &Path, imitation: &Path, excluded: Option<&Path>) {
     let Ok(entries) = fs::read_dir(real) else { return };
     for entry in entries.take(LINKS_PER_DIRECTORY_MAX).flatten() {

@@ -19,7 +19,7 @@ type KeyLookup = Result<Option<Node>, String>;
 pub(super) struct KeyReader {
     store: Store,
     view: View,
-    /// The keys that were fetched from the server, each with the answer.
+    /// The keys that were fetched from the server, each with its result.
     fetched: Mutex<Vec<(Key, KeyLookup)>>,
 }
 
@@ -40,7 +40,7 @@ impl KeyReader {
         }
     }
 
-    /// Returns true if `key` exists in the mirror. Unlike [`Self::get`], this never asks the server.
+    /// Returns true if `key` exists in the mirror. Unlike [`Self::get`], this never sends a request.
     pub(super) fn exists_locally(&self, key: &str) -> bool {
         self.view.get(key).is_ok()
     }
@@ -57,7 +57,7 @@ impl KeyReader {
         }
 
         // With this many keys, the next mirror will cover a whole directory of them. Stop the template,
-        // because that is faster than a round trip for each remaining key.
+        // because reconnecting is faster than a round trip for each remaining key.
         if fetched.len() > PREFIXES_MAX {
             return Err(Error::NotMirrored { key }.to_string());
         }

@@ -28,7 +28,7 @@ pub(super) struct Rendering {
     pub(super) texts: Result<Vec<String>, CommandFailure>,
     /// The store's index at the time of the view.
     pub(super) index: u64,
-    /// Identifies the store that the view comes from, if the server reports that.
+    /// Identifies the store that the view comes from, if the server reports its lineage.
     pub(super) lineage: Option<Lineage>,
 }
 
@@ -41,7 +41,8 @@ pub(super) struct RenderSource {
     /// The local copy of the keys, and one watch for each mirrored prefix. This is `None` before the first
     /// connection, and after the mirror has stopped or its data was rejected.
     mirror: Option<(Store, Vec<Watch>)>,
-    /// Identifies the cluster data from which the templates were last rendered, if the server reports that.
+    /// Identifies the cluster data from which the templates were last rendered, if the server reports its
+    /// lineage.
     lineage: Option<Lineage>,
     /// The warnings of the last rendering.
     warnings: BTreeSet<String>,
@@ -59,14 +60,14 @@ impl RenderSource {
         }
     }
 
-    /// Replaces the templates, and stops mirroring the keys of the previous ones.
+    /// Replaces the templates, and stops mirroring the keys of the previous templates.
     pub(super) fn set_templates(&mut self, templates: Vec<Template>) {
         self.templates = templates;
         self.prefixes.clear();
         self.mirror = None;
     }
 
-    /// Renders all templates from one view, which the cluster's leader has confirmed to be current.
+    /// Renders all templates from one linearizable view.
     pub(super) fn render(&mut self) -> Result<Rendering, CommandFailure> {
         loop {
             let (store, view) = self.latest_view()?;
@@ -109,7 +110,8 @@ impl RenderSource {
             match store.latest().wait() {
                 Ok(view) => return Ok((store.clone(), view)),
                 // The cluster has lost its data. The mirror's error advises a restart, which would not help,
-                // because `render` remembers the store on disk. Connect anew, and let the caller compare.
+                // because `render` remembers the store on disk. Reconnect, and let the caller compare the
+                // lineages.
                 Err(error) if matches!(error, Error::Stopped { .. }) || has_stopped(store) => {
                     self.disconnect()
                 }
@@ -122,9 +124,9 @@ impl RenderSource {
         Ok((store, view))
     }
 
-    /// Waits up to `timeout` for a mirrored key to change, or for a message in `interruptions`, which it leaves
-    /// there. Returns true if the templates should be rendered again: a key or the store's lineage has changed,
-    /// or the mirror reports a problem and may have missed changes.
+    /// Waits up to `timeout` for a mirrored key to change, or for a message in `interruptions`, without
+    /// consuming the message. Returns true if the templates should be rendered again: a key or the store's
+    /// lineage has changed, or the mirror reports a problem and may have missed changes.
     pub(super) fn wait(&self, timeout: Duration, interruptions: &Receiver<()>) -> bool {
         let mut select = Select::new();
         for watch in self.mirror.iter().flat_map(|(_, watches)| watches) {
@@ -137,8 +139,8 @@ impl RenderSource {
         match ready {
             Ok(number) if number == interrupted => false,
             Ok(number) => watches[number].try_iter().count() > 0,
-            // An old server starts to report its lineage once it is upgraded. That triggers no watch event,
-            // but the lineage has to be recorded.
+            // An old server starts to report its lineage once it is upgraded. The upgrade triggers no watch
+            // event, but the lineage has to be recorded.
             Err(_) => !store.status().problems.is_empty() || lineage_of(store) != self.lineage,
         }
     }
@@ -149,14 +151,14 @@ impl RenderSource {
         self.mirror = None;
     }
 
-    /// Connects a new mirror of `prefixes`, and replaces the current mirror with it. If that fails, the
-    /// current one is kept.
+    /// Connects a new mirror of `prefixes`, and replaces the current mirror with it. If connecting fails, the
+    /// current mirror is kept.
     fn connect(&mut self, prefixes: Vec<Key>) -> Result<Store, Error> {
         let mut connector = self.connector.clone();
         for prefix in &prefixes {
             connector = connector.mirror(prefix);
         }
-        // Stay with the member that is known to answer. A frozen one would delay each new connection.
+        // Stay with the member that is known to respond. A frozen member would delay each new connection.
         if let Some((current, _)) = &self.mirror {
             connector = connector.prefer_member_of(current);
         }
@@ -179,7 +181,7 @@ fn lineage_of(store: &Store) -> Option<Lineage> {
 }
 
 /// Returns whether the whole store, not just its mirrored part, was empty at the time of `view`. The server
-/// is asked only if the mirrored part is empty.
+/// is queried only if the mirrored part is empty.
 fn is_empty(store: &Store, view: &View) -> Result<bool, Error> {
     if view.root().descendants_with_hidden().next().is_some() {
         return Ok(false);
@@ -198,7 +200,7 @@ pub(super) fn covers(prefixes: &[Key], key: &Key) -> bool {
 }
 
 /// Adds `key` to the list of mirrored `prefixes`. If the list would get too long, adds the closest ancestor
-/// of `key` that also covers existing prefixes instead, and removes those.
+/// of `key` that also covers existing prefixes instead, and removes the covered prefixes.
 pub(super) fn extended(prefixes: &[Key], key: Key) -> Vec<Key> {
     let mut added = key;
     loop {

@@ -90,7 +90,7 @@ impl StateDirectory {
         fs::create_dir_all(parent)?;
 
         // The directories above the output file may be all that keeps its content secret, and they do not
-        // protect this place.
+        // protect `--state-dir`.
         Self::open(path::absolute(path_below(parent, output))?, 0o700)
     }
 
@@ -104,8 +104,8 @@ impl StateDirectory {
         Ok(Self { path, state, state_file })
     }
 
-    /// Merges the state and the lineage from another place into this directory, if there are any. The old state
-    /// is removed last, so that a crash only causes the merge to be repeated.
+    /// Merges the state and the lineage from another location into this directory, if there are any. The old
+    /// state is removed last, so that a crash only causes the merge to be repeated.
     fn take_over(&mut self, state_path: &Path, lineage_path: &Path) -> io::Result<()> {
         if !state_path.exists() {
             return Ok(());

@@ -1,6 +1,6 @@
 //! Replaces the output files of `render`.
 //!
-//! The new content of a file is first *staged*: it is written to the file's state directory, and synced. A
+//! The new content of a file is first *staged*: it is written to the file's state directory, and fsynced. A
 //! rename then replaces the file atomically. No file is renamed until all are staged and checked, so that a
 //! full disk or a refused file leaves all of them as they were.
 
@@ -39,7 +39,7 @@ pub(super) fn lock_all(flags: &Render) -> Result<Vec<TargetFile<'_>>, CommandFai
         files.push((resolve(name).map_err(|error| write_failure(name, &error))?, name));
     }
 
-    // All processes lock in the order of the paths, so that two of them cannot wait for each other.
+    // All processes lock in the order of the paths, so that two of them cannot deadlock.
     files.sort();
     let mut targets = Vec::new();
     for (path, name) in files {
@@ -117,7 +117,8 @@ pub(super) fn replace_all(
         })?;
     }
 
-    // Sync only after the last rename, to keep the time short in which old and new files are mixed.
+    // Fsync the directories only after the last rename, to shorten the window in which old and new files are
+    // mixed.
     for position in 0..changed.len() {
         let Err(error) = changed[position].replace() else { continue };
         if position == 0 {
@@ -166,8 +167,8 @@ impl TargetFile<'_> {
             Err(failed) => return Err(failed.error),
         };
 
-        // `--state-dir` is on another file system, and a rename cannot leave that. So a copy has to pass
-        // through a directory beside the output file.
+        // `--state-dir` is on another file system, and a rename cannot cross file systems. So a copy has to
+        // pass through a directory beside the output file.
         let content = fs::read(staged.path())?;
         let model = staged.as_file().metadata()?;
         let nearby = state::default_path(&self.path);
@@ -187,7 +188,7 @@ impl TargetFile<'_> {
     }
 }
 
-/// Writes and syncs a temporary file in `directory`, with the permissions and owner of `model`. Without a
+/// Writes and fsyncs a temporary file in `directory`, with the permissions and owner of `model`. Without a
 /// model, only its owner can read it.
 fn write_temporary(directory: &Path, content: &[u8], model: Option<&Metadata>) -> io::Result<NamedTempFile> {
     // A process that was killed may have left its temporary file behind.

@@ -62,7 +62,7 @@ impl<'a> Renderer<'a> {
         let mut targets = target::lock_all(self.flags)?;
         let rendering = self.source.render()?;
 
-        // Check the store before reporting errors of templates. If the cluster was wiped, their keys are
+        // Check the store before reporting template errors. If the cluster was wiped, the templates' keys are
         // missing, but that is only a symptom.
         if let Err(refusal) = check_store(&targets, &rendering) {
             self.source.disconnect();
@@ -122,15 +122,15 @@ impl<'a> Renderer<'a> {
         Ok(())
     }
 
-    /// Runs each `--reload` command once if any file is waiting for it. The file may have been replaced by an
-    /// earlier attempt or process, so call this even if [`Self::write_files`] has failed.
+    /// Runs each `--reload` command once if any file is waiting for a reload. The file may have been replaced
+    /// by an earlier attempt or process, so call this even if [`Self::write_files`] has failed.
     pub(super) fn reload(&self) -> Result<(), CommandFailure> {
         if self.flags.reload.is_empty() {
             return Ok(());
         }
 
-        // Release the locks before the command runs. It may restart a service that runs `render` for the same
-        // files as it starts, and would otherwise wait for them.
+        // Release the locks before the command runs. The command may restart a service that runs `render` for
+        // the same files as it starts, and would otherwise deadlock on those locks.
         let targets = target::lock_all(self.flags)?;
         let states: Vec<RenderState> = targets.iter().map(|target| target.directory.state).collect();
         drop(targets);
@@ -185,7 +185,8 @@ impl<'a> Renderer<'a> {
     }
 }
 
-/// Returns the `commands` of `flag`, each with its name for messages. A command's text may contain a secret.
+/// Returns the `commands` of `flag`, each with its name for messages. Messages omit a command's text, because
+/// it may contain a secret.
 fn labelled<'a>(flag: &'a str, commands: &'a [OsString]) -> impl Iterator<Item = (String, &'a OsString)> {
     commands.iter().zip(1..).map(move |(command, number)| {
         let label = if commands.len() == 1 { flag.to_owned() } else { format!("{flag} number {number}") };
@@ -193,7 +194,8 @@ fn labelled<'a>(flag: &'a str, commands: &'a [OsString]) -> impl Iterator<Item =
     })
 }
 
-/// Fails if `rendering` comes from another store than one of the files, or from older data.
+/// Fails if, for any of the files, `rendering` comes from a different store or from older data than the file
+/// does.
 fn check_store(targets: &[TargetFile<'_>], rendering: &Rendering) -> Result<(), CommandFailure> {
     let mut first_objection = None;
     let mut directories = Vec::new();

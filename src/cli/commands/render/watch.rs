@@ -15,23 +15,23 @@ use crate::cli::failure::CommandFailure;
 use crate::cli::wrap::debounce::Debounce;
 use crate::cli::wrap::{note, now, reap};
 
-/// How long `render --watch` waits before retrying after a failure. It also looks for deleted files and for
+/// How long `render --watch` waits before retrying after a failure. It also polls for deleted files and for
 /// problems of the mirror at this interval, because they trigger no watch event.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// The longest pause between two attempts of a failing reload. A program that was repaired gets its
+/// The maximum backoff between retries of a failing reload. A program that was repaired gets its
 /// configuration within this time.
 const RELOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Spaces out the attempts of a failing reload, because each of them may restart a service.
+/// Exponential backoff for a failing reload, because each attempt may restart a service.
 #[derive(Default)]
 pub(super) struct ReloadBackoff {
-    /// The pause after the most recent failure, or zero if the reload has not failed.
+    /// The delay after the most recent failure, or zero if the reload has not failed.
     pause: Duration,
     retry_at: Duration,
 }
 
 impl ReloadBackoff {
-    /// Records a failure at the time `now`, and returns the pause until the next attempt.
+    /// Records a failure at the time `now`, and returns the delay until the next attempt.
     pub(super) fn record_failure(&mut self, now: Duration) -> Duration {
         self.pause = (self.pause * 2).clamp(RETRY_PAUSE, RELOAD_PAUSE_MAX);
         self.retry_at = now + self.pause;
@@ -57,7 +57,7 @@ struct RenderLoop<'a> {
     backoff: ReloadBackoff,
 }
 
-/// Keeps the files up to date until a signal ends the process.
+/// Keeps the files up to date until a signal terminates the process.
 pub(super) fn run(flags: &Render, renderer: Renderer<'_>) -> Result<(), CommandFailure> {
     if let Some(warning) = flags.quiet.warning() {
         note(warning);
@@ -93,7 +93,7 @@ impl RenderLoop<'_> {
         // A failure to restore is not logged, because the update is already reported as failed, and is retried.
         let has_written = written.or_else(|_| self.renderer.restore_deleted_files()).unwrap_or(false);
 
-        // New content is reloaded without a pause, because it may be the correction that the program needs.
+        // New content is reloaded without backoff, because it may be the correction that the program needs.
         if has_written || self.backoff.allows_attempt(now()) {
             match self.renderer.reload() {
                 Ok(()) => self.backoff = ReloadBackoff::default(),
@@ -119,7 +119,7 @@ impl RenderLoop<'_> {
     /// failed step is due for a retry.
     fn wait(&mut self) {
         while !self.debounce.take(now()) {
-            // Collect child processes that have exited, so that they do not remain as zombies.
+            // Reap child processes that have exited, so that they do not remain as zombies.
             while reap().is_some() {}
 
             let timeout = self.debounce.deadline().map_or(RETRY_PAUSE, |due| due.saturating_sub(now()));

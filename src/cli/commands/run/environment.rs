@@ -4,7 +4,7 @@
 //! otherwise cause its own restart, again and again.
 //!
 //! A registration is recognized by its renewed TTL, so a setting whose TTL was refreshed looks the same. To
-//! avoid losing such a setting, a file that was once a variable remains one, `--allow` overrides the
+//! avoid losing such a setting, a file that was once a variable remains a variable, `--allow` overrides the
 //! decision, and the first read names what it has left out.
 
 use std::cell::{Cell, RefCell};
@@ -31,7 +31,7 @@ pub(super) struct Environment<'a> {
     allowed: &'a [String],
     /// Whether each file is a setting, by its key and `created` index, which an update in place keeps.
     decisions: RefCell<HashMap<(Key, Index), bool>>,
-    /// True if the latest read needed an answer from the cluster and got none, so that it has to be repeated.
+    /// True if the latest read needed a response from the cluster and got none, so that it has to be retried.
     lacks_answer: Cell<bool>,
     is_first_read: Cell<bool>,
 }
@@ -76,7 +76,7 @@ impl<'a> Environment<'a> {
         self.directories.iter().map(|(directory, _)| directory.as_str()).collect()
     }
 
-    /// Returns true if another read may give other variables, even though no key has changed.
+    /// Returns true if another read may give different variables, even though no key has changed.
     pub(super) fn needs_retry(&self, store: &Store) -> bool {
         self.lacks_answer.get() && store.status().mirror.is_some_and(|mirror| mirror.member.is_some())
     }
@@ -129,8 +129,8 @@ impl<'a> Environment<'a> {
             (None, _) => !is_leased(file),
             (Some(_), Some(decision)) => decision,
             (Some(_), None) if is_leased(file) => false,
-            // After a start from the cache, nobody can be asked, so this is only a guess. The first deadline
-            // of a registration has usually passed by then.
+            // After a start from the cache, no server is reachable, so this is only a guess. The first
+            // deadline of a registration has usually passed by then.
             (Some(deadline), None) if awaits_cluster(store) => {
                 self.lacks_answer.set(true);
                 return Ok(store.now() < deadline);
@@ -150,7 +150,7 @@ impl<'a> Environment<'a> {
     }
 }
 
-/// Tells the user which keys were taken for registrations, in case one of them is a setting.
+/// Tells the user which keys were classified as registrations, in case one of them is a setting.
 fn report_left_out(registrations: &[Key]) {
     let keys = match registrations {
         [] => return,

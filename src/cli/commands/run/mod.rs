@@ -34,7 +34,7 @@ pub(crate) fn run(context: &CommandContext, flags: &Run) -> Result<CommandExit, 
         }
     }
 
-    // A server without a leader may have sent stale keys. Only a user who has asked for a cache accepts them.
+    // A server without a leader may have sent stale keys. Only a user who has set `--cache` accepts them.
     if flags.cache.is_none() {
         store.latest().wait()?;
     } else if wrap::awaits_cluster(&store) {
@@ -86,7 +86,7 @@ fn replace_process(
 /// A call of [`Environment::read`] that has not finished yet.
 type VariablesFuture<'a> = Pin<Box<dyn Future<Output = Result<Variables, String>> + 'a>>;
 
-/// Follows the keys, and knows which variables they currently give.
+/// Watches the keys, and holds the variables that they currently produce.
 struct VariableSource<'a> {
     store: &'a Store,
     watches: Vec<Watch>,
@@ -128,7 +128,7 @@ impl VariableSource<'_> {
     }
 }
 
-/// Runs the command with `variables`, and reacts to changes as `--on-change` says, until the command ends.
+/// Runs the command with `variables`, and reacts to changes as `--on-change` says, until the command exits.
 fn supervise(
     mut wrapper: Wrapper,
     flags: &Run,
@@ -197,7 +197,7 @@ fn supervise(
 fn choose_delay(splay: Option<Duration>) -> Duration {
     let Some(splay) = splay else { return Duration::ZERO };
 
-    // The operating system seeds `RandomState`, so each process draws other numbers.
+    // The operating system seeds `RandomState`, so each process draws different numbers.
     let random = RandomState::new().hash_one(now());
     let milliseconds = u128::from(random) % (splay.as_millis() + 1);
     let delay = Duration::from_millis(milliseconds as u64);

@@ -120,8 +120,8 @@ fn to_server(
     Err(CommandFailure::plain(omitted.collect::<String>().trim_end()))
 }
 
-/// Returns whether `node` is the key of a lock or a lease, or a directory that contains only such keys. These
-/// are not restored, because their holders may be gone and other processes may hold them now.
+/// Returns whether `node` is the key of a lock or a lease, or a directory that contains only such keys. Such
+/// keys are not restored, because their holders may be gone and other processes may hold them now.
 fn holds_only_leases(node: &Node) -> bool {
     match node.entries() {
         Some(nodes) => Nodes::iter(nodes).next().is_some() && Nodes::iter(nodes).all(holds_only_leases),

@@ -38,7 +38,7 @@ pub(super) fn run(context: &CommandContext, path: &Path) -> Result<(), CommandFa
         .tempfile_in(directory)
         .map_err(|error| wrong(&error))?;
 
-    // A signal ends the process without running destructors, so the handler has to delete the file.
+    // A signal terminates the process without running destructors, so the handler has to delete the file.
     let unfinished = file.path().to_owned();
     signals::handle(move |signal| {
         let _ = fs::remove_file(unfinished);
@@ -82,14 +82,15 @@ fn finish(mut file: NamedTempFile, target: &Path, directory: &Path) -> Result<Ba
 
     keep_unless_continued(target, &info, &lineage).map_err(text)?;
     file.persist(target).map_err(|error| error.error.to_string())?;
-    // Make the rename durable. Ignore errors, because some file systems neither support nor need syncing a
-    // directory.
+    // Make the rename durable. Ignore errors, because some file systems neither support nor need an fsync of
+    // a directory.
     let _ = File::open(directory).and_then(|directory| directory.sync_all());
     Ok(info)
 }
 
-/// Renames the backup at `target` if the `new` one does not continue its data. After the loss of all disks, for example, a
-/// nightly job would otherwise replace the only good backup with that of an empty store.
+/// Renames the backup at `target` if the `new` backup does not continue its data. After the loss of all
+/// disks, for example, a nightly job would otherwise replace the only good backup with a backup of an empty
+/// store.
 fn keep_unless_continued(target: &Path, new: &BackupInfo, lineage: &Lineage) -> io::Result<()> {
     if !fs::metadata(target).is_ok_and(|metadata| metadata.len() > 0) {
         return Ok(());

@@ -61,7 +61,7 @@ pub(crate) enum ApplyError {
     NotEmpty { key: String },
     /// The server, or another member of its cluster, does not support jumping to a higher index.
     FixedIndex,
-    /// The server has sent no result. It may have made the changes, or may still make them.
+    /// The server has sent no response. It may have made the changes, or may still make them.
     Unconfirmed(CommandFailure),
     /// Any other error.
     Failed(CommandFailure),
@@ -170,8 +170,8 @@ impl<'a> Backend<'a> {
     pub(crate) fn check(&self, steps: &[ImportStep], with_hidden: bool) -> Result<(), ApplyError> {
         match self {
             Self::Server(server) => server.check(steps, with_hidden),
-            // Guards, which validate writes, are installed by running programs. No program is using this
-            // directory, so there is nothing to check.
+            // Guards, which validate writes, are installed by running applications. No application is using
+            // this directory, so there is nothing to check.
             Self::Directory(_) | Self::Missing(_) => Ok(()),
         }
     }

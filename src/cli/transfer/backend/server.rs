@@ -37,7 +37,7 @@ impl Server<'_> {
         }
     }
 
-    /// Returns whether the server is etcd. Only Spinney can list hidden keys, so this asks for them and
+    /// Returns whether the server is etcd. Only Spinney can list hidden keys, so this requests them and
     /// checks whether the server ignored that parameter.
     pub(super) fn is_etcd(&self) -> bool {
         let get = Get { key: b"/", hidden: true, ..Get::default() };

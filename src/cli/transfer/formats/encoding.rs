@@ -55,9 +55,9 @@ fn utf8(bytes: Vec<u8>, format: TextFormat) -> Result<String, String> {
 
 /// Returns whether a file that is not valid UTF-8 is plausibly Latin-1.
 ///
-/// Two things rule that out. The bytes 0x80 to 0x9F indicate a Windows code page, where they are letters,
+/// Two things rule Latin-1 out. The bytes 0x80 to 0x9F indicate a Windows code page, where they are letters,
 /// quotes and the euro sign; in Latin-1 they are control characters. And a valid multi-byte character
-/// indicates a UTF-8 file in which only some lines are damaged.
+/// indicates a UTF-8 file in which only some lines are corrupt.
 fn is_latin1(bytes: &[u8]) -> bool {
     let has_utf8 = bytes.utf8_chunks().any(|chunk| !chunk.valid().is_ascii());
     !has_utf8 && !bytes.iter().any(|byte| matches!(byte, 0x80..0xa0))

@@ -23,7 +23,7 @@ pub(super) const FIELD: &str = "//";
 /// The prefix of the comment lines that hold the metadata in all formats except JSON.
 const COMMENT: &str = "# spinney: ";
 
-/// The last line of a full export in a format other than JSON. Such a file still parses if it is cut off
+/// The last line of a full export in a format other than JSON. Such a file still parses if it is truncated
 /// after any line, so this marker is needed to detect truncation.
 const END: &str = "# end";
 /// A comment at the start of an export which announces that the file ends with [`END`]. Exports of older

@@ -8,7 +8,7 @@
 //!
 //! Services read the values of a store as text. Numbers, dates and booleans therefore keep the exact spelling
 //! that they have in the file, such as `1.10`, `0o755` or `yes`. [`nested`] explains where this differs from
-//! loading the same file as a program's settings.
+//! loading the same file as an application's settings.
 //!
 //! Start reading at [`read_selected`] and [`write()`], which dispatch to one module per format.
 

@@ -1,13 +1,13 @@
 //! The rules that turn the values of a JSON, TOML or YAML file into keys.
 //!
-//! A program can also load a file in these formats directly as its settings. Importing the file into the
-//! store should give that program the same settings. Therefore, `null` creates no key, and a map key such as
-//! `/api/v1` becomes a single percent-encoded name.
+//! An application can also load a file in these formats directly as its settings. Importing the file into the
+//! store should give that application the same settings. Therefore, `null` creates no key, and a map key such
+//! as `/api/v1` becomes a single percent-encoded name.
 //!
-//! That is not always possible, because `import` also reads exports, and files for programs that read values
-//! as text. In those files, `a/b` is a path, `a%2Fb` is already encoded, and the version `1.10` must not
-//! become `1.1`. The [`Converter`] leaves such names and values unchanged, and tells the user which keys
-//! would be read differently from a settings file.
+//! The same result is not always possible, because `import` also reads exports, and files for applications
+//! that read values as text. In those files, `a/b` is a path, `a%2Fb` is already encoded, and the version
+//! `1.10` must not become `1.1`. The [`Converter`] leaves such names and values unchanged, and tells the user
+//! which keys would be read differently from a settings file.
 
 use std::collections::{BTreeMap, BTreeSet};
 

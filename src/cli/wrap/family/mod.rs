@@ -1,16 +1,16 @@
-//! Finds and signals a command's *family*: the processes that have to exit together with the command.
+//! Finds and signals a command's *process tree*: the processes that have to exit together with the command.
 //!
-//! The family consists of all descendants of the command, even if they have left its process group, as under
-//! `timeout`, or its session, as under `su`. On Linux, this process adopts a descendant whose parent exits,
-//! so none can get lost. Elsewhere, an orphan is recognized only if an earlier search has seen it, or if it
-//! is still in the command's process group.
+//! The tree consists of all descendants of the command, even if they have left its process group, as under
+//! `timeout`, or its session, as under `su`. On Linux, this process is a subreaper: it adopts a descendant
+//! whose parent exits, so no descendant can get lost. Elsewhere, an orphan is recognized only if an earlier
+//! scan has seen it, or if it is still in the command's process group.
 //!
-//! A *head* is a member of the family whose parent is not a member: the command's main process, or an orphan.
-//! Only the process groups of heads are asked to stop. Programs such as `su`, `timeout` or a nested wrapper
-//! pass the signal on to their children, which would otherwise receive it twice. If such a program exits
-//! instead, its children become heads. SIGKILL goes to all members at once.
+//! A *root* is a process in the tree whose parent is outside the tree: the command's main process, or an
+//! orphan. Only the process groups of roots receive the stop signal. Programs such as `su`, `timeout` or a
+//! nested wrapper pass the signal on to their children, which would otherwise receive it twice. If such a
+//! program exits instead, its children become roots. SIGKILL goes to the whole tree at once.
 //!
-//! A *daemon* is a head in another session, with its descendants. [`Family::spare_daemons`] excludes them.
+//! A *daemon* is a root in another session, with its descendants. [`Family::spare_daemons`] excludes daemons.
 //!
 //! [`Family`] reaches the operating system only through a [`ProcessTable`], so that tests can simulate it.
 
@@ -37,37 +37,39 @@ pub(super) struct Family<T = SystemProcesses> {
     /// The wrapper's process group. It is never signalled as a whole, because it can also contain unrelated
     /// processes, such as the script that called the wrapper.
     wrapper_group: i32,
-    /// Children of this process that started before this one do not belong to the command.
+    /// Children of this process that started before `oldest` do not belong to the command.
     oldest: Option<ProcessIdentity>,
     /// The command's own process group. Set to `None` once the system may reuse its ID.
     group: Option<i32>,
     is_main_reaped: bool,
-    /// True if the latest search could not confirm that `group` is still the command's.
+    /// True if the latest scan could not confirm that `group` is still the command's.
     is_group_doubtful: bool,
     daemons: SparedDaemons,
 
-    /// The processes that the latest search has found.
+    /// The processes that the latest scan has found.
     members: Vec<ProcessInfo>,
-    /// The process groups in which the latest search has found a process that is not a member.
+    /// The process groups in which the latest scan has found a process outside the tree.
     foreign_groups: HashSet<i32>,
-    /// The process groups that were already asked to stop.
+    /// The process groups that have already received the stop signal.
     asked_groups: HashSet<i32>,
-    /// The processes that were asked to stop one by one, because their group contains strangers.
+    /// The processes that have received the stop signal individually, because their group contains unrelated
+    /// processes.
     asked_processes: HashSet<ProcessIdentity>,
 }
 
-/// Which daemons are excluded from a family.
+/// Which daemons are excluded from a process tree.
 enum SparedDaemons {
     None,
-    /// All daemons are spared. These are the sessions in which the latest search has found them.
+    /// All daemons are spared. These are the sessions in which the latest scan has found them.
     All(HashSet<i32>),
     /// Only the daemons in these sessions are spared, because they had detached before the first signal.
-    /// Stopping a program such as `su` orphans its children, which would otherwise pass for daemons too.
+    /// Stopping a program such as `su` orphans its children, which would otherwise be mistaken for daemons
+    /// too.
     Only(HashSet<i32>),
 }
 
 impl<T: ProcessTable> Family<T> {
-    /// Creates the family of a supervisor, all of whose descendants belong to the command.
+    /// Creates the process tree of a supervisor, all of whose descendants belong to the command.
     pub(super) fn new(table: T, wrapper_group: i32) -> Self {
         Self {
             table,
@@ -100,13 +102,14 @@ impl<T: ProcessTable> Family<T> {
         self.is_main_reaped = true;
     }
 
-    /// Excludes daemons from the following searches.
+    /// Excludes daemons from the following scans.
     pub(super) fn spare_daemons(&mut self) {
         self.daemons = SparedDaemons::All(HashSet::new());
     }
 
-    /// Looks for the members of the family, and returns true if any is left. The methods that send signals
-    /// rely on the result, so call this right before them. Zombies count as members, so call [`reap`] first.
+    /// Scans the process table for the tree's processes, and returns true if any is left. The methods that
+    /// send signals rely on the result, so call this right before them. Zombies count as part of the tree, so
+    /// call [`reap`] first.
     pub(super) fn search(&mut self) -> bool {
         let adopts_orphans = self.table.adopts_orphans();
         let has_children = self.table.has_children();
@@ -128,9 +131,9 @@ impl<T: ProcessTable> Family<T> {
         let strangers = all.iter().filter(|process| !ids.contains(&process.identity.id));
         self.foreign_groups = strangers.map(|process| process.group).collect();
 
-        // Between two searches, the command's group may have ended, and a stranger may have received its ID.
-        // That cannot happen while the group contains a child of this process. If orphans are adopted, the
-        // group is therefore signalled only while it contains such a child.
+        // Between two scans, the command's group may have become empty, and an unrelated process may have
+        // received its ID. The ID cannot be reused while the group contains a child of this process. If
+        // orphans are adopted, the group is therefore signalled only while it contains such a child.
         self.is_group_doubtful = adopts_orphans
             && self.is_main_reaped
             && self.group.is_some_and(|group| !self.has_child_in(group));
@@ -138,29 +141,30 @@ impl<T: ProcessTable> Family<T> {
             self.group = None;
         }
 
-        // A daemon can leave a child in the command's group, such as its logger. Do not wait for that.
+        // A daemon can leave a child in the command's group, such as its logger. Do not wait for that child.
         let is_group_abandoned =
             self.is_group_doubtful && self.group.is_some_and(|group| self.foreign_groups.contains(&group));
 
         // `/proc` may hide the processes of other users, so also ask the kernel whether any is left. If
-        // daemons are spared, a hidden child counts only if the command's group shows that it is no daemon.
+        // daemons are spared, a hidden child counts only if the command's group shows that the child is not a
+        // daemon.
         let owns_all_children = self.oldest.is_none() && matches!(self.daemons, SparedDaemons::None);
         !self.members.is_empty()
             || (self.group.is_some() && !is_group_abandoned)
             || (adopts_orphans && owns_all_children && has_children)
     }
 
-    /// Returns the members that were running at the latest search, without zombies.
+    /// Returns the processes that were running at the latest scan, without zombies.
     pub(super) fn running(&self) -> Vec<&ProcessInfo> {
         self.members.iter().filter(|member| !member.is_zombie).collect()
     }
 
-    /// Returns true if the latest search has found members, but all of them had already exited.
+    /// Returns true if the latest scan has found processes, but all of them had already exited.
     pub(super) fn has_only_zombies(&self) -> bool {
         !self.members.is_empty() && self.running().is_empty()
     }
 
-    /// Sends `signal` to the command's own process group, if that still exists. This needs no search until
+    /// Sends `signal` to the command's own process group, if the group still exists. This needs no scan until
     /// the main process was reaped.
     pub(super) fn signal_main_group(&mut self, signal: i32) {
         self.forget_ended_group();
@@ -171,7 +175,8 @@ impl<T: ProcessTable> Family<T> {
         }
     }
 
-    /// Asks the command's own process group to stop, unless it was asked before.
+    /// Sends the stop signal `signal` to the command's own process group, unless the group has already
+    /// received it.
     pub(super) fn ask_main_group(&mut self, signal: i32) {
         if let Some(group) = self.group
             && !self.is_group_doubtful
@@ -183,12 +188,12 @@ impl<T: ProcessTable> Family<T> {
         }
     }
 
-    /// Asks the process group of each head to stop. No process is asked twice, because many servers take a
-    /// second signal as the order to drop their requests.
+    /// Sends the stop signal `signal` to the process group of each root. No process receives it twice,
+    /// because many servers drop their in-flight requests at a second signal.
     ///
     /// `has_had_sigint` says that the command's own group has already received SIGINT. That group is then
     /// left alone while it contains a process with a handler for SIGINT, which is presumably shutting down.
-    /// Afterwards, the group is still asked, because a shell's background jobs ignore SIGINT.
+    /// Afterwards, the group still receives the stop signal, because a shell's background jobs ignore SIGINT.
     pub(super) fn ask_to_stop(&mut self, signal: i32, has_had_sigint: bool) {
         self.admit_no_more_daemons();
 
@@ -205,12 +210,12 @@ impl<T: ProcessTable> Family<T> {
         }
     }
 
-    /// Sends SIGKILL to all members. Returns those that this process is not permitted to signal.
+    /// Sends SIGKILL to the whole tree. Returns the processes that this process is not permitted to signal.
     pub(super) fn kill(&mut self) -> Vec<&ProcessInfo> {
         self.admit_no_more_daemons();
         self.signal_main_group(SIGKILL);
 
-        // A signal to a group also reaches the processes that were forked since the search.
+        // A signal to a group also reaches the processes that were forked since the scan.
         let groups: HashSet<_> = self.heads().map(|head| head.group).collect();
         for group in groups {
             if self.owns_group(group) {
@@ -228,7 +233,8 @@ impl<T: ProcessTable> Family<T> {
         refused
     }
 
-    /// Asks the members in `group` to stop: all at once if that is safe, and otherwise one by one.
+    /// Sends the stop signal to the tree's processes in `group`: all at once if that is safe, and otherwise
+    /// one by one.
     fn ask_other_group(&mut self, group: i32, signal: i32) {
         let in_group = self.members.iter().filter(|member| member.group == group);
         let processes: Vec<_> = in_group.map(|member| member.identity).collect();
@@ -248,8 +254,9 @@ impl<T: ProcessTable> Family<T> {
         }
     }
 
-    /// Returns true if a signal to `group` can reach only members. The group must contain a child of this
-    /// process, because a child keeps the group's ID from being reused until this process reaps it.
+    /// Returns true if a signal to `group` can reach only the tree's processes. The group must contain a
+    /// child of this process, because a child keeps the group's ID from being reused until this process reaps
+    /// it.
     fn owns_group(&self, group: i32) -> bool {
         self.has_child_in(group) && group != self.wrapper_group && !self.foreign_groups.contains(&group)
     }
@@ -281,8 +288,8 @@ impl<T: ProcessTable> Family<T> {
         while let Some(parent) = found.get(next).map(|parent| parent.identity) {
             next += 1;
 
-            // The list is not read in one instant, so a parent's ID may stand for an earlier or a later
-            // process. The link is certain if the parent is the older of the two, and still exists.
+            // The list is not read atomically, so a parent's ID may stand for an earlier or a later process.
+            // The link is certain if the parent is the older of the two, and still exists.
             if self.table.exists(parent) {
                 let is_child = |other: &mut &ProcessInfo| {
                     other.parent == parent.id && parent.started <= other.identity.started
@@ -311,7 +318,7 @@ impl<T: ProcessTable> Family<T> {
         }
     }
 
-    /// Limits the spared daemons to those that are known by now. See [`SparedDaemons::Only`].
+    /// Limits the spared daemons to the daemons that are already known. See [`SparedDaemons::Only`].
     fn admit_no_more_daemons(&mut self) {
         if let SparedDaemons::All(sessions) = &mut self.daemons {
             self.daemons = SparedDaemons::Only(std::mem::take(sessions));

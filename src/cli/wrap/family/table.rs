@@ -63,7 +63,8 @@ pub(crate) trait ProcessTable {
     fn signal_group(&self, group: i32, signal: i32);
 }
 
-/// The real processes of this machine. Call [`adopt_orphans`] before starting any that are to be found here.
+/// The real processes of this machine. Call [`adopt_orphans`] before starting any process that is to be found
+/// here.
 pub(crate) struct SystemProcesses;
 
 impl ProcessTable for SystemProcesses {

@@ -1,5 +1,5 @@
 //! Tests of [`Family`] on a simulated machine. Its processes fork, exit and change their groups at random,
-//! even in the middle of a search, and it has so few process IDs that they are reused all the time.
+//! even in the middle of a scan, and it has so few process IDs that they are reused all the time.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -74,7 +74,8 @@ impl Machine {
         Some(child.identity.id)
     }
 
-    /// Ends a process. Only the supervisor's children stay as zombies, because other parents reap at once.
+    /// Terminates a process. Only the supervisor's children stay as zombies, because other parents reap at
+    /// once.
     fn exit(&mut self, id: i32) {
         let mut process = self.processes.remove(&id).unwrap();
         for child in self.processes.values_mut().filter(|child| child.info.parent == id) {
@@ -185,7 +186,8 @@ fn family_on(machine: &RefCell<Machine>) -> Family<&RefCell<Machine>> {
     family
 }
 
-/// Reaps zombies and searches, as the supervisor does in each turn. Returns true if any member is left.
+/// Reaps zombies and scans, as the supervisor does in each iteration. Returns true if any process of the tree
+/// is left.
 fn reap_and_search(family: &mut Family<&RefCell<Machine>>) -> bool {
     if family.table.find(MAIN).is_some_and(|main| main.is_zombie) {
         family.mark_main_reaped();

@@ -4,10 +4,10 @@
 //! [`TimeLimits`], it guarantees the following:
 //!
 //! - The command starts only if more than `margin` is left before the deadline.
-//! - The command's processes are asked to stop at the earliest of three moments: `margin` before the
-//!   deadline, when the wrapper orders a stop, or [`DETACH_TIME`] after the main process has exited. If that
-//!   process has finished by itself, `wait_for_all` takes the place of [`DETACH_TIME`].
-//! - They receive SIGKILL at the deadline, or `grace` after they were asked if that is earlier.
+//! - The command's processes receive the stop signal at the earliest of three moments: `margin` before the
+//!   deadline, when the wrapper requests a stop, or [`DETACH_TIME`] after the main process has exited. If
+//!   that process has finished by itself, `wait_for_all` takes the place of [`DETACH_TIME`].
+//! - They receive SIGKILL at the deadline, or `grace` after the stop signal if that is earlier.
 //! - The supervisor finishes only when all of these processes are gone. Daemons are exempt if the main
 //!   process has finished by itself, and `wait_for_all` is not set.
 
@@ -25,12 +25,12 @@ pub(crate) const DETACH_TIME: Duration = Duration::from_millis(200);
 /// The time limits that a supervisor enforces on its command.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct TimeLimits {
-    /// The longest time between the request to stop and SIGKILL.
+    /// The longest time between the stop signal and SIGKILL.
     pub(crate) grace: Duration,
     /// When the command is killed at the latest, for example because its lock may expire then. This is an
     /// absolute time on the monotonic clock, so that a message that arrives late cannot extend it.
     pub(crate) deadline: Option<Duration>,
-    /// How long before the deadline the command is asked to stop.
+    /// How long before the deadline the command receives the stop signal.
     pub(crate) margin: Duration,
     /// How long all other processes, including daemons, may continue after the main process has finished. If
     /// they take longer, the command counts as failed.
@@ -42,13 +42,13 @@ pub(crate) struct TimeLimits {
 pub(crate) enum Order {
     /// Moves the command's deadline to this time on the monotonic clock.
     Deadline(Duration),
-    /// Asks the command to stop, and kills it if it outlasts [`TimeLimits::grace`].
+    /// Sends the stop signal, and kills the command if it outlasts [`TimeLimits::grace`].
     Stop,
     /// Forwards the signal with this number to the command.
     Signal(i32),
 }
 
-/// How a supervised command ended.
+/// The exit status of a supervised command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CommandExit {
     /// The command exited with this exit code.
@@ -60,8 +60,8 @@ pub(crate) enum CommandExit {
 }
 
 impl CommandExit {
-    /// Returns true if the command was probably cut short. A shell reports that a signal has killed its child
-    /// with 128 plus the signal's number, and `timeout` and a nested `spinney lock` exit with 124.
+    /// Returns true if the command was probably interrupted. A shell reports that a signal has killed its
+    /// child with 128 plus the signal's number, and `timeout` and a nested `spinney lock` exit with 124.
     fn is_abrupt(self) -> bool {
         matches!(self, Self::Signal(_) | Self::Expired | Self::Code(exit::LOCK_LOST | 129..=192))
     }
@@ -77,7 +77,8 @@ pub(crate) fn is_shutdown_signal(signal: i32) -> bool {
 pub(crate) enum Forwarding {
     /// Send the stop signal to the command's process group, unless the supervisor has already done so.
     Stop,
-    /// Send the stop signal to the command's process group again, because the user insists.
+    /// Send the stop signal to the command's process group again, because the wrapper has received another
+    /// SIGTERM.
     StopAgain,
     ToGroup(i32),
     ToMainProcess(i32),
@@ -86,9 +87,9 @@ pub(crate) enum Forwarding {
 /// What happens to the remaining processes of a command that is shutting down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EndPhase {
-    /// They may still finish or detach.
+    /// The processes may still finish or detach.
     Linger,
-    /// Each receives the stop signal once.
+    /// Each process receives the stop signal once.
     Ask,
     Kill,
 }
@@ -119,7 +120,7 @@ pub(crate) struct SupervisorMachine {
     ending: Option<CommandExit>,
     /// True once all processes of the command have exited.
     all_gone: bool,
-    /// True once the wrapper has ordered a stop, or has forwarded a signal that asks for one.
+    /// True once the wrapper has requested a stop, or has forwarded a shutdown signal.
     is_interrupted: bool,
     has_forwarded_sigterm: bool,
     has_forwarded_sigint: bool,
@@ -134,7 +135,8 @@ impl SupervisorMachine {
         Self { plan, ..Self::default() }
     }
 
-    /// Applies an order from the wrapper. If it is a signal, returns how the caller has to forward it.
+    /// Applies a control message from the wrapper. If it is a signal, returns how the caller has to forward
+    /// it.
     pub(crate) fn order(&mut self, now: Duration, order: Order) -> Option<Forwarding> {
         match order {
             Order::Deadline(deadline) => self.plan.deadline = Some(deadline),
@@ -187,10 +189,10 @@ impl SupervisorMachine {
         self.stop(now.saturating_add(delay));
     }
 
-    /// Returns true if daemons may outlive the command. The answer is final once the main process has exited.
+    /// Returns true if daemons may outlive the command. The result is final once the main process has exited.
     ///
-    /// After an interruption, a daemon cannot be told from the job itself, because `su` also runs its command
-    /// in a new session.
+    /// After an interruption, a daemon cannot be distinguished from the job itself, because `su` also runs
+    /// its command in a new session.
     pub(crate) fn spares_daemons(&self) -> bool {
         self.has_finished_by_itself && self.plan.wait_for_all.is_none()
     }

@@ -3,9 +3,8 @@
 //!
 //! The wrapper starts it as `spinney --supervise SOCKET PROGRAM…`, where `SOCKET` is the number of an
 //! inherited file descriptor. The two processes exchange JSON over that socket. The wrapper sends a
-//! [`SupervisorSetup`], and then any number of [`Order`]s. The supervisor replies once, with
-//! the command's [`CommandExit`]. If the socket closes, the wrapper is gone, and the supervisor stops the
-//! command.
+//! [`SupervisorSetup`], and then any number of [`Order`]s. The supervisor responds once, with the command's
+//! [`CommandExit`]. If the socket closes, the wrapper is gone, and the supervisor stops the command.
 //!
 //! Start reading at [`machine`], which makes the decisions. This file carries them out, and [`terminal`]
 //! handles job control.
@@ -39,11 +38,11 @@ use terminal::Terminal;
 /// If this is the first argument of `spinney`, the process runs as a supervisor.
 pub(crate) const FLAG: &str = "--supervise";
 
-/// While a command is shutting down, the supervisor looks for its remaining processes at this interval.
+/// While a command is shutting down, the supervisor scans for its remaining processes at this interval.
 /// Polling is necessary because SIGCHLD only reports the exit of direct children.
 pub(super) const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
 
-/// On a system where orphans are not adopted, the supervisor looks for new descendants at this interval while
+/// On a system where orphans are not adopted, the supervisor scans for new descendants at this interval while
 /// the command runs, so that it still knows them after their parents have exited.
 const TRACKING_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -55,9 +54,10 @@ pub(super) struct SupervisorSetup {
     pub(super) wrapper_group: i32,
     /// The signal that asks the command to stop.
     pub(super) stop_signal: i32,
-    /// If true, the command gets the terminal only when it uses it, so that Ctrl-C reaches the wrapper.
+    /// If true, the command gets the terminal only when it tries to use the terminal, so that Ctrl-C reaches
+    /// the wrapper.
     pub(super) wrapper_keeps_terminal: bool,
-    /// If true, daemons survive even if the command is cut short. For example, a reload that hangs must not
+    /// If true, daemons survive even if the command is interrupted. For example, a reload that hangs must not
     /// take down the server that it has started.
     pub(super) always_spares_daemons: bool,
 }
@@ -141,7 +141,7 @@ struct Supervisor {
 }
 
 impl Supervisor {
-    /// Runs `command`, and returns how it ended once all its processes are gone.
+    /// Runs `command`, and returns its exit status once all its processes are gone.
     fn run(mut self, mut command: Command) -> CommandExit {
         let ending = loop {
             self.reap();
@@ -208,7 +208,7 @@ impl Supervisor {
         }
     }
 
-    /// Signals the processes that the latest search has found, as `phase` requires.
+    /// Signals the processes that the latest scan has found, as `phase` requires.
     fn stop_remaining(&mut self, phase: EndPhase) {
         if phase == EndPhase::Linger {
             return;
@@ -231,7 +231,7 @@ impl Supervisor {
     }
 
     fn kill_remaining(&mut self) {
-        // Where processes cannot be listed, the family misses a main process that has left its group.
+        // Where processes cannot be listed, the process tree misses a main process that has left its group.
         if let Some(child) = self.child {
             send_signal(child, SIGKILL);
         }

@@ -27,7 +27,7 @@ pub(super) struct Terminal {
 
 impl Terminal {
     /// Opens the controlling terminal, if there is one. This also makes the process ignore SIGTTOU, so call
-    /// it only after spawning the command, which would otherwise inherit that.
+    /// it only after spawning the command, which would otherwise inherit the signal disposition.
     pub(super) fn open(wrapper: i32, command: Pid) -> Option<Self> {
         // The supervisor is a background process, so SIGTTOU would suspend it when it changes the foreground
         // group.
@@ -87,8 +87,8 @@ impl Terminal {
         self.is_lent.get()
     }
 
-    /// Makes `to` the foreground process group, provided that `from` accepts the current one. Returns true on
-    /// success.
+    /// Makes `to` the foreground process group, provided that `from` accepts the current foreground group.
+    /// Returns true on success.
     fn move_foreground(&self, from: impl FnOnce(Pid) -> bool, to: Pid) -> bool {
         tcgetpgrp(&self.file).is_ok_and(from) && tcsetpgrp(&self.file, to).is_ok()
     }

@@ -1,7 +1,7 @@
 //! Compares values, for operators such as `>` and for tests such as `is gt`.
 //!
-//! The value of a key is text. To minijinja, any text is greater than any number, and equal to none. Here,
-//! text that meets a number or a boolean is read as one first.
+//! The value of a key is text. To minijinja, any text is greater than any number, and never equal to a
+//! number. Here, text that is compared with a number or a boolean is first converted to that type.
 
 use minijinja::value::{Rest, Value, ValueKind};
 use minijinja::{Environment, ErrorKind, State};
@@ -109,7 +109,8 @@ fn contains(state: &State, container: &Value, wanted: &Value) -> Result<bool> {
     Ok(false)
 }
 
-/// Returns both operands. If one is a number or a boolean, and the other is text that spells one, converts it.
+/// Returns both operands. If one is a number or a boolean, and the other is text that parses as that type,
+/// converts the text.
 fn converted(left: &Value, right: &Value) -> [Value; 2] {
     [(left, right), (right, left)].map(|(operand, other)| {
         let converted = match (operand.as_str(), other.kind()) {

@@ -2,7 +2,7 @@
 //! may be a secret.
 //!
 //! `bool`, `int` and `float` replace minijinja's filters of these names. They read text as typed settings do,
-//! so that a key means the same to a template and to a Rust program.
+//! so that a key means the same to a template and to a Rust application.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -36,7 +36,7 @@ fn to_bool(value: &Value) -> Result<bool> {
     parse_bool(text).ok_or_else(|| invalid("bool needs one of true, false, yes, no, on, off, 1 and 0"))
 }
 
-/// The filter `int(default, base)`. Text must be a whole number, while a float loses its fraction.
+/// The filter `int(default, base)`. Text must be an integer, while a float loses its fraction.
 fn to_int(value: &Value, default: Option<Value>, base: Option<u32>, options: Kwargs) -> Result<Value> {
     let default = default.or(options.get("default")?);
     let base = base.or(options.get("base")?).unwrap_or(10);
@@ -67,7 +67,7 @@ fn to_int(value: &Value, default: Option<Value>, base: Option<u32>, options: Kwa
     Err(invalid("int needs a whole number"))
 }
 
-/// Parses a whole number, which may carry the usual prefix of its `base`, such as `0x`.
+/// Parses an integer, which may carry the usual prefix of its `base`, such as `0x`.
 fn parse_int(text: &str, base: u32) -> Option<i128> {
     let prefix = match base {
         2 => "0b",
@@ -81,7 +81,7 @@ fn parse_int(text: &str, base: u32) -> Option<i128> {
     i128::from_str_radix(&format!("{sign}{digits}"), base).ok()
 }
 
-/// The filter `float(default)`. It refuses `nan`, because calculations would spread that through the file.
+/// The filter `float(default)`. It refuses `nan`, because calculations would propagate NaN through the file.
 fn to_float(value: &Value, default: Option<Value>, options: Kwargs) -> Result<Value> {
     let default = default.or(options.get("default")?);
     options.assert_all_used()?;

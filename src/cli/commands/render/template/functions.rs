@@ -1,4 +1,4 @@
-//! The functions with which a template reads the store, the environment and the name of the host.
+//! The functions with which a template reads the store, the environment and the host name.
 
 use std::collections::BTreeMap;
 use std::env::{self, VarError};
@@ -13,7 +13,7 @@ use crate::base::node::Node;
 use crate::base::node::list::sort_items;
 use crate::cli::commands::render::reader::KeyReader;
 
-/// Environment variables in which this program, the library or etcdctl expect credentials.
+/// Environment variables in which the CLI, the library or etcdctl expect credentials.
 const CREDENTIAL_VARIABLES: [&str; 4] =
     ["ETCDCTL_USERNAME", "ETCDCTL_USER", "ETCDCTL_PASSWORD", "SPINNEY_STORE"];
 /// Environment variables with URLs, which may contain credentials in the form `user:password@host`.
@@ -22,7 +22,7 @@ const URL_VARIABLES: [&str; 3] = ["ETCDCTL_ENDPOINTS", "ETCDCTL_ENDPOINT", "ETCD
 /// Replaces a name in an error message if the template may have computed it from a secret value.
 const COMPUTED_NAME: &str = "<computed>";
 
-/// Returns all functions with their names. Those that read the store do so through `keys`.
+/// Returns all functions with their names. The functions that read the store do so through `keys`.
 pub(super) fn all(keys: &Arc<KeyReader>) -> impl Iterator<Item = (Value, Value)> + use<> {
     let reading = |function: fn(&State, &KeyReader, &str) -> Result<Value>| {
         let keys = Arc::clone(keys);
@@ -68,7 +68,7 @@ fn list(state: &State, keys: &KeyReader, directory: &str) -> Result<Value> {
 /// The template function `glob(pattern)`, which describes each value whose key matches a pattern such as
 /// `/services/*/port`.
 fn glob(state: &State, keys: &KeyReader, pattern: &str) -> Result<Value> {
-    // Read only the directory before the first wildcard, so that the user needs no rights above it.
+    // Read only the directory before the first wildcard, so that the user needs no permissions above it.
     let parts: Vec<&str> = pattern.split('/').filter(|part| !part.is_empty()).collect();
     let fixed = parts.iter().take_while(|part| !part.contains('*')).count();
     let start = find(keys, &format!("/{}", parts[..fixed].join("/")))?;

@@ -27,7 +27,7 @@ pub(super) fn rewrite(source: &str, has_switches: bool) -> String {
                 writer.list(&tag.tokens, Usage::Condition { printed: &printed });
             }
             "for" => {
-                // The first `in` of a loop is no operator.
+                // The first `in` of a loop is not an operator.
                 let start = tag.tokens.iter().position(|token| token.text == "in").map_or(0, |at| at + 1);
                 writer.copy(&tag.tokens[..start]);
                 writer.list(&tag.tokens[start..], Usage::Value);

@@ -46,7 +46,7 @@ const FILTERS: [(FilterInput, &str); 5] = [
 /// What a test, such as `is odd`, requires of its arguments.
 #[derive(Clone, Copy)]
 enum TestInput {
-    /// The test asks whether a value exists or is of some type, so it has an answer for a missing key.
+    /// The test checks whether a value exists or is of some type, so it has a result for a missing key.
     Anything,
     Defined,
     /// Text is refused. Otherwise `"3" is odd` would be false.
@@ -61,7 +61,7 @@ const TESTS: [(TestInput, &str); 4] = [
 ];
 
 /// An environment with minijinja's unchanged filters and tests. They are called through it, because the
-/// versions that respect the limit on fuel are not public functions.
+/// versions that respect the fuel limit are not public functions.
 static BUILTINS: LazyLock<Environment<'static>> = LazyLock::new(|| {
     let mut environment = Environment::new();
     environment.set_fuel(Some(FUEL_MAX));
@@ -284,7 +284,7 @@ fn check_items(state: &State, arguments: &[Value]) -> Result<()> {
     Ok(())
 }
 
-/// Follows a `path` such as `address.ports.0` from `item`, and fails if it leads nowhere.
+/// Follows a `path` such as `address.ports.0` from `item`, and fails if the result is undefined.
 fn attribute(item: &Value, path: &str) -> Result<Value> {
     let mut value = item.clone();
     for part in path.split('.') {

@@ -1,7 +1,7 @@
 //! With `--vars`, a *switch* such as `off`, `no` or `False` is false in a condition, and is text everywhere else.
 //!
-//! The store does not record whether a file had the boolean `no` or the text `"no"`. Where a template suggests
-//! both readings, it gets a warning.
+//! The store does not record whether a file had the boolean `no` or the text `"no"`. Where a template could
+//! mean either, it gets a warning.
 
 use minijinja::value::{Rest, Value, ValueKind};
 use minijinja::{Environment, State, filters};
@@ -104,7 +104,8 @@ fn install_selections(environment: &mut Environment<'static>) {
     }
 }
 
-/// A value that is false anyway stays as it is, because `and` returns it, and a missing key must remain an error.
+/// Converts `value` for use in a condition. A value that is already false is returned unchanged, because
+/// `and` yields that value, and a missing key must remain an error.
 fn condition(value: &Value) -> Value {
     if value.is_true() { Value::from(!is_off(value)) } else { value.clone() }
 }

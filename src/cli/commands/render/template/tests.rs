@@ -451,7 +451,7 @@ fn render_with_x(value: &str, text: &str) -> (Result<String, String>, String) {
     (output, warnings.into_iter().collect())
 }
 
-/// The unchanged minijinja gets a real boolean, and says what is right.
+/// The oracle is the unchanged minijinja, which gets a real boolean.
 #[test]
 fn a_switch_is_a_boolean_in_every_kind_of_condition() {
     let templates = [

@@ -14,7 +14,7 @@ pub(super) struct Tag<'a> {
     pub(super) tokens: Vec<Token<'a>>,
 }
 
-/// A string, a number, a word, a sign, or a pair of brackets with their content.
+/// A string, a number, a word, a symbol, or a pair of brackets with their content.
 pub(super) struct Token<'a> {
     /// The white space before the token.
     pub(super) space: &'a str,
@@ -124,7 +124,7 @@ fn take_tokens<'a>(rest: &mut &'a str, end: &str) -> Vec<Token<'a>> {
     tokens
 }
 
-/// Takes a string, a number, a word or a sign from the start of `rest`, with the white space before it.
+/// Takes a string, a number, a word or a symbol from the start of `rest`, with the white space before it.
 fn take_token<'a>(rest: &mut &'a str) -> &'a str {
     let text = rest.trim_ascii_start();
     let len = match text.chars().next() {

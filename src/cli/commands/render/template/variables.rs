@@ -95,7 +95,7 @@ fn has_template_code(text: &str) -> bool {
     has_tag("{{", "}}") || has_tag("{%", "%}")
 }
 
-/// Returns the boolean or the whole number that prints exactly as `text`, if there is one.
+/// Returns the boolean or the integer that prints exactly as `text`, if there is one.
 fn scalar(text: &str) -> Option<Value> {
     if let Ok(boolean) = text.parse::<bool>() {
         return Some(boolean.into());
@@ -103,7 +103,8 @@ fn scalar(text: &str) -> Option<Value> {
     text.parse::<i128>().ok().filter(|number| number.to_string() == text).map(Value::from)
 }
 
-/// The store cannot tell an empty list from an empty map. This is a list, which [`as_map`] turns into a map.
+/// The store cannot tell an empty list from an empty map. An empty directory is therefore a list, which
+/// [`as_map`] turns into a map.
 #[derive(Debug)]
 struct EmptyDirectory;
 
@@ -117,7 +118,7 @@ impl Object for EmptyDirectory {
     }
 }
 
-/// Prepares a value for a place that needs a map.
+/// Converts an empty directory to an empty map, for a context that needs a map. Other values are unchanged.
 pub(super) fn as_map(value: &Value) -> Value {
     match value.downcast_object_ref::<EmptyDirectory>() {
         Some(EmptyDirectory) => DirectoryMap::value(Vec::new()),

@@ -6,7 +6,7 @@ use super::BASE64;
 use crate::cli::transfer::document::{Document, in_order};
 
 /// The longest name that is written as `name: value`. YAML limits names in that form to 1,024 characters, so
-/// longer ones use the explicit form `? name`.
+/// longer names use the explicit form `? name`.
 const INLINE_NAME_BYTES_MAX: usize = 1_000;
 
 pub(in crate::cli::transfer::formats) fn write(document: &Document, lists: bool) -> String {
