@@ -30,7 +30,6 @@ mod client;
 mod commands;
 mod context;
 mod failure;
-mod interrupt;
 mod output;
 mod secrets;
 mod signals;
@@ -251,13 +250,13 @@ fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), CommandFailure
         Command::Set(set) => commands::write::set(&context, &set),
         Command::Mk(mk) => commands::write::mk(&context, &mk),
         Command::Update(update) => commands::write::update(&context, &update),
-        Command::Rm(rm) => commands::remove::rm(&context, &rm),
-        Command::Rmdir(key) => commands::remove::rmdir(&context, &key),
+        Command::Rm(rm) => commands::write::rm(&context, &rm),
+        Command::Rmdir(key) => commands::write::rmdir(&context, &key),
         Command::Mkdir(directory) => commands::write::mkdir(&context, &directory),
         Command::Setdir(directory) => commands::write::setdir(&context, &directory),
         Command::Updatedir(directory) => commands::write::updatedir(&context, &directory),
-        Command::Watch(watch) => commands::watch::run(&context, &watch),
-        Command::ExecWatch(watch) => commands::exec_watch::run(&context, &watch),
+        Command::Watch(watch) => commands::watch::watch(&context, &watch),
+        Command::ExecWatch(watch) => commands::watch::exec_watch(&context, &watch),
         Command::Render(render) => commands::render::run(&context.prompting_on_terminal(), &render),
         Command::Run(run) => wrap::exit_as(commands::run::run(&context, &run)?),
         Command::Lock(lock) => wrap::exit_as(commands::lock::run(&context, &lock)?),
@@ -273,9 +272,9 @@ fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), CommandFailure
         Command::ClusterHealth(health) => commands::health::run(&context, &health),
         Command::Member(member) => commands::member::run(&context, &member),
         Command::MoveLeader(names) => commands::member::transfer(&context, &names.names),
-        Command::User(user) => commands::user::run(&context, &user),
-        Command::Role(role) => commands::role::run(&context, &role),
-        Command::Auth(auth) => commands::auth::run(&context, &auth),
+        Command::User(user) => commands::auth::user(&context, &user),
+        Command::Role(role) => commands::auth::role(&context, &role),
+        Command::Auth(auth) => commands::auth::auth(&context, &auth),
         Command::Backup(backup) => commands::backup::run(&backup),
         Command::Snapshot(snapshot) => commands::snapshot::run(&context.prompting_on_terminal(), &snapshot),
         Command::Recover(recover) => commands::recover::run(&recover),

@@ -79,3 +79,33 @@ fn start() -> io::Result<()> {
     };
     spawn("spinney-signal", run_handlers).map(drop)
 }
+
+/// Makes the process exit with code 0 on Ctrl-C, as etcdctl does. SIGTERM has its default effect.
+pub(super) fn exit_on_interrupt() -> Result<(), CommandFailure> {
+    handle(|signal| match signal {
+        Signal::Interrupt => process::exit(0),
+        Signal::Terminate => signal.end(),
+    })
+}
+
+/// Ignores Ctrl-C while an editor runs. The terminal sends SIGINT to this process, too, but the editor
+/// decides what the signal means. SIGTERM has its default effect.
+pub(super) fn leave_interrupt_to_editor() -> Result<(), CommandFailure> {
+    fn ignore_interrupt(signal: Signal) {
+        match signal {
+            // A handler runs only once, so install it again for the next signal. This cannot fail, because
+            // the signal thread is already running.
+            Signal::Interrupt => drop(handle(ignore_interrupt)),
+            Signal::Terminate => signal.end(),
+        }
+    }
+    handle(ignore_interrupt)
+}
+
+/// Makes SIGINT and SIGTERM print `text` to stderr before they terminate the process.
+pub(super) fn print_before_exit(text: String) -> Result<(), CommandFailure> {
+    handle(move |signal| {
+        eprintln!("{text}");
+        signal.end();
+    })
+}

@@ -3,10 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::cluster::ClusterClient;
-use super::deadline::Deadline;
 use super::error::ClientError;
 use super::members::null_as_empty;
-use super::request::{Reply, Request};
+use super::request::{Deadline, Reply, Request};
 use crate::base::model::redact::REDACTED;
 
 /// The body of a request that creates or modifies a user.

@@ -9,12 +9,11 @@ use std::io::Seek as _;
 
 use hyper::header::HeaderValue;
 
-use super::deadline::Deadline;
 use super::endpoint::Endpoint;
 use super::error::{ClientError, Refusal};
-use super::request::{Reply, Request};
+use super::request::{Deadline, Reply, Request};
+use super::settings::Writes;
 use super::transport::Transport;
-use super::verdict::Writes;
 
 /// A client of a cluster. It knows the URLs of the servers (the endpoints), and tries them in turn.
 pub(crate) struct ClusterClient {

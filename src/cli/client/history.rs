@@ -3,10 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{self, ClusterClient};
-use super::deadline::Deadline;
 use super::error::ClientError;
 use super::keys::{KeysResponse, ResponseNode, answer, path_in};
-use super::request::{Reply, Request};
+use super::request::{Deadline, Reply, Request};
 
 /// The past changes of a key, as far back as the server has kept them.
 #[derive(Debug, Deserialize, Serialize)]

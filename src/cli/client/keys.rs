@@ -5,9 +5,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::cluster::ClusterClient;
-use super::deadline::Deadline;
 use super::error::{ClientError, Refusal};
-use super::request::{Reply, Request};
+use super::request::{Deadline, Reply, Request};
 use crate::base::model::key::KEY_PARTS_MAX;
 use crate::compat::url::{encode_form, escape_query};
 

@@ -4,10 +4,9 @@ use serde::{Deserialize, Deserializer};
 use serde_json::json;
 
 use super::cluster::ClusterClient;
-use super::deadline::Deadline;
 use super::endpoint::Endpoint;
 use super::error::ClientError;
-use super::request::{Reply, Request};
+use super::request::{Deadline, Reply, Request};
 use super::transport::Transport;
 use crate::compat::peer_urls::peer_urls;
 

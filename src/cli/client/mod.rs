@@ -10,7 +10,7 @@
 //!           │
 //!       transport                sends one request to one endpoint, over TCP or TLS
 //!           │
-//!   request, endpoint, origin, tls, proxies, curl, deadline, error
+//!   request, endpoint, tls, proxies, error
 //! ```
 //!
 //! The requests, their order and the error messages match etcdctl's byte for byte, because scripts depend on
@@ -18,25 +18,19 @@
 
 mod auth;
 mod cluster;
-mod curl;
-mod deadline;
 mod endpoint;
 mod error;
-mod followed;
 mod history;
 mod keys;
 mod members;
-mod origin;
 mod proxies;
 mod request;
 mod settings;
 mod tls;
 mod transport;
-mod verdict;
 
 pub(crate) use auth::Access;
 pub(crate) use cluster::ClusterClient;
-pub(crate) use deadline::Deadline;
 #[cfg(feature = "cli")]
 pub(crate) use endpoint::with_brackets;
 pub(crate) use endpoint::{Credentials, Endpoint};
@@ -44,7 +38,7 @@ pub(crate) use error::{ClientError, ConnectionFault, Refusal};
 pub(crate) use history::{History, RecordedChange};
 pub(crate) use keys::{Exist, Get, KeysResponse, Put, Remove, ResponseNode, Watcher};
 pub(crate) use members::Member;
-pub(crate) use request::Request;
+pub(crate) use request::{Deadline, Request};
+pub(crate) use settings::{ChangeRange, VerdictReply, whole_directory};
 pub(crate) use tls::TlsFiles;
 pub(crate) use transport::Transport;
-pub(crate) use verdict::{ChangeRange, VerdictReply, whole_directory};

@@ -1,10 +1,11 @@
-//! The client's types for HTTP requests and responses.
+//! The client's types for HTTP requests, responses and deadlines.
 
 use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use hyper::header::HeaderValue;
 
-use super::verdict::VerdictHint;
+use super::settings::VerdictHint;
 
 /// An HTTP request that names no server, so that it can be sent to any endpoint.
 pub(crate) struct Request {
@@ -130,5 +131,26 @@ impl Request {
             Some(index) => format!("{}&wait=true&waitIndex={}", self.query, index.get()),
             None => self.query.clone(),
         }
+    }
+}
+
+/// Time after which a command sends no more requests.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Deadline(Option<Instant>);
+
+impl Deadline {
+    /// Returns the deadline that is `timeout` from now.
+    #[allow(clippy::disallowed_methods, reason = "the timeout of a command does not affect a store")]
+    pub(crate) fn after(timeout: Duration) -> Self {
+        Self(Instant::now().checked_add(timeout))
+    }
+
+    /// A deadline that never passes. Watches use it, because they may wait indefinitely.
+    pub(crate) const NEVER: Self = Self(None);
+
+    /// Returns the remaining time, or `None` without a deadline.
+    #[allow(clippy::disallowed_methods, reason = "the timeout of a command does not affect a store")]
+    pub(crate) fn remaining(self) -> Option<Duration> {
+        self.0.map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 }

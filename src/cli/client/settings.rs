@@ -1,14 +1,122 @@
-//! Client of `/spinney/v1/settings`, which etcd does not have.
+//! Client of `/spinney/v1/settings` and `/spinney/v1/verdict`, which etcd does not have.
+//!
+//! A *verdict* tells whether the running instances of an application (its *replicas*) have applied an edit of
+//! their settings. A header in the response to each write reports whether the write has changed any settings.
+//! A command requests the verdict only in that case, so all other commands send no more requests than etcdctl
+//! does.
+
+use hyper::HeaderMap;
+use hyper::header::HeaderName;
+use serde::Deserialize;
 
 use super::cluster::ClusterClient;
-use super::deadline::Deadline;
 use super::error::ClientError;
-use super::history::parse;
+use super::history::{Reverted, parse};
 use super::keys::path_in;
-use super::request::Request;
-use crate::settings::{Outline, Overview};
+use super::request::{Deadline, Request};
+use crate::base::model::key::Key;
+use crate::compat::key_encoding;
+use crate::compat::url::escape_query;
+use crate::settings::{Outline, Overview, Verdict};
+
+/// A write sends this header to learn whether it changes an application's settings. The server responds in
+/// the same header.
+pub(super) const X_SPINNEY_VERDICT: HeaderName = HeaderName::from_static("x-spinney-verdict");
+
+/// The changes after the index `previous`, up to and including `index`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ChangeRange {
+    previous: u64,
+    index: u64,
+}
+
+/// The server's report on whether a write has changed any settings.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum VerdictHint {
+    NoSettings,
+    Settings(ChangeRange),
+}
+
+impl VerdictHint {
+    /// Parses the `X-Spinney-Verdict` header of a response. Returns `None` if it is invalid or missing, as
+    /// with etcd and older Spinney versions.
+    pub(super) fn parse(headers: &HeaderMap) -> Option<Self> {
+        let text = headers.get(X_SPINNEY_VERDICT)?.to_str().ok()?;
+        if text == "none" {
+            return Some(Self::NoSettings);
+        }
+        let number = |name: &str| text.split('&').find_map(|pair| pair.strip_prefix(name)?.parse().ok());
+        Some(Self::Settings(ChangeRange { previous: number("previous=")?, index: number("index=")? }))
+    }
+}
+
+/// Summary of the successful writes of a command. Most commands make one write, but an import can make many.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Writes {
+    pub(crate) count: usize,
+    /// Range from the first to the last write that has changed settings. `None` if no write has.
+    pub(crate) settings_changes: Option<ChangeRange>,
+    /// True if a server did not say whether a write changed settings, because it is etcd or an older Spinney
+    /// version.
+    pub(crate) lacks_hint: bool,
+}
+
+impl Writes {
+    /// Adds a successful write to the summary. `hint` tells whether the write changed settings.
+    pub(super) fn record(&mut self, hint: Option<VerdictHint>) {
+        self.count += 1;
+        match hint {
+            None => self.lacks_hint = true,
+            Some(VerdictHint::NoSettings) => {}
+            Some(VerdictHint::Settings(range)) => match &mut self.settings_changes {
+                Some(earlier) => earlier.index = range.index,
+                None => self.settings_changes = Some(range),
+            },
+        }
+    }
+}
+
+/// The server's report on whether service replicas have applied an edit. It contains one verdict for each
+/// directory of settings that the edit changed.
+#[derive(Debug, Deserialize)]
+pub(crate) struct VerdictReply {
+    pub(crate) verdicts: Vec<Verdict>,
+    /// Whether a verdict was left out because the user may not read its directory.
+    pub(crate) is_incomplete: bool,
+}
 
 impl ClusterClient {
+    /// Fetches whether the replicas whose settings are affected by `changes` at or below `key` have applied
+    /// those changes. The server waits up to 2 seconds for the replicas to report.
+    pub(crate) fn verdicts(
+        &self,
+        key: &[u8],
+        changes: ChangeRange,
+        deadline: Deadline,
+    ) -> Result<VerdictReply, ClientError> {
+        let query = format!("previous={}&index={}", changes.previous, changes.index);
+        let request = Request::new("GET", path_in("/spinney/v1/verdict", key)).query(query).wait();
+        let reply = self.send(&request, deadline)?;
+        if reply.status == 401 {
+            // The user may write the key, but may not read any of the affected settings directories.
+            return Ok(VerdictReply { verdicts: Vec::new(), is_incomplete: true });
+        }
+        parse(&reply)
+    }
+
+    /// Reverts the edit that `verdict` is about. Fails with code 101 if the directory was edited again since.
+    pub(crate) fn take_back(&self, verdict: &Verdict, deadline: Deadline) -> Result<Reverted, ClientError> {
+        // The note in the history omits why the replicas refused the edit, because that reason can quote a
+        // value.
+        let note = format!("Take back edit {}, which replicas refuse", verdict.index);
+        let note = escape_query(note.as_bytes());
+        let query = format!("index={}&unchanged_since={}&note={note}", verdict.previous, verdict.index);
+        let path = path_in("/spinney/v1/revert", &whole_directory(&verdict.directory));
+        // Do not retry. If the first attempt succeeded but its response was lost, a retry would mistake that
+        // revert for another client's edit.
+        parse(&self.send(&Request::new("POST", path).query(query).once(true).wait().edit(), deadline)?)
+    }
+
     /// Returns, for each service replica that reads its settings from `dir`, which edit it has applied or
     /// refused.
     pub(crate) fn settings(&self, dir: &[u8], deadline: Deadline) -> Result<Overview, ClientError> {
@@ -23,4 +131,14 @@ impl ClusterClient {
         let reply = self.send(&request, deadline)?;
         if reply.status == 404 { Ok(Outline::default()) } else { parse(&reply) }
     }
+}
+
+/// Returns the path for a request about everything in `directory`. It ends with a slash, because the usual permission
+/// `/app/*` covers `/app/`, but not `/app`.
+pub(crate) fn whole_directory(directory: &Key) -> Vec<u8> {
+    let mut path = key_encoding::to_wire(directory).into_owned();
+    if !directory.is_root() {
+        path.push(b'/');
+    }
+    path
 }

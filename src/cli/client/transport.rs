@@ -11,7 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION, PROXY_AUTHORIZATION, USER_AGENT};
+use hyper::header::{
+    AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, LOCATION, PROXY_AUTHORIZATION, USER_AGENT,
+};
 use hyper::{HeaderMap, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -19,22 +21,21 @@ use tokio::net::UnixStream;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-use super::curl;
-use super::deadline::Deadline;
 use super::endpoint::{Credentials, Endpoint};
 use super::error::{
     ClientError, ConnectionFault, dial_error, explain, misdirected, unix_dial_error, unusable,
 };
-use super::followed::{FollowedStore, X_SPINNEY_LINEAGE};
-use super::origin::Origin;
 use super::proxies::{Proxies, Proxy};
-use super::request::{Reply, Request};
+use super::request::{Deadline, Reply, Request};
+use super::settings::{VerdictHint, X_SPINNEY_VERDICT};
 use super::tls::{self, TlsFiles};
-use super::verdict::{VerdictHint, X_SPINNEY_VERDICT};
+use crate::base::model::lineage::Lineage;
 use crate::base::model::redact::without_password;
 use crate::base::model::url::{UrlParts, join_port};
+use crate::compat::strconv::quote;
 use crate::dial::reuse::{self, HttpConnection, HttpSendError};
 use crate::dial::{connect, http_handshake};
+use crate::engine::mirror::protocol::check_succession;
 use crate::tls::client::TlsClient;
 
 /// Maximum time to open a connection.
@@ -202,7 +203,7 @@ impl Transport {
         let mut url = endpoint.url(&request.path, &request.full_query());
         for _ in 0..=REDIRECTS_MAX {
             if self.debug {
-                curl::show(request, endpoint, &url);
+                print_curl_command(request, endpoint, &url);
             }
             let origin = Origin::parse(endpoint, &url)?;
 
@@ -473,4 +474,123 @@ fn is_proxy_error(answer: &Response<Incoming>) -> bool {
         && answer.status() != StatusCode::MISDIRECTED_REQUEST
         && !answer.headers().contains_key(X_SPINNEY_LEFT_BEHIND)
         && !answer.headers().keys().any(|name| name.as_str().starts_with("x-etcd") || name == "x-raft-index")
+}
+
+/// The URL of one request, split into the server to connect to and the path to request. The server is either an
+/// endpoint or the target of a redirect.
+struct Origin<'a> {
+    is_tls: bool,
+    /// The URL up to its path: scheme, host and port.
+    text: &'a str,
+    endpoint: Endpoint,
+    /// The rest of the URL: path and query.
+    target: &'a str,
+}
+
+impl<'a> Origin<'a> {
+    /// Parses `url`, which either points to `endpoint` or is the target of a redirect from there.
+    fn parse(endpoint: &Endpoint, url: &'a str) -> Result<Self, ClientError> {
+        let invalid = |what: String| {
+            let hint = endpoint.correction().map(|url| format!("; write {url}")).unwrap_or_default();
+            unusable(what + &hint)
+        };
+        let is_tls = url.starts_with("https://");
+        if !is_tls && !url.starts_with("http://") {
+            return Err(invalid(format!("unsupported protocol scheme \"{}\"", endpoint.scheme())));
+        }
+
+        let target = UrlParts::of(url).path;
+        let text = &url[..url.len() - target.len()];
+        if text.ends_with("://") {
+            return Err(invalid("http: no Host in request URL".to_owned()));
+        }
+
+        // URLs for a Unix socket use `localhost` as a placeholder, so keep the socket's path for them.
+        let endpoint = match endpoint.socket() {
+            Some(_) if text == "http://localhost" => endpoint.clone(),
+            _ => Endpoint::parse(text).map_err(invalid)?,
+        };
+        Ok(Self { is_tls, text, endpoint, target: if target.is_empty() { "/" } else { target } })
+    }
+
+    /// Returns true if this URL points to the same server as `endpoint`, with the same scheme, host and port.
+    fn is_same_server(&self, endpoint: &Endpoint) -> bool {
+        let (host, port) = self.endpoint.host_and_port();
+        let (other_host, other_port) = endpoint.host_and_port();
+        self.endpoint.scheme() == endpoint.scheme()
+            && self.endpoint.socket() == endpoint.socket()
+            && host.eq_ignore_ascii_case(other_host)
+            && port == other_port
+    }
+
+    /// Returns the absolute URL for the `Location` header of a redirect. A plain path refers to the same
+    /// server.
+    fn redirected(&self, location: &str) -> String {
+        if location.starts_with('/') { format!("{}{location}", self.text) } else { location.to_owned() }
+    }
+}
+
+/// A client sends this header to request the server's lineage. The response returns the lineage in the same
+/// header.
+const X_SPINNEY_LINEAGE: HeaderName = HeaderName::from_static("x-spinney-lineage");
+
+/// Remembers the lineage of the store that this command has watched so far.
+///
+/// This prevents a watch from failing over to a foreign cluster. A watch resumes at an index, which is only
+/// meaningful on one timeline of one store. So servers report the *lineage* of their data, which identifies that
+/// timeline, and the client compares the lineage between responses.
+#[derive(Default)]
+struct FollowedStore(RefCell<Option<Lineage>>);
+
+impl FollowedStore {
+    fn is_known(&self) -> bool {
+        self.0.borrow().as_ref().is_some_and(Lineage::is_known)
+    }
+
+    /// Checks that a response comes from the same store as the earlier responses, or from a later restore or
+    /// recovery of it, and remembers the store. Responses of etcd and of older Spinney versions always pass,
+    /// because they do not identify their store.
+    fn check(&self, endpoint: &Endpoint, headers: &HeaderMap) -> Result<(), ClientError> {
+        let offered = headers.get(X_SPINNEY_LINEAGE).and_then(|value| value.to_str().ok()?.parse().ok());
+        let Some(offered) = offered else { return Ok(()) };
+
+        let mut seen = self.0.borrow_mut();
+        if let Err(foreign) = check_succession(seen.as_ref(), Some(&offered)) {
+            // Print a warning now, because the returned error is shown only if all other endpoints fail too.
+            eprintln!("spinney: skipping {endpoint}: it has {foreign}");
+            let way_out = "check --endpoints, or start the command again to watch that data";
+            return Err(ClientError::Message(format!("{endpoint} has other data; {way_out}")));
+        }
+        *seen = Some(offered);
+        Ok(())
+    }
+}
+
+/// Prints a curl command that is equivalent to `request` to stderr. A password in the body is redacted.
+fn print_curl_command(request: &Request, endpoint: &Endpoint, url: &str) {
+    let body = request.body.as_ref().map(|body| body.shown.as_ref().unwrap_or(&body.text));
+    let body = body.map(|text| format!(" -d {}", quote(text))).unwrap_or_default();
+    let socket = endpoint.socket().map(|path| format!(" --unix-socket {}", quote(path))).unwrap_or_default();
+    eprintln!("cURL Command: curl{socket} -X {} {url}{body}", request.method);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_is_the_same_only_with_its_scheme_host_and_port() {
+        let endpoint = Endpoint::parse("https://db.example/etcd").unwrap();
+        for (url, is_same) in [
+            ("https://DB.example:443/a", true),
+            ("http://db.example:443/a", false),
+            ("https://db.example:2379/a", false),
+            ("https://db.example.other/a", false),
+            ("https://a.db.example/a", false),
+            ("https://db.example@other/a", false),
+            ("https://db.example?@other/a", false),
+        ] {
+            assert_eq!(Origin::parse(&endpoint, url).unwrap().is_same_server(&endpoint), is_same, "{url}");
+        }
+    }
 }

@@ -18,9 +18,9 @@ use crate::cli::transfer::backend::{Backend, StoredSubtree};
 use crate::cli::transfer::current::{StoredContent, StoredNode};
 use crate::cli::transfer::document::{Children, Document, below, name};
 use crate::cli::transfer::formats::{self, Doubt, FileContent, Metadata, Selection};
-use crate::cli::transfer::moves::follow_moves;
-use crate::cli::transfer::plan::{ImportPlan, ImportRules, Lifetimes};
-use crate::cli::transfer::report::{left_behind, show_kept, show_left_behind};
+use crate::cli::transfer::plan::{
+    ImportPlan, ImportRules, Lifetimes, follow_moves, left_behind, show_left_behind,
+};
 use crate::cli::verdict::{self, Undo};
 
 /// Everything that an import needs to know about a file, apart from its keys and values.
@@ -153,7 +153,7 @@ pub(super) fn import_source(
             writeln!(out, "--prune applies only to {}, which the dump covers", terminal::name(scope))?;
         }
         plan.show(&mut out, &mask)?;
-        show_kept(&mut out, &plan, key, prune)?;
+        plan.show_kept(&mut out, key, prune)?;
         show_left_behind(&mut out, &left_behind)?;
         match to {
             Some(to) => writeln!(out, "the index changes from {index} to {to}, as in the source")?,

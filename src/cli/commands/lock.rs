@@ -1,9 +1,9 @@
 //! `lock` runs a command while holding a lock, and `locks` lists the holders and waiters of locks.
 
 use std::io::{self, Write as _};
+use std::pin::pin;
 use std::task::Poll;
 
-use super::lock_once;
 use crate::base::model::ids::Timestamp;
 use crate::cli::args;
 use crate::cli::context::{CommandContext, process_name};
@@ -13,8 +13,10 @@ use crate::cli::terminal;
 use crate::cli::wrap::variables::Variables;
 use crate::cli::wrap::{CommandExit, Order, RETRY_PAUSE, TimeLimits, Wrapper, note, now};
 use crate::error::{Error, ErrorKind};
-use crate::locks::Lock;
+use crate::locks::job::driver::JobDriver;
+use crate::locks::job::planner::JobSpan;
 use crate::locks::listing::{self, LockRole};
+use crate::locks::{JobRun, Lock, Schedule};
 use crate::store::{Store, Waiter};
 
 /// If the lock cannot be renewed, the command receives SIGTERM shortly before the lock expires. That margin
@@ -26,7 +28,7 @@ pub(crate) fn run(context: &CommandContext, flags: &args::Lock) -> Result<Comman
     let store = context.mirror(&[&flags.key])?;
     let mut wrapper = Wrapper::new(context, &flags.supervision)?;
     let ending = if let Some(schedule) = flags.once {
-        lock_once::run(&store, &mut wrapper, flags, schedule, |wrapper, run| {
+        run_once(&store, &mut wrapper, flags, schedule, |wrapper, run| {
             hold(&store, wrapper, flags, run.lock(), Some(run.period()))
         })
     } else {
@@ -138,6 +140,62 @@ fn hold(
         }
         return Ok(ending);
     }
+}
+
+/// `lock --once`: runs a command for one period of a job, so that the same crontab line on several hosts runs once.
+///
+/// Waits until the current period is done, or until this host holds the job's lock. With the lock, calls
+/// `run_command`, and records the period as done if the command succeeds.
+fn run_once(
+    store: &Store,
+    wrapper: &mut Wrapper,
+    flags: &args::Lock,
+    schedule: Schedule,
+    run_command: impl FnOnce(&mut Wrapper, &JobRun) -> Result<CommandExit, CommandFailure>,
+) -> Result<CommandExit, CommandFailure> {
+    let job = store.job(&flags.key, schedule)?.ttl(flags.ttl).value(process_name());
+    let job = job.on_error(|message| note(message));
+    let mut driver = JobDriver::new(job, JobSpan::OnePeriod)?;
+
+    let Some(run) = wait_for_turn(wrapper, &mut driver)? else {
+        return Ok(wrapper.stopped_by.map_or(CommandExit::Code(0), CommandExit::Signal));
+    };
+
+    let ending = run_command(wrapper, &run)?;
+    if ending != CommandExit::Code(0) {
+        // Dropping the driver releases the lock, so that a waiting host takes over.
+        return Ok(ending);
+    }
+
+    // Many programs exit with 0 when they are asked to stop, although their work is incomplete. The command
+    // has to be idempotent anyway, whereas a skipped period would go unnoticed.
+    if wrapper.stopped_by.is_some() {
+        note("the command was asked to stop, so its period does not count as done");
+        return Ok(ending);
+    }
+
+    // A signal does not interrupt the commit, because the command would then run again elsewhere. The driver
+    // gives up by itself when the lock expires.
+    driver.end_run(Ok(()));
+    match driver.wait_for_next_run() {
+        Ok(_) => Ok(ending),
+        Err(error) => Err(CommandFailure::plain(format_args!(
+            "the command has succeeded, but may run again, because that could not be recorded: {}",
+            explain(&error)
+        ))),
+    }
+}
+
+/// Returns `None` if another host has completed the period, or if a signal interrupts the wait.
+fn wait_for_turn(wrapper: &mut Wrapper, driver: &mut JobDriver) -> Result<Option<JobRun>, CommandFailure> {
+    let mut turn = pin!(driver.next_run());
+    while wrapper.stopped_by.is_none() {
+        match wrapper.poll(turn.as_mut()) {
+            Poll::Ready(run) => return Ok(run?),
+            Poll::Pending => wrapper.wait(None, None),
+        }
+    }
+    Ok(None)
 }
 
 pub(crate) fn list(context: &CommandContext, flags: &args::Locks) -> Result<(), CommandFailure> {

@@ -6,13 +6,13 @@
 //!
 //! | purpose | modules |
 //! | --- | --- |
-//! | read and write keys | `read`, `tree`, `write`, `remove`, `edit`; without a server, `data_dir` |
-//! | follow changes | `watch`, `exec_watch`, `render` |
+//! | read and write keys | `read`, `tree`, `write`, `edit`; without a server, `data_dir` |
+//! | follow changes | `watch`, `render` |
 //! | inspect and undo edits | `history`, `diff`, `settings` |
 //! | run another program, using `cli/wrap/` | `run`, `lock`, `register` |
 //! | copy keys from and to files, using `cli/transfer/` | `import`, `export` |
 //! | back up and recover | `backup`, `snapshot`, `recover` |
-//! | operate a cluster | `member`, `health`, `user`, `role`, `auth` |
+//! | operate a cluster | `member`, `health`, `auth` (with users and roles) |
 //!
 //! Start reading at [`read::get`], which is a short and typical subcommand.
 //!
@@ -33,30 +33,24 @@
 
 pub(super) mod auth;
 pub(super) mod backup;
-mod compare;
 pub(super) mod completions;
 mod confirm;
 pub(super) mod data_dir;
 pub(super) mod diff;
 pub(super) mod edit;
-pub(super) mod exec_watch;
 pub(super) mod export;
 pub(super) mod health;
 pub(super) mod history;
 pub(super) mod import;
 pub(super) mod lock;
-mod lock_once;
 pub(super) mod member;
 pub(super) mod read;
 pub(super) mod recover;
 pub(super) mod register;
-pub(super) mod remove;
 pub(super) mod render;
-pub(super) mod role;
 pub(super) mod run;
 pub(super) mod settings;
 pub(super) mod snapshot;
 pub(super) mod tree;
-pub(super) mod user;
 pub(super) mod watch;
 pub(super) mod write;

@@ -1,19 +1,28 @@
-//! `watch`: waits for changes of a key.
+//! `watch` waits for changes of a key, and `exec-watch` runs a program for each change.
 
+use std::ffi::OsString;
 use std::io::{self, Write as _};
+use std::os::unix::process::CommandExt as _;
+use std::process::{self, Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+use rustix::process::{Pid, kill_process_group};
 
 use super::write::index;
-use crate::cli::args::Watch;
-use crate::cli::client::Watcher;
+use crate::base::os::threads::spawn;
+use crate::cli::args::{ExecWatch, Watch};
+use crate::cli::client::{KeysResponse, Watcher};
 use crate::cli::context::{self, CommandContext};
-use crate::cli::failure::CommandFailure;
-use crate::cli::interrupt;
+use crate::cli::failure::{CommandFailure, exit};
 use crate::cli::output;
+use crate::cli::signals::{self, Signal};
 
-pub(crate) fn run(context: &CommandContext, watch: &Watch) -> Result<(), CommandFailure> {
+pub(crate) fn watch(context: &CommandContext, watch: &Watch) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = context::key(watch.key.as_ref())?;
-    interrupt::exit_cleanly()?;
+    signals::exit_on_interrupt()?;
 
     let mut watcher = Watcher::new(&cluster, key, watch.recursive, index(watch.after_index));
     loop {
@@ -30,5 +39,108 @@ pub(crate) fn run(context: &CommandContext, watch: &Watch) -> Result<(), Command
         if !watch.forever {
             return Ok(());
         }
+    }
+}
+
+/// When `exec-watch` exits, the programs that it started get this long to react to SIGTERM before they are
+/// killed.
+const END_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) fn exec_watch(context: &CommandContext, watch: &ExecWatch) -> Result<(), CommandFailure> {
+    let cluster = context.cluster()?;
+    if watch.program.is_empty() {
+        return Err(CommandFailure::arguments("key and command to exec required"));
+    }
+    let key = context::key(watch.key.as_ref())?;
+
+    let programs = Arc::<Programs>::default();
+    let running = Arc::clone(&programs);
+    signals::handle(move |signal| {
+        running.end();
+        match signal {
+            // etcdctl also exits with status 0 after Ctrl-C.
+            Signal::Interrupt => process::exit(0),
+            Signal::Terminate => signal.end(),
+        }
+    })?;
+
+    let mut watcher = Watcher::new(&cluster, key, watch.recursive, index(watch.after_index));
+    let failure = loop {
+        match watcher.next() {
+            Ok(answer) if answer.node.dir => eprintln!("Ignored dir {} change", answer.node.key),
+            Ok(answer) => {
+                if let Err(failure) = programs.start(&watch.program, &answer) {
+                    break failure;
+                }
+            }
+            Err(error) => break CommandFailure::server(&error),
+        }
+    };
+    programs.end();
+    Err(failure)
+}
+
+/// The programs that `exec-watch` has started and that are still running. Each runs in its own process group,
+/// so that signals also reach its child processes.
+#[derive(Default)]
+struct Programs {
+    running: Mutex<Vec<Pid>>,
+    program_ended: Condvar,
+}
+
+impl Programs {
+    /// Starts `program` with the change in its environment variables, and does not wait for it. So the next
+    /// change may start another instance while this one is still running.
+    fn start(self: &Arc<Self>, program: &[OsString], answer: &KeysResponse) -> Result<(), CommandFailure> {
+        let (name, arguments) =
+            program.split_first().expect("`exec_watch` has checked that there is a program");
+        let mut running = self.running.lock();
+        let child = Command::new(name)
+            .args(arguments)
+            .stdin(Stdio::null())
+            .env("ETCD_WATCH_ACTION", &answer.action)
+            .env("ETCD_WATCH_MODIFIED_INDEX", answer.node.modified_index.to_string())
+            .env("ETCD_WATCH_KEY", &answer.node.key)
+            .env("ETCD_WATCH_VALUE", &answer.node.value)
+            .process_group(0)
+            .spawn();
+        let child = child.map_err(|error| {
+            let why = match error.kind() {
+                io::ErrorKind::NotFound => "no such file or directory".to_owned(),
+                io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
+                _ => error.to_string(),
+            };
+            // etcdctl prints no line break here.
+            eprint!("fork/exec {}: {why}", name.to_string_lossy());
+            CommandFailure::silent(exit::BAD_ARGUMENTS)
+        })?;
+
+        running.push(Pid::from_child(&child));
+        let programs = Arc::clone(self);
+        let wait = move || programs.wait_for(child);
+        spawn("spinney-exec", wait).map_err(CommandFailure::plain)?;
+        Ok(())
+    }
+
+    fn wait_for(&self, mut child: Child) {
+        let group = Pid::from_child(&child);
+        let _ = child.wait();
+        self.running.lock().retain(|running| *running != group);
+        self.program_ended.notify_all();
+    }
+
+    /// Sends SIGTERM to all running programs, and waits for them to exit. Kills any that are still running
+    /// after [`END_TIMEOUT`].
+    fn end(&self) {
+        let mut running = self.running.lock();
+        let signal = |running: &[Pid], signal| {
+            for group in running {
+                // An error means that the program has already exited.
+                let _ = kill_process_group(*group, signal);
+            }
+        };
+        signal(&running, rustix::process::Signal::TERM);
+        self.program_ended.wait_while_for(&mut running, |running| !running.is_empty(), END_TIMEOUT);
+        signal(&running, rustix::process::Signal::KILL);
     }
 }

@@ -1,12 +1,13 @@
-//! `set`, `mk`, `update`, `mkdir`, `setdir` and `updatedir`: write a key or a directory.
+//! `set`, `mk`, `update`, `mkdir`, `setdir`, `updatedir`, `rm` and `rmdir`: write or remove a key or a
+//! directory.
 
 use std::ffi::OsString;
 use std::io;
 
 use super::data_dir;
 use crate::base::model::key::Key;
-use crate::cli::args::{Directory, Mk, Set, Update};
-use crate::cli::client::{ClusterClient, Exist, Get, Put, whole_directory};
+use crate::cli::args::{Directory, Mk, Rm, Rmdir, Set, Update};
+use crate::cli::client::{ClusterClient, Exist, Get, KeysResponse, Put, Remove, whole_directory};
 use crate::cli::context::{self, CommandContext};
 use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format};
@@ -120,4 +121,46 @@ fn put_directory(
 /// huge index, which matches no change.
 pub(super) fn index(number: i64) -> u64 {
     number.cast_unsigned()
+}
+
+pub(crate) fn rm(context: &CommandContext, rm: &Rm) -> Result<(), CommandFailure> {
+    match &rm.data_dir {
+        Some(path) => print_removal(context, &data_dir::remove(context, path, &remove_request(rm)?)?),
+        None => remove_node(context, &context.cluster()?, &remove_request(rm)?),
+    }
+}
+
+fn remove_request(rm: &Rm) -> Result<Remove<'_>, CommandFailure> {
+    Ok(Remove {
+        key: context::key(rm.key.as_ref())?,
+        dir: rm.dir,
+        recursive: rm.recursive,
+        prev_value: rm.with_value.as_ref().map_or(b"", |value| value.as_encoded_bytes()),
+        prev_index: index(rm.with_index),
+    })
+}
+
+pub(crate) fn rmdir(context: &CommandContext, key: &Rmdir) -> Result<(), CommandFailure> {
+    let cluster = context.cluster()?;
+    let remove = Remove { key: context::key(key.key.as_ref())?, dir: true, ..Remove::default() };
+    remove_node(context, &cluster, &remove)
+}
+
+/// Sends the request and prints the response.
+fn remove_node(
+    context: &CommandContext,
+    cluster: &ClusterClient,
+    remove: &Remove<'_>,
+) -> Result<(), CommandFailure> {
+    let answer =
+        cluster.remove(remove, context.deadline()).map_err(|error| CommandFailure::server(&error))?;
+    Ok(verdict::finish(context, cluster, remove.key, Undo::Automatic, || print_removal(context, &answer))?)
+}
+
+fn print_removal(context: &CommandContext, answer: &KeysResponse) -> Result<(), CommandFailure> {
+    // A directory has no value to print.
+    if answer.node.dir && context.format == Format::Simple {
+        return Ok(());
+    }
+    Ok(output::show(&mut io::stdout().lock(), answer, &context.format)?)
 }

@@ -1,17 +1,19 @@
 //! Validates the flags of `serve`, and combines them into a [`ServeConfig`].
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use tokio_rustls::rustls::{DEFAULT_VERSIONS, SupportedProtocolVersion};
 
 use super::client_options::ClientOptions;
 use super::listen::{Listener, Url};
+use super::log;
 use super::peers::Peers;
 use crate::base::model::redact::without_password;
 use crate::cli::args::{Durability as DurabilityFlag, Serve, ServerTls, non_empty};
 use crate::engine::Durability;
 use crate::error::Error;
-use crate::http::{Cors, HostWhitelist};
+use crate::http::{self, Cors, HostWhitelist};
 use crate::store::Store;
 
 /// Validated configuration of a server. It is built from the flags before the server creates files or binds
@@ -46,9 +48,9 @@ pub(super) struct TlsFiles {
     pub(super) client_ca_file: Option<PathBuf>,
     /// Whether a client is logged in as the user named by its certificate's common name. As in etcd, only
     /// --client-cert-auth enables this.
-    pub(super) names_users: bool,
+    names_users: bool,
     /// The TLS versions that clients may use.
-    pub(super) versions: Vec<&'static SupportedProtocolVersion>,
+    versions: Vec<&'static SupportedProtocolVersion>,
 }
 
 impl TlsFiles {
@@ -81,6 +83,14 @@ impl TlsFiles {
             (Some(_), None) => needs("cert-file", &format!("--{prefix}key-file")),
             (None, Some(_)) => needs("key-file", &format!("--{prefix}cert-file")),
         }
+    }
+
+    /// Reads the certificate files.
+    pub(super) fn read(&self) -> io::Result<http::Tls> {
+        let Self { certificate, key, client_ca_file, names_users, versions } = self;
+        let tls = http::Tls::build(certificate, key, client_ca_file.as_deref(), versions);
+        let tls = tls?.on_report(log);
+        Ok(if *names_users { tls.users_by_common_name() } else { tls })
     }
 }
 

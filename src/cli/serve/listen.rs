@@ -229,16 +229,6 @@ fn bind_unspecified(port: u16) -> io::Result<TcpListener> {
     })
 }
 
-impl TlsFiles {
-    /// Reads the certificate files.
-    fn read(&self) -> io::Result<http::Tls> {
-        let Self { certificate, key, client_ca_file, names_users, versions } = self;
-        let tls = http::Tls::build(certificate, key, client_ca_file.as_deref(), versions);
-        let tls = tls?.on_report(log);
-        Ok(if *names_users { tls.users_by_common_name() } else { tls })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,9 +6,9 @@
 //! | --- | --- |
 //! | validate the flags | `config.rs`, `client_options.rs`, `peers.rs`, `store_limits.rs` |
 //! | bind the sockets for clients | `listen.rs`, `descriptors.rs` |
-//! | open the store | `force_new_cluster.rs`, `own_address.rs` |
-//! | wait until clients can be served | `ready.rs`, `wait_log.rs`, `v3.rs` |
-//! | serve, and report to the log and to systemd | `problem_log.rs`, `log_level.rs`, `service_manager.rs` |
+//! | open the store | `force_new_cluster.rs`, `peers.rs` |
+//! | wait until clients can be served | `ready.rs` |
+//! | serve, and report to the log and to systemd | `problem_log.rs`, `service_manager.rs` |
 //!
 //! A server uses two kinds of addresses: *client URLs* for the HTTP API, and *peer URLs* for the other
 //! members of its cluster. `etcd_flags.rs` and `config_file.rs` let the command-line parser accept an
@@ -42,23 +42,20 @@ mod descriptors;
 pub(super) mod etcd_flags;
 mod force_new_cluster;
 mod listen;
-mod log_level;
-mod own_address;
 mod peers;
 mod problem_log;
 pub(super) mod proxy;
 mod ready;
 mod service_manager;
 mod store_limits;
-mod v3;
-mod wait_log;
 
+use std::fmt;
 use std::io::{self, Write as _};
 use std::pin::pin;
 use std::process;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
@@ -66,8 +63,10 @@ use signal_hook::consts::SIGXFSZ;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
-use crate::base::model::ids::MemberId;
+use crate::base::diagnostics;
+use crate::base::model::ids::{MemberId, Timestamp};
 use crate::base::options::{DIR, Vocabulary};
+use crate::base::problem::notices;
 use crate::cli::args::Serve;
 use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::output::count;
@@ -82,8 +81,8 @@ use crate::store::{Cluster, Status, Store};
 use config::ServeConfig;
 use descriptors::Descriptors;
 use listen::{Listener, Url};
+use ready::WaitLog;
 use service_manager::StartTimeoutExtension;
-use wait_log::WaitLog;
 
 /// Runs the server until SIGTERM or SIGINT, and returns when the requests in progress have finished. `notes`
 /// are remarks from parsing the command line, such as ignored flags, and are logged first.
@@ -103,7 +102,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
     for note in notes {
         log(&format!("note: {note}"));
     }
-    log_level::apply(&serve.log_level);
+    apply_log_level(&serve.log_level);
     let config = ServeConfig::from_flags(serve).map_err(CommandFailure::plain)?;
     for warning in &config.warnings {
         log(&format!("warning: {warning}"));
@@ -167,10 +166,10 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
 
         // Wait until the member is ready, and briefly for v3 to be enabled. `has_enabled` tells whether that
         // attempt has finished, and is `None` if the server must shut down first.
-        let mut enabling = pin!(v3::enable(&store, serve));
+        let mut enabling = pin!(ready::enable_v3(&store, serve));
         let ready = async {
             ready::until_ready(store.cluster(), &wait_log).await;
-            tokio::time::timeout(v3::CLIENTS_WAIT_MAX, &mut enabling).await.is_ok()
+            tokio::time::timeout(ready::V3_WAIT_MAX, &mut enabling).await.is_ok()
         };
         let has_enabled = runtime.block_on(async {
             tokio::select! {
@@ -495,4 +494,21 @@ pub(super) fn log(line: &str) {
         // The server continues if stderr is closed.
         let _ = writeln!(&stderr, "spinney: {line}");
     }
+}
+
+/// Applies `--log-level`, which can add the [diagnostic log](crate::base::diagnostics) to the server's log.
+/// An unknown level is not an error, because etcd configurations name other levels.
+fn apply_log_level(level: &str) {
+    match level.to_ascii_lowercase().as_str() {
+        "" | "info" => {}
+        "debug" => diagnostics::set_printer(print_event),
+        _ => log("note: --log-level is ignored: the only levels are info and debug"),
+    }
+}
+
+/// Queues the line as a notice, because a blocked stderr must not stall Raft.
+#[allow(clippy::disallowed_methods, reason = "timestamps in the log do not affect the store")]
+fn print_event(event: fmt::Arguments<'_>) {
+    let now = Timestamp::default().after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    notices::print(format!("{now} debug: {event}"));
 }

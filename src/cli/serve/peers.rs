@@ -2,19 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::config::TlsFiles;
 use super::listen::HostAndPort;
-use super::{log, own_address};
+use super::log;
 use crate::base::model::ids::MemberId;
 use crate::base::model::redact::without_password;
 use crate::base::model::url::UrlParts;
 use crate::base::options::{ELECTION_TIMEOUT, HEARTBEAT};
 use crate::cli::args::{ClusterState, MemberTls, Serve, non_empty};
 use crate::consensus::net::{PeerTls, Secret};
-use crate::store::{Builder, MemberInfo};
+use crate::store::{Builder, MemberInfo, Store};
 
 /// Result of validating the flags of `serve` that concern the cluster.
 pub(super) struct Peers {
@@ -107,7 +108,7 @@ enum FirstStart {
 
 /// Address at which other members reach a member, as `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct PeerAddress(String);
+struct PeerAddress(String);
 
 impl PeerAddress {
     /// Parses a URL or `host:port`. The scheme of a URL must agree with `encryption`, because either all
@@ -130,7 +131,7 @@ impl PeerAddress {
         Err(why.to_owned())
     }
 
-    pub(super) fn as_str(&self) -> &str {
+    fn as_str(&self) -> &str {
         &self.0
     }
 }
@@ -247,7 +248,7 @@ impl MemberFlags {
             &self.advertise
         } else {
             let may_join = self.waits_for_peers || matches!(self.first_start, FirstStart::Join(_));
-            own_address::choose(&self.advertise, &self.listen, data_dir, may_join)
+            choose_advertised(&self.advertise, &self.listen, data_dir, may_join)
         };
         for address in advertise {
             builder = builder.advertise(address.to_string());
@@ -287,7 +288,7 @@ impl MemberFlags {
                 if !self.waits_for_peers {
                     return Ok(builder);
                 }
-                if !own_address::has_files(data_dir) {
+                if !has_files(data_dir) {
                     log(
                         "the data directory is empty: waiting until another member has a cluster, or all are new",
                     );
@@ -487,6 +488,97 @@ fn read_secret(flag: &str, path: &Path) -> Result<Vec<u8>, String> {
         secret.pop();
     }
     Ok(secret)
+}
+
+/// Timeout for testing whether an address in `--initial-cluster` accepts connections. A machine that is gone
+/// does not respond at all, so each of its addresses delays the start by this long.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Chooses the peer addresses that this member advertises if `--initial-advertise-peer-urls` is not set.
+///
+/// Normally these are `listed`, its entries in `--initial-cluster`. They may differ from `listen`, the
+/// addresses that it listens on, for example behind a forwarded port. But if the member replaces a lost
+/// member on another machine, the entries still point to the lost machine, and the member must advertise
+/// `listen`. `may_join` tells whether the flags allow it to join an existing cluster.
+fn choose_advertised<'a>(
+    listed: &'a [PeerAddress],
+    listen: &'a [PeerAddress],
+    data_dir: &Path,
+    may_join: bool,
+) -> &'a [PeerAddress] {
+    if listed.is_empty() || listed.iter().any(|address| listen.contains(address)) {
+        return listed;
+    }
+
+    // A wildcard address or port 0 cannot be advertised, because it does not tell peers where to connect.
+    let sockets = resolve(listen);
+    let is_specific = sockets.iter().all(|socket| !socket.ip().is_unspecified() && socket.port() != 0);
+    if !is_specific && !may_join {
+        return listed;
+    }
+
+    let targets = resolve(listed);
+    // Other machines cannot reach a loopback address, so advertise one only if the listed addresses are
+    // loopback, too. Otherwise the listed address may be a tunnel that leads here.
+    let is_loopback = |sockets: &[SocketAddr]| sockets.iter().all(|socket| socket.ip().is_loopback());
+    let may_advertise =
+        is_specific && (!is_loopback(&sockets) || !targets.is_empty() && is_loopback(&targets));
+    if targets.iter().any(|target| sockets.contains(target)) || !may_advertise && has_files(data_dir) {
+        return listed;
+    }
+
+    let is_elsewhere = match published(data_dir) {
+        // The member has run before, so keep the choice that it made at its first start.
+        Some(published) => published.iter().eq(listen.iter().map(PeerAddress::as_str)),
+        None => may_join && leads_nowhere(&targets, &sockets),
+    };
+    if !is_elsewhere {
+        return listed;
+    }
+
+    let join =
+        |addresses: &[PeerAddress]| addresses.iter().map(PeerAddress::as_str).collect::<Vec<_>>().join(",");
+    let old = join(listed);
+    let new = join(listen);
+    if !may_advertise {
+        log(&format!(
+            "warning: this member advertises {old}, its address in --initial-cluster, but cannot connect to itself \
+             there; if it has another address, set --initial-advertise-peer-urls"
+        ));
+        return listed;
+    }
+    log(&format!(
+        "note: this member advertises {new}, where it listens, and not {old}, its address in --initial-cluster"
+    ));
+    listen
+}
+
+fn resolve(addresses: &[PeerAddress]) -> Vec<SocketAddr> {
+    addresses.iter().filter_map(|address| address.as_str().to_socket_addrs().ok()).flatten().collect()
+}
+
+fn has_files(data_dir: &Path) -> bool {
+    data_dir.read_dir().is_ok_and(|mut files| files.next().is_some())
+}
+
+/// Returns this member's peer addresses from the membership stored in `data_dir`. Returns `None` unless it
+/// has run in a cluster with other members before.
+fn published(data_dir: &Path) -> Option<Vec<String>> {
+    if !has_files(data_dir) {
+        return None;
+    }
+    // Preparing a recovery only reads the directory.
+    let recovery = Store::recover_cluster(data_dir).ok()?;
+    Some(recovery.peer_addresses())
+}
+
+/// Listens on `sockets` for a moment, and tries to connect to each of `targets`. Returns true if all attempts
+/// fail, which shows that no target is forwarded to this process.
+fn leads_nowhere(targets: &[SocketAddr], sockets: &[SocketAddr]) -> bool {
+    // Ignore addresses that cannot be bound. The store reports that error when it opens.
+    let listeners: Vec<_> = sockets.iter().filter_map(|socket| TcpListener::bind(socket).ok()).collect();
+    !listeners.is_empty()
+        && targets.iter().all(|target| TcpStream::connect_timeout(target, CONNECT_TIMEOUT).is_err())
 }
 
 #[cfg(test)]

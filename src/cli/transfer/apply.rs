@@ -6,8 +6,8 @@ use std::slice;
 use super::backend::{ApplyError, Backend};
 use super::plan::ImportStep;
 use crate::cli::failure::{CommandFailure, exit};
-use crate::cli::interrupt;
 use crate::cli::output::count;
+use crate::cli::signals;
 use crate::cli::terminal;
 
 /// The maximum total size of the changes in one transaction, in bytes. If the server rejects a transaction as
@@ -154,7 +154,7 @@ pub(crate) fn apply(
                     let line_break = if progress.is_drawn { "\n" } else { "" };
                     // Prepare the message for Ctrl-C. If no signal handler can be installed, continue without
                     // it.
-                    let _ = interrupt::explain(format!(
+                    let _ = signals::print_before_exit(format!(
                         "{line_break}at least {done} of {all} changes were made; run the same command again to make the rest"
                     ));
                 }

@@ -1,15 +1,15 @@
 //! Transfers keys between files and a store, for the commands `import`, `export` and `snapshot restore`.
 //!
 //! ```text
-//!   import   file ─► formats/ ─► document ─┬─► plan ─► report, apply ─► backend/
+//!   import   file ─► formats/ ─► document ─┬─► plan ─► apply ─► backend/
 //!                    backend/ ─► current ──┘
 //!   export   backend/ ─► current ─► document ─► formats/ ─► file
 //! ```
 //!
 //! - A [`document`] is the tree of names and values in a file. [`formats`] parses and writes it.
 //! - A [`backend`] is the store: a running server, or a data directory. [`stored`] represents its keys.
-//! - A [`plan`] lists the changes that make the store match the document. [`apply`] makes these changes, and
-//!   [`report`] tells the user which keys were left alone.
+//! - A [`plan`] lists the changes that make the store match the document, and the keys that are left alone.
+//!   [`apply`] makes these changes.
 //!
 //! Parsing and planning never access a file or a store. Start reading at `import_source` in
 //! `cli/commands/import.rs`, which calls the modules in order.
@@ -19,9 +19,7 @@ pub(super) mod backend;
 pub(super) mod current;
 pub(super) mod document;
 pub(super) mod formats;
-pub(super) mod moves;
 pub(super) mod plan;
-pub(super) mod report;
 
 use std::path::Path;
 

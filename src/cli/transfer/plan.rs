@@ -1,4 +1,5 @@
-//! Plans an import: compares the keys in the store with the keys in a file, and lists the changes to make.
+//! Plans an import: compares the keys in the store with the keys in a file, and lists and prints the changes
+//! to make and the keys to leave alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -6,12 +7,13 @@ use std::io::{self, Write};
 use anstyle::AnsiColor;
 
 use super::current::{StoredContent, StoredNode};
-use super::document::{self, Children, Document};
+use super::document::{self, Children, Document, below, name};
 use crate::base::node::leased::is_contender;
 use crate::base::node::list::item_rank;
+use crate::cli::output::count;
 use crate::cli::secrets::Mask;
-use crate::cli::terminal;
-use crate::state::tree::v3::ESCAPE;
+use crate::cli::terminal::{self, list};
+use crate::state::tree::v3::{ESCAPE, OWN_VALUE};
 
 /// Maps each key that expires to its remaining TTL in seconds.
 pub(crate) type Lifetimes = BTreeMap<String, u64>;
@@ -76,7 +78,7 @@ pub(crate) struct ImportPlan {
     pub(crate) kept: Vec<String>,
     /// Stored keys that already have the value from the file, and so are not rewritten, but that have a TTL.
     /// They will still expire, although the file gives them no TTL.
-    pub(crate) expiring: Vec<String>,
+    expiring: Vec<String>,
     /// Stored keys that `--prune` spares because their name or value is not UTF-8. Most formats cannot
     /// represent such keys, so their absence from the file means nothing.
     pub(crate) kept_bytes: Vec<String>,
@@ -177,7 +179,7 @@ impl ImportPlan {
     ///
     /// The result is empty for a backup or a full export, because such keys were hidden in the original
     /// store, too.
-    pub(crate) fn new_hidden_keys(&self, key: &str) -> Vec<String> {
+    fn new_hidden_keys(&self, key: &str) -> Vec<String> {
         if self.rules.lifetimes.is_some() {
             return Vec::new();
         }
@@ -430,6 +432,124 @@ impl ImportPlan {
         }
         Ok(())
     }
+
+    /// Prints the keys that the import leaves alone although they differ from the file, and the reasons. Also
+    /// warns about new keys that will be hidden from listings.
+    pub(crate) fn show_kept(&self, out: &mut impl Write, key: &str, prune: bool) -> io::Result<()> {
+        if !self.kept.is_empty() {
+            let why = if prune { "they have a TTL" } else { "use --prune to remove those without a TTL" };
+            let number = count(self.kept.len(), "key that is", "keys that are");
+            let keys = list(&self.kept);
+            writeln!(out, "kept {number} not in the file ({keys}): {why}")?;
+        }
+        if !self.expiring.is_empty() {
+            let number = count(self.expiring.len(), "key", "keys");
+            let keys = list(&self.expiring);
+            writeln!(
+                out,
+                "kept the TTL of {number} ({keys}): use `spinney set` for a key that should not expire"
+            )?;
+        }
+        if !self.leased.is_empty() {
+            let number = count(self.leased.len(), "key", "keys");
+            let keys = list(&self.leased);
+            writeln!(
+                out,
+                "skipped {number} of locks and leases ({keys}): only the holder writes or removes such a key"
+            )?;
+        }
+        let hidden = self.new_hidden_keys(key);
+        if !hidden.is_empty() {
+            let number = count(hidden.len(), "new key is", "new keys are");
+            let keys = list(&hidden);
+            writeln!(
+                out,
+                "{number} hidden ({keys}): `ls` and `tree` omit names that begin with _, and `export` needs --all; \
+             settings ignore them, so write %5F for the _ of a setting"
+            )?;
+        }
+        for key in &self.kept_bytes {
+            let key = terminal::name(key);
+            writeln!(
+                out,
+                "kept {key}, which is not in the file, because it is not UTF-8; use `spinney rm` to remove it"
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// Moves the values to be imported (`wanted`) between `KEY` and `KEY/_%value`, to match where the store
+/// (`current`) keeps each v3 key now. Their TTLs in `lifetimes` move with them.
+///
+/// In the v3 API, `/a` can have a value while `/a/b` exists, too. The tree then makes `/a` a directory, and
+/// stores its value in `/a/_%value`. If `/a/b` is attached to a lease, it can appear or disappear at any
+/// time, and an import must not touch it. So the value of `/a` may have moved since the export or backup.
+pub(crate) fn follow_moves(wanted: &mut Document, current: &StoredNode, lifetimes: &mut Option<Lifetimes>) {
+    let mut move_ttl = |from: &str, to: &str| {
+        let Some(lifetimes) = lifetimes else { return };
+        if let Some(ttl) = lifetimes.remove(from) {
+            lifetimes.insert(to.to_owned(), ttl);
+        }
+    };
+
+    let key = &current.key;
+    match (&mut *wanted, &current.content) {
+        (Document::Directory(children), StoredContent::Directory(nodes)) => {
+            for node in nodes {
+                if let Some(child) = children.get_mut(name(&node.key)) {
+                    follow_moves(child, node, lifetimes);
+                }
+            }
+        }
+        // The key was a directory at the time of the export, but is a plain value now.
+        (Document::Directory(children), _) if children.len() == 1 => {
+            if let Some(value @ Document::Value(_)) = children.get(OWN_VALUE) {
+                *wanted = value.clone();
+                move_ttl(&below(key, OWN_VALUE), key);
+            }
+        }
+        // The key was a plain value at the time of the export, but now there are leased keys below it.
+        (Document::Value(_), StoredContent::Directory(_))
+            if current.leaves().iter().any(|leaf| leaf.has_lease) =>
+        {
+            *wanted = Document::Directory([(OWN_VALUE.to_owned(), wanted.clone())].into());
+            move_ttl(key, &below(key, OWN_VALUE));
+        }
+        _ => {}
+    }
+}
+
+/// Returns the keys that still have to be copied by hand. `omitted` lists the keys that the export left out
+/// because they are not UTF-8. If the target store (`current`) contains a key that has the same path and is
+/// not UTF-8 either, the key is assumed to have been copied in another way.
+pub(crate) fn left_behind(mut omitted: Vec<String>, current: Option<&StoredNode>) -> Vec<String> {
+    // Different invalid names can look the same once their bytes are replaced with U+FFFD, so count them.
+    let mut copied = BTreeMap::<&str, usize>::new();
+    for node in current.into_iter().flat_map(StoredNode::leaves).filter(|node| !node.is_text()) {
+        *copied.entry(&node.key).or_default() += 1;
+    }
+
+    omitted.retain(|key| match copied.get_mut(key.as_str()) {
+        Some(copies) if *copies > 0 => {
+            *copies -= 1;
+            false
+        }
+        _ => true,
+    });
+    omitted
+}
+
+pub(crate) fn show_left_behind(out: &mut impl Write, keys: &[String]) -> io::Result<()> {
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let number = count(keys.len(), "key of the source is", "keys of the source are");
+    let keys = list(keys);
+    writeln!(
+        out,
+        "{number} left behind ({keys}): the file omits what is not UTF-8; use `spinney set KEY < FILE` for each"
+    )
 }
 
 #[cfg(test)]

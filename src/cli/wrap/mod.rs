@@ -12,12 +12,12 @@
 //! The *supervisor* is a separate process, so that it can stop the command even if the wrapper is killed or
 //! frozen. If the supervisor is killed instead, the wrapper kills the command.
 //!
-//! Start reading at [`Wrapper`], then [`Job`], which is the wrapper's handle to a [`supervisor`]. [`family`]
-//! finds the processes that a command has started. [`variables`] converts keys to environment variables, and
-//! [`debounce`] merges a burst of changes into one reaction. [`etcdctl`] adapts the variables to that program.
+//! Start reading at [`Wrapper`], then [`Job`], which is the wrapper's handle to a [`supervisor`].
+//! [`process_tree`] finds the processes that a command has started. [`variables`] converts keys to
+//! environment variables, and adapts the environment of a wrapped etcdctl. [`debounce`] merges a burst of
+//! changes into one reaction.
 
 pub(super) mod debounce;
-pub(super) mod etcdctl;
 mod events;
 mod family;
 mod job;
@@ -105,7 +105,7 @@ impl<'a> Wrapper<'a> {
     pub(super) fn start(&self, variables: &Variables, plan: TimeLimits) -> Result<Job, CommandFailure> {
         let mut command = self.command(&self.flags.command[0])?;
         command.envs(variables);
-        etcdctl::adapt_variables(&mut command, &self.flags.command);
+        variables::adapt_for_etcdctl(&mut command, &self.flags.command);
 
         let limits =
             TimeLimits { grace: self.flags.kill_after, wait_for_all: self.flags.wait_for_all, ..plan };

@@ -1,11 +1,15 @@
-//! Converts the keys below directories to environment variables, for `spinney run`.
+//! Builds the environment of a wrapped command: converts the keys below directories to variables for `spinney
+//! run`, and adapts the connection variables to etcdctl.
 //!
 //! With the prefix `APP`, the key `db/url` becomes `APP__DB__URL`. `SettingsBuilder::environment` uses the
 //! same naming scheme when it reads variables.
 
 use std::collections::BTreeMap;
+use std::env;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+use std::process::Command;
 
 use crate::base::model::key::Key;
 use crate::base::node::Node;
@@ -159,4 +163,40 @@ fn is_listed(name: &str, patterns: &str) -> bool {
         (_, Some(start)) => name.starts_with(start),
         _ => name == pattern,
     })
+}
+
+/// Changes the variables of `command` if `words`, a program and its arguments, run etcdctl in v3 mode. Call
+/// this after all other variables are set.
+///
+/// A wrapper passes its connection on in etcdctl's variables. In v3 mode, etcdctl warns of each such variable
+/// that it does not know, and exits if a flag and its variable are both set.
+pub(crate) fn adapt_for_etcdctl(command: &mut Command, words: &[OsString]) {
+    let is_v2 = effective_value(command, "ETCDCTL_API").is_some_and(|version| version == "2");
+    if is_v2 || !Path::new(&words[0]).ends_with("etcdctl") {
+        return;
+    }
+
+    if has_flag(words, "--endpoints") {
+        command.env_remove("ETCDCTL_ENDPOINTS");
+    }
+    command.env_remove("ETCDCTL_USERNAME");
+    if has_flag(words, "--user") {
+        command.env_remove("ETCDCTL_USER");
+    }
+    if has_flag(words, "--user") || has_flag(words, "--password") {
+        command.env_remove("ETCDCTL_PASSWORD");
+    }
+}
+
+/// Returns the value that the variable `name` will have in `command`.
+fn effective_value(command: &Command, name: &str) -> Option<OsString> {
+    match command.get_envs().find(|(changed, _)| *changed == name) {
+        Some((_, value)) => value.map(OsStr::to_owned),
+        None => env::var_os(name),
+    }
+}
+
+fn has_flag(words: &[OsString], flag: &str) -> bool {
+    let mut flags = words.iter().take_while(|word| *word != "--");
+    flags.any(|word| word.to_string_lossy().split('=').next() == Some(flag))
 }

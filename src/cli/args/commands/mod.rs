@@ -5,28 +5,24 @@
 //! arguments, which are ignored.
 
 mod access;
+mod backups;
 mod cluster;
-mod directories;
 mod extra;
 mod keys;
 mod render;
-mod snapshot;
-mod watches;
 mod wrappers;
 
 use clap::{Args, Subcommand};
 
 pub(crate) use access::{AuthCommand, GrantRole, RoleCommand, UserCommand};
+pub(crate) use backups::{Backup, Recover, SnapshotCommand, SnapshotRestore};
 pub(crate) use cluster::{ClusterHealth, MemberCommand, Proxy};
-pub(crate) use directories::{Backup, Recover};
 pub(crate) use extra::{
     Completions, Diff, Edit, Export, History, Import, ImportMode, Revert, Settings, TextFormat, Tree,
     env_prefix,
 };
-pub(crate) use keys::{Directory, Get, Ls, Mk, Rm, Rmdir, Set, Update};
+pub(crate) use keys::{Directory, ExecWatch, Get, Ls, Mk, Rm, Rmdir, Set, Update, Watch};
 pub(crate) use render::Render;
-pub(crate) use snapshot::{SnapshotCommand, SnapshotRestore};
-pub(crate) use watches::{ExecWatch, Watch};
 pub(crate) use wrappers::{Lock, Locks, OnChange, Register, Run, Supervision};
 
 use super::serve::Serve;

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! - [`source`] keeps a local mirror of the keys that the templates read, and takes consistent views of it.
-//! - [`template`] turns a view into text. It gets the keys from a [`reader`].
+//! - [`template`] turns a view into text. It gets the keys from a [`source::KeyReader`].
 //! - [`target`] writes the texts to temporary files, which the user's `--check` command examines in a
 //!   [`preview`]. Then it renames them into place, and the user's `--reload` command runs.
 //!
@@ -16,13 +16,10 @@
 //! Start reading at [`update`], which makes one pass through these steps. [`watch`] repeats that pass.
 
 mod preview;
-mod reader;
 mod source;
 mod state;
 mod target;
 mod template;
-#[cfg(test)]
-mod tests;
 mod update;
 mod watch;
 

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Select};
+use parking_lot::Mutex;
 
-use super::reader::KeyReader;
 use super::template::Template;
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
+use crate::base::node::Node;
 use crate::base::problem::ProblemKind;
 use crate::cli::failure::{CommandFailure, exit};
 use crate::cli::wrap::note;
@@ -195,13 +196,13 @@ fn is_empty(store: &Store, view: &View) -> Result<bool, Error> {
     }
 }
 
-pub(super) fn covers(prefixes: &[Key], key: &Key) -> bool {
+fn covers(prefixes: &[Key], key: &Key) -> bool {
     prefixes.iter().any(|prefix| key == prefix || key.is_below(prefix))
 }
 
 /// Adds `key` to the list of mirrored `prefixes`. If the list would get too long, adds the closest ancestor
 /// of `key` that also covers existing prefixes instead, and removes the covered prefixes.
-pub(super) fn extended(prefixes: &[Key], key: Key) -> Vec<Key> {
+fn extended(prefixes: &[Key], key: Key) -> Vec<Key> {
     let mut added = key;
     loop {
         let mut all: Vec<Key> = prefixes.iter().filter(|old| !old.is_below(&added)).cloned().collect();
@@ -210,5 +211,120 @@ pub(super) fn extended(prefixes: &[Key], key: Key) -> Vec<Key> {
             return all;
         }
         added = added.parent().expect("the root replaces all");
+    }
+}
+
+/// A node, `None` if its key is missing, or a message that says why it cannot be read.
+type KeyLookup = Result<Option<Node>, String>;
+
+/// Reads keys for templates from one view of a mirror, and records which keys are not mirrored yet.
+///
+/// A key outside the mirror is fetched from the server, so that the template can continue and reveal which
+/// other keys it needs. Such a key may be newer than the view. The rendered text must therefore be discarded
+/// unless [`KeyReader::unmirrored`] is empty.
+pub(super) struct KeyReader {
+    store: Store,
+    view: View,
+    /// The keys that were fetched from the server, each with its result.
+    fetched: Mutex<Vec<(Key, KeyLookup)>>,
+}
+
+impl KeyReader {
+    pub(super) fn new(store: Store, view: View) -> Self {
+        Self { store, view, fetched: Mutex::default() }
+    }
+
+    /// Returns a reader of the same view, whose reads do not count for [`Self::unmirrored`] of this reader.
+    pub(super) fn detached(&self) -> Self {
+        Self::new(self.store.clone(), self.view.clone())
+    }
+
+    pub(super) fn get(&self, key: &str) -> KeyLookup {
+        match self.view.get(key) {
+            Err(Error::NotMirrored { key }) => self.fetch(key),
+            result => to_lookup(result),
+        }
+    }
+
+    /// Returns true if `key` exists in the mirror. Unlike [`Self::get`], this never sends a request.
+    pub(super) fn exists_locally(&self, key: &str) -> bool {
+        self.view.get(key).is_ok()
+    }
+
+    fn fetch(&self, key: Key) -> KeyLookup {
+        // The next mirror would refuse this key too, but its error could not name the template's line.
+        if key.as_str().ends_with("/*") {
+            return Err("only `glob` takes a pattern; use that function, or leave out `/*`".to_owned());
+        }
+
+        let mut fetched = self.fetched.lock();
+        if let Some((_, answer)) = fetched.iter().find(|(known, _)| *known == key) {
+            return answer.clone();
+        }
+
+        // With this many keys, the next mirror will cover a whole directory of them. Stop the template,
+        // because reconnecting is faster than a round trip for each remaining key.
+        if fetched.len() > PREFIXES_MAX {
+            return Err(Error::NotMirrored { key }.to_string());
+        }
+
+        let answer = to_lookup(self.store.get_latest(&key));
+        fetched.push((key, answer.clone()));
+        answer
+    }
+
+    /// Returns the keys that were read although the mirror does not cover them, in the order of the reads.
+    fn unmirrored(&self) -> Vec<Key> {
+        self.fetched.lock().iter().map(|(key, _)| key.clone()).collect()
+    }
+}
+
+fn to_lookup(result: Result<Node, Error>) -> KeyLookup {
+    match result {
+        Ok(node) => Ok(Some(node)),
+        // A key below a file counts as missing, because a mirror of only that key cannot tell the difference.
+        Err(Error::KeyNotFound { .. } | Error::NotADirectory { .. }) => Ok(None),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Simulates a template that reads `keys` in order, and returns the prefixes that end up mirrored. After each
+    /// key, asserts that the prefixes cover everything read so far, and are no wider than necessary.
+    fn after_reading(keys: impl IntoIterator<Item = String>) -> Vec<Key> {
+        let mut prefixes = Vec::new();
+        for key in keys.into_iter().map(|key| Key::parse(&key).unwrap()) {
+            if !covers(&prefixes, &key) {
+                let next = extended(&prefixes, key.clone());
+                assert!(next.len() <= PREFIXES_MAX);
+                assert!(prefixes.iter().chain([&key]).all(|key| covers(&next, key)), "{next:?}");
+                let is_exact = next.iter().all(|prefix| *prefix == key || prefixes.contains(prefix));
+                assert!(is_exact || prefixes.len() == PREFIXES_MAX, "{next:?} needs more rights than {key}");
+                prefixes = next;
+            }
+        }
+        prefixes
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn the_prefixes_cover_all_keys_and_grow_only_as_needed(keys in vec("(/[a-j]){2,4}|/[k-z]{1,2}", 0..200)) {
+            after_reading(keys);
+        }
+    }
+
+    #[test]
+    fn only_the_directory_with_many_keys_replaces_them() {
+        let many = (0..100).map(|number| format!("/teams/oak/{number}/port"));
+        let prefixes = after_reading(["/app/a".to_owned(), "/app/b".to_owned()].into_iter().chain(many));
+        assert_eq!(prefixes, ["/app/a", "/app/b", "/teams/oak"].map(|key| Key::parse(key).unwrap()));
     }
 }

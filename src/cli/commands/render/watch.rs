@@ -24,7 +24,7 @@ const RELOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Exponential backoff for a failing reload, because each attempt may restart a service.
 #[derive(Default)]
-pub(super) struct ReloadBackoff {
+struct ReloadBackoff {
     /// The delay after the most recent failure, or zero if the reload has not failed.
     pause: Duration,
     retry_at: Duration,
@@ -32,13 +32,13 @@ pub(super) struct ReloadBackoff {
 
 impl ReloadBackoff {
     /// Records a failure at the time `now`, and returns the delay until the next attempt.
-    pub(super) fn record_failure(&mut self, now: Duration) -> Duration {
+    fn record_failure(&mut self, now: Duration) -> Duration {
         self.pause = (self.pause * 2).clamp(RETRY_PAUSE, RELOAD_PAUSE_MAX);
         self.retry_at = now + self.pause;
         self.pause
     }
 
-    pub(super) fn allows_attempt(&self, now: Duration) -> bool {
+    fn allows_attempt(&self, now: Duration) -> bool {
         self.retry_at <= now
     }
 
@@ -167,4 +167,22 @@ fn receive_hangups() -> io::Result<Receiver<()>> {
         }
     })?;
     Ok(receiver)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_after_a_failed_reload_doubles_up_to_a_minute() {
+        let mut backoff = ReloadBackoff::default();
+        let mut now = Duration::ZERO;
+        for pause in [2, 4, 8, 16, 32, 60, 60].map(Duration::from_secs) {
+            assert!(backoff.allows_attempt(now));
+            assert_eq!(backoff.record_failure(now), pause);
+
+            now += pause;
+            assert!(!backoff.allows_attempt(now - Duration::from_millis(1)));
+        }
+    }
 }

@@ -16,14 +16,11 @@ mod dumps;
 mod encoding;
 mod env;
 mod json;
-mod json_comments;
 mod metadata;
 mod nested;
-mod ordered;
 #[cfg(feature = "cli")]
 pub(crate) mod plain;
 mod properties;
-mod several;
 mod toml;
 mod variables;
 mod yaml;
@@ -32,8 +29,12 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::path::Path;
 
-use super::document::{Document, FormatError};
+use serde::{Serialize, Serializer};
+
+use super::document::{Children, Document, FormatError, in_order};
 use crate::cli::args::TextFormat;
+use crate::cli::output::count;
+use crate::cli::terminal::list;
 use nested::Converter;
 
 pub(crate) use encoding::decode;
@@ -173,7 +174,7 @@ fn read_with(
 
 /// Parses a JSON file, which is either a dump of etcd or Consul, or an ordinary tree of names and values.
 fn read_json(text: &str, key: &str, converter: &mut Converter) -> Result<FileContent, FormatError> {
-    let text = json_comments::blanked(text)?;
+    let text = json::strip_comments(text)?;
     if text.trim().is_empty() {
         return Ok(FileContent::default());
     }
@@ -242,6 +243,83 @@ pub(crate) fn from_file_name(path: &Path) -> Result<TextFormat, String> {
 /// Converts a value to a string for a format that supports only text. Fails if the value is not UTF-8.
 fn text_of(value: &[u8]) -> Result<&str, FormatError> {
     str::from_utf8(value).map_err(|_| FormatError::new("the value is not UTF-8; use --format yaml"))
+}
+
+/// One of the documents in a YAML or .properties file, such as one profile of a Spring application. Documents
+/// that contain only comments are not counted.
+struct FilePart<T> {
+    /// The line of the file at which the document's content begins, counted from 1.
+    line: usize,
+    content: T,
+}
+
+/// Returns the document selected by `number`, counted from 1. Without a number, returns the file's only
+/// document, or `None` if it is empty, and fails if there are several.
+fn select_document<T>(
+    parts: Vec<FilePart<T>>,
+    number: Option<NonZeroUsize>,
+) -> Result<Option<T>, FormatError> {
+    match number {
+        None if parts.len() > 1 => {
+            let lines: Vec<_> = parts.iter().map(|part| part.line.to_string()).collect();
+            Err(FormatError::new(format_args!(
+                "the file has several documents, which begin in the lines {}; choose one with `import --document N`, from \
+                 1 to {}",
+                list(&lines),
+                parts.len()
+            )))
+        }
+        Some(number) if number.get() > parts.len() => Err(FormatError::new(format_args!(
+            "--document is {number}, but the file has {}",
+            count(parts.len(), "document", "documents")
+        ))),
+        _ => {
+            let position = number.map_or(0, |number| number.get() - 1);
+            Ok(parts.into_iter().nth(position).map(|part| part.content))
+        }
+    }
+}
+
+/// A document whose values are known to be text, and whose names are in their final order. It is the input of
+/// the JSON and TOML serializers, whose own maps would sort names as text, and so put item 10 of a list
+/// before item 2.
+enum OrderedDocument<'a> {
+    Text(&'a str),
+    List(Vec<Self>),
+    Map(Vec<(&'a str, Self)>),
+}
+
+impl<'a> OrderedDocument<'a> {
+    /// With `lists`, a directory with the children 0, 1, 2 and so on becomes a list.
+    fn new(document: &'a Document, lists: bool) -> Result<Self, FormatError> {
+        if lists && let Some(elements) = document.elements() {
+            let elements = elements.into_iter().map(|element| Self::new(element, lists));
+            return elements.collect::<Result<_, _>>().map(Self::List);
+        }
+        match document {
+            Document::Value(bytes) => text_of(bytes).map(Self::Text),
+            Document::Directory(children) => Self::map(children, lists),
+        }
+    }
+
+    /// Like [`OrderedDocument::new`], but the top level is a map even with `lists`.
+    fn map(children: &'a Children, lists: bool) -> Result<Self, FormatError> {
+        let mut fields = Vec::new();
+        for (name, child) in in_order(children) {
+            fields.push((name, Self::new(child, lists).map_err(|error| error.below(name))?));
+        }
+        Ok(Self::Map(fields))
+    }
+}
+
+impl Serialize for OrderedDocument<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Text(text) => serializer.serialize_str(text),
+            Self::List(items) => serializer.collect_seq(items),
+            Self::Map(fields) => serializer.collect_map(fields.iter().map(|(name, child)| (name, child))),
+        }
+    }
 }
 
 #[cfg(test)]

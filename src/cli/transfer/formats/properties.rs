@@ -6,8 +6,7 @@
 
 use std::num::NonZeroUsize;
 
-use super::several::{FilePart, choose};
-use super::text_of;
+use super::{FilePart, select_document, text_of};
 use crate::cli::transfer::document::{Children, Document, FormatError, add, in_order};
 
 /// Parses a `.properties` file. If it contains several documents, `number` selects one, counted from 1.
@@ -24,7 +23,7 @@ pub(super) fn read(text: &str, number: Option<NonZeroUsize>) -> Result<Option<Do
         let (number, _) = content.iter().find(|(_, line)| property(line).is_some())?;
         Some(FilePart { line: number + 1, content })
     });
-    choose(parts.collect(), number)?.map(|lines| document(lines.iter().copied())).transpose()
+    select_document(parts.collect(), number)?.map(|lines| document(lines.iter().copied())).transpose()
 }
 
 /// Returns a line without its indentation. `None` for a comment or an empty line.

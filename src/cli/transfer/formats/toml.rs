@@ -4,8 +4,8 @@ use toml::de::{DeTable, DeValue};
 use toml_parser::parser::{RecursionGuard, parse_document};
 use toml_parser::{ParseError, Source};
 
+use super::OrderedDocument;
 use super::nested::{Converter, Parsed};
-use super::ordered::OrderedDocument;
 use crate::base::model::key::KEY_PARTS_MAX;
 use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
 

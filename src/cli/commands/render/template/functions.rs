@@ -11,7 +11,7 @@ use minijinja::{ErrorKind, State};
 use super::{Result, invalid};
 use crate::base::node::Node;
 use crate::base::node::list::sort_items;
-use crate::cli::commands::render::reader::KeyReader;
+use crate::cli::commands::render::source::KeyReader;
 
 /// Environment variables in which the CLI, the library or etcdctl expect credentials.
 const CREDENTIAL_VARIABLES: [&str; 4] =

@@ -1,24 +1,21 @@
 //! Compiles and runs Jinja templates.
 //!
-//! [`functions`] gives a template its input, such as `get` and `env`, and [`variables`] that of `--vars`. [`methods`]
-//! has those of Python's maps and texts. [`filters`] contains our own filters,
-//! which convert and quote values. [`strict`] adapts the filters and tests of minijinja, so that a missing key
-//! is an error in them, too.
+//! [`functions`] gives a template its input, such as `get` and `env`, and [`variables`] provides the
+//! variables of `--vars`. [`filters`] contains our own filters, which convert and quote values. [`strict`]
+//! adapts the filters and tests of minijinja, so that a missing key is an error in them, too, and maps
+//! Python's methods to them.
 //!
-//! Stored values are text. [`compare`] compares text with a number, [`arithmetic`] keeps text out of calculations,
-//! and [`switches`] makes text such as `off` false. [`operators`] rewrites the [`tokens`] of a template to use them.
+//! Stored values are text. [`operands`] compares text with a number and keeps text out of calculations.
+//! [`switches`] makes text such as `off` false. [`operators`] rewrites a template to call both modules.
 
-mod arithmetic;
-mod compare;
 mod filters;
 mod functions;
-mod methods;
+mod operands;
 mod operators;
 mod strict;
 mod switches;
 #[cfg(test)]
 mod tests;
-mod tokens;
 mod variables;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +26,7 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::{Environment, ErrorKind, UndefinedBehavior, Value};
 use parking_lot::Mutex;
 
-use super::reader::KeyReader;
+use super::source::KeyReader;
 use crate::cli::failure::CommandFailure;
 
 /// The limit on the work of one rendering, in minijinja's unit "fuel". Template instructions and the keys
@@ -168,9 +165,8 @@ fn new_environment(trim_blocks: bool, warnings: &TemplateWarnings) -> Environmen
 
     strict::install(&mut environment);
     filters::install(&mut environment);
-    compare::install(&mut environment);
-    arithmetic::install(&mut environment, warnings);
-    environment.set_unknown_method_callback(methods::call);
+    operands::install(&mut environment, warnings);
+    environment.set_unknown_method_callback(strict::call_method);
     environment
 }
 

@@ -4,7 +4,7 @@
 //! many filters treat such a value as empty text or as an omitted argument, which would give a wrong file. It
 //! also writes `False` and `None` as Python does, which few configuration formats understand.
 //!
-//! Templates get only what is listed here, and the tests of `compare.rs`. If minijinja gains a filter or a
+//! Templates get only what is listed here, and the tests of `operands.rs`. If minijinja gains a filter or a
 //! test, one of our tests fails until it is added.
 
 use std::sync::LazyLock;
@@ -324,5 +324,33 @@ pub(super) fn check_complete(state: &State, value: &Value, depth: usize) -> Resu
         ValueKind::Seq | ValueKind::Iterable => value.try_iter()?.try_for_each(check),
         ValueKind::Map => value.try_iter()?.try_for_each(|name| check(value.get_item(&name)?)),
         _ => Ok(()),
+    }
+}
+
+/// Implements the methods of Python's dicts and strings that templates commonly call, such as
+/// `users.items()`. Each runs the equivalent filter or test, so that the same checks and limits apply.
+pub(super) fn call_method(
+    state: &mut State,
+    value: &Value,
+    method: &str,
+    arguments: &[Value],
+) -> Result<Value> {
+    let value = as_map(value);
+    let all = [std::slice::from_ref(&value), arguments].concat();
+    match (value.kind(), method, arguments) {
+        (ValueKind::Map, "items", []) => state.apply_filter("items", &all),
+        (ValueKind::Map, "keys", []) => state.apply_filter("list", &all),
+        (ValueKind::Map, "values", []) => value.try_iter()?.map(|name| value.get_item(&name)).collect(),
+        (ValueKind::Map, "get", [name, default @ ..]) if default.len() <= 1 => {
+            check_defined(state, name)?;
+            let found = value.get_item(name)?;
+            Ok(if found.is_undefined() { default.first().cloned().unwrap_or(().into()) } else { found })
+        }
+        (ValueKind::String, "lower" | "upper" | "replace" | "split", _) => state.apply_filter(method, &all),
+        (ValueKind::String, "strip", _) => state.apply_filter("trim", &all),
+        (ValueKind::String, "join", [items]) => state.apply_filter("join", &[items.clone(), value]),
+        (ValueKind::String, "startswith", [_]) => state.perform_test("startingwith", &all).map(Value::from),
+        (ValueKind::String, "endswith", [_]) => state.perform_test("endingwith", &all).map(Value::from),
+        _ => Err(ErrorKind::UnknownMethod.into()),
     }
 }

@@ -12,7 +12,7 @@ use super::functions::{DirectoryMap, children, text};
 use super::{Result, TemplateWarnings, invalid};
 use crate::base::node::Node;
 use crate::base::node::list::item_rank;
-use crate::cli::commands::render::reader::KeyReader;
+use crate::cli::commands::render::source::KeyReader;
 use crate::cli::terminal;
 use crate::settings::decode_name;
 

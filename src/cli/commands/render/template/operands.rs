@@ -1,29 +1,36 @@
-//! Compares values, for operators such as `>` and for tests such as `is gt`.
+//! Converts and checks the operands of comparisons, such as `>` and `is gt`, and of `*` and `+`.
 //!
 //! The value of a key is text. To minijinja, any text is greater than any number, and never equal to a
 //! number. Here, text that is compared with a number or a boolean is first converted to that type.
+//!
+//! `*` and `+` also repeat and concatenate text, so without a check, four times a stored `0.5` would be
+//! `0.50.50.50.5`.
 
 use minijinja::value::{Rest, Value, ValueKind};
 use minijinja::{Environment, ErrorKind, State};
 
 use super::strict::{call_builtin, check_complete, check_defined};
 use super::variables::as_map;
-use super::{Result, invalid};
+use super::{Result, TemplateWarnings, invalid};
 use crate::settings::{parse_bool, parse_float};
 
 /// The template function that replaces the operators: `a < b <= c` becomes `_compare(a, '<', b, '<=', c)`.
-pub(super) const FUNCTION: &str = "_compare";
+pub(super) const COMPARE: &str = "_compare";
 
 /// The names of the tests that compare two values.
 const TESTS: &str = "== != eq equalto ne in < <= > >= lt le gt ge lessthan greaterthan";
 
-pub(super) fn install(environment: &mut Environment<'static>) {
-    environment.add_function(FUNCTION, compare_chain);
+pub(super) fn install(environment: &mut Environment<'static>, warnings: &TemplateWarnings) {
+    environment.add_function(COMPARE, compare_chain);
     for name in TESTS.split(' ') {
         environment.add_test(name, move |state: &State, left: &Value, right: &Value| {
             compare(state, left, name, right)
         });
     }
+
+    let warnings = warnings.clone();
+    environment.add_function(FACTOR, move |value: &Value, line: usize| factor(value, line, &warnings));
+    environment.add_function(SUMMAND, summand);
 }
 
 /// Returns true if each comparison holds in `chain`, in which operands and operators alternate.
@@ -124,7 +131,7 @@ fn converted(left: &Value, right: &Value) -> [Value; 2] {
 }
 
 /// Reads `text` as the filters `int` and `float` do.
-pub(super) fn number(text: &str) -> Option<Value> {
+fn number(text: &str) -> Option<Value> {
     match text.trim().parse::<i128>() {
         Ok(whole) => Some(whole.into()),
         Err(_) => parse_float::<f64>(text.trim()).filter(|float| !float.is_nan()).map(Value::from),
@@ -140,4 +147,41 @@ fn builtin(state: &State, test: &str, operands: &[Value; 2]) -> Result<bool> {
         check_complete(state, if left.len() <= right.len() { left } else { right }, 0)?;
     }
     call_builtin(state, |builtins| builtins.perform_test(test, operands))
+}
+
+/// The template function `_factor(value, line)`, which checks and returns an operand of `*`.
+pub(super) const FACTOR: &str = "_factor";
+/// The template function `_summand(left, right)`, which checks the operands of `+`, and returns `[left]`.
+pub(super) const SUMMAND: &str = "_summand";
+
+fn factor(value: &Value, line: usize, warnings: &TemplateWarnings) -> Result<Value> {
+    if let Some(number) = value.as_str().and_then(number) {
+        if !number.is_integer() {
+            return Err(invalid("`*` got a number that is stored as text; convert it with `| float`"));
+        }
+        // Repeating digits can be intended, as for padding.
+        warnings.add(
+            Some(line),
+            "`*` repeats a number that is stored as text; to multiply, convert it with `| int`",
+        );
+    }
+    Ok(value.clone())
+}
+
+fn summand(state: &State, left: &Value, right: &Value) -> Result<Vec<Value>> {
+    check_defined(state, left)?;
+    if is_decimal_text(left) && is_decimal_text(right) {
+        return Err(invalid(
+            "`+` got numbers that are stored as text; convert them with `| float`, or concatenate with `~`",
+        ));
+    }
+    Ok(vec![left.clone()])
+}
+
+/// Returns true for text such as `0.5`, but not for `10.` or `.5`, which may be parts of an address or a version.
+fn is_decimal_text(value: &Value) -> bool {
+    let Some((whole, fraction)) = value.as_str().and_then(|text| text.trim().split_once('.')) else {
+        return false;
+    };
+    whole.parse::<i128>().is_ok() && fraction.parse::<u128>().is_ok()
 }
